@@ -4,10 +4,11 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use crate::{
-    Api, ApiName, Body, ChangesPage, Collection, DatabaseName, Documents, Error, FeedStart, InvalidName,
-    KeyValue, Map, Message, Request, Response, Schema, Topic, TopicPattern, ViewQuery,
+    Api, ApiName, Body, ChangesPage, Collection, DatabaseName, Documents, EndpointPage, Error, FeedStart,
+    InvalidName, KeyValue, Map, Message, Request, Response, Schema, Topic, TopicPattern, ViewQuery,
 };
 
 /// A connection to one database. The provided methods translate typed operations into [`Request`]s, so they behave the
@@ -142,6 +143,28 @@ pub trait Connection: Clone + Send + Sync + 'static {
         let request = Request::Changes { from, limit, wait };
         self.ask(Ok(request), |response| match response {
             Response::Changes(page) => Ok(page),
+            _ => Err(Error::unexpected_response()),
+        })
+    }
+
+    /// Calls an endpoint of the database's declared schema. `parameters` must serialize to a JSON object, or to null.
+    fn endpoint<T: DeserializeOwned + Send + 'static>(
+        &self,
+        name: &str,
+        parameters: &impl Serialize,
+    ) -> Self::Output<EndpointPage<T>> {
+        let request = (|| {
+            Ok(Request::Call {
+                api: name.parse()?,
+                body: Body::of(parameters).map_err(Error::invalid)?,
+            })
+        })();
+        self.ask(request, |response| match response {
+            Response::Called(Ok(body)) => body.read().map_err(|error| {
+                Error::Invalid(format!(
+                    "the endpoint's items do not match the requested type: {error}"
+                ))
+            }),
             _ => Err(Error::unexpected_response()),
         })
     }

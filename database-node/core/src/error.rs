@@ -27,7 +27,9 @@ pub enum Error {
         view: ViewName,
     },
     /// No handler is registered for the API.
-    #[error("there is no API {0}; register its handler when the database is opened")]
+    #[error(
+        "there is no API {0}; register its handler when the database is opened, or declare it as an endpoint"
+    )]
     UnknownApi(ApiName),
     /// An argument is invalid. The string says why.
     #[error("{0}")]

@@ -14,6 +14,7 @@
 //! - module [`documents`]: [`Documents`], reads and writes on one collection
 //! - module [`transaction`]: [`Transaction`], atomic changes to several documents
 //! - module [`view_query`]: [`ViewQuery`]
+//! - module [`endpoint`]: [`EndpointPage`], the response of a declared endpoint
 //! - module [`keys`]: [`KeyValue`], the key-value store, whose types are in [`key_value`]
 //! - module [`topic`]: [`Topic`] and [`TopicPattern`], for publish/subscribe
 //! - module [`inbox`]: [`Inbox`], a subscriber's message queue
@@ -61,6 +62,7 @@ pub mod consistency;
 pub mod document;
 pub mod document_id;
 pub mod documents;
+pub mod endpoint;
 pub mod error;
 pub mod feed;
 #[cfg(test)]
@@ -105,6 +107,7 @@ pub use consistency::{Consistency, InvalidPosition, LatestPosition, Position};
 pub use document::Document;
 pub use document_id::{DocumentId, InvalidDocumentId};
 pub use documents::{Documents, List};
+pub use endpoint::EndpointPage;
 pub use error::Error;
 pub use feed::{FeedCursor, InvalidFeedCursor};
 pub use group_id::GroupId;

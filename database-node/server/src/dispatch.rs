@@ -2,6 +2,9 @@
 
 mod collections;
 mod creation;
+mod declared;
+mod endpoints;
+mod rate_limit;
 mod shard_map;
 mod writes;
 
@@ -17,6 +20,7 @@ use pliantdb_core::{
     CollectionName, Consistency, DatabaseName, Document, DocumentId, Error, Inbox, Message, Position,
     Request, Response, SchemaName, TopicPattern,
 };
+use pliantdb_query::admin::SCHEMA_API;
 use pliantdb_storage::Found;
 
 use crate::access::Caller;
@@ -29,6 +33,7 @@ use crate::idempotency;
 use crate::request_memory::Reserved;
 use crate::schemas::{self, Schemas};
 use crate::work::RequestOptions;
+pub(crate) use endpoints::{Called, EndpointRequest, NotCalled, rate_limited};
 pub(crate) use writes::Write;
 
 pub(crate) struct Dispatcher {
@@ -36,6 +41,8 @@ pub(crate) struct Dispatcher {
     schemas: Arc<Schemas>,
     /// The allowed backup destinations.
     backup_places: Vec<String>,
+    declared: declared::SchemaCache,
+    rate_limits: rate_limit::RateLimits,
 }
 
 /// The result of a successful request.
@@ -59,6 +66,8 @@ impl Dispatcher {
             databases,
             schemas,
             backup_places,
+            declared: declared::SchemaCache::default(),
+            rate_limits: rate_limit::RateLimits::default(),
         }
     }
 
@@ -89,6 +98,26 @@ impl Dispatcher {
                 database,
                 request: Request::Call { api, .. },
             } if api.as_str() == SHARDS_API => return Box::pin(self.call_shards(caller, database)).await,
+            ServerRequest::Request {
+                database,
+                request: Request::Call { api, body },
+            } if api.as_str() == SCHEMA_API => {
+                let command = body.read().map_err(|error| {
+                    Error::Invalid(format!("the request is not a schema command: {error}"))
+                })?;
+                let result = Box::pin(self.schema_command(caller, database, &command)).await?;
+                return Ok(Reply::Response(Response::Called(result)).into());
+            }
+            ServerRequest::Request {
+                database,
+                request: Request::Call { api, body },
+            } if !self.has_custom_api(api.as_str()) => {
+                match Box::pin(self.call_by_name(caller, database, (api, body), options.consistency)).await? {
+                    Some(outcome) => return Ok(outcome),
+                    // During an upgrade, the leader may have a custom API that this node lacks.
+                    None => caller.check(&command)?,
+                }
+            }
             command => caller.check(command)?,
         }
         let change = AuditedAction::of(&command);

@@ -1,5 +1,7 @@
 //! Executes work on a local database. On a standalone node, this is the whole request path.
 
+mod declared;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,6 +26,7 @@ pub(crate) struct Executor {
     /// Cancelled on shutdown, which ends long polls for changes.
     stopping: CancellationToken,
     pub(crate) patcher: Patcher,
+    pub(crate) permits: declared::Permits,
 }
 
 impl Executor {
@@ -34,6 +37,7 @@ impl Executor {
             writes: Arc::new(Semaphore::new(pliantdb_storage::QUEUE_CAPACITY)),
             stopping,
             patcher: Patcher::new(),
+            permits: declared::Permits::new(),
         }
     }
 
@@ -58,6 +62,7 @@ impl Executor {
                     .await?;
                 Output::Defined
             }
+            Work::Declared(work) => Output::Response(declared::run(&self.permits, database, work).await?),
             Work::Schema => Output::Schema(database.blocking().schema()?),
             Work::Collections => {
                 Output::Collections(database.run(|database| Ok(database.collections()?)).await?)
@@ -82,6 +87,12 @@ impl Executor {
             Request::Get { collection, ids } if ids.len() > 1 => {
                 let found = database.get_multiple_within(collection, ids, MAX_PAGE_BYTES);
                 return found.await?.map(Response::Documents).ok_or_else(too_large);
+            }
+            Request::Call { api, body } => {
+                return database
+                    .run(move |database| database.call_custom_api(&api, &body))
+                    .await
+                    .map(Response::Called);
             }
             request if !request.is_write() => return database.execute(bounded(request)).await,
             request => request,

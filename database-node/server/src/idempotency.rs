@@ -182,10 +182,10 @@ pub(crate) fn check_namespace(request: &Request) -> Result<(), Error> {
         Request::GetKey { namespace, .. }
         | Request::ListKeys { namespace, .. }
         | Request::ChangeKey { namespace, .. }
-            if namespace.as_str() == NAMESPACE =>
+            if matches!(namespace.as_str(), NAMESPACE | pliantdb_query::admin::SCHEMA_API) =>
         {
             Err(Error::Invalid(format!(
-                "the namespace {NAMESPACE} is reserved for the server; use a different name"
+                "the namespace {namespace} is reserved for the server; use a different name"
             )))
         }
         _ => Ok(()),

@@ -1,5 +1,7 @@
 //! The registry of schemas that are compiled into the server.
 
+use std::collections::BTreeSet;
+
 use pliantdb_core::protocol::SchemaOffer;
 use pliantdb_core::{Error, InvalidSchema, Rejection, Schema, SchemaName, Schematic, ViewDefinition};
 use pliantdb_storage::{Database, Operation, Storage};
@@ -15,9 +17,9 @@ struct Registered {
     learn: fn(&Database) -> Result<bool, Error>,
 }
 
-/// Entries with the same name are versions of one schema.
+/// The schemas, and the names of the custom APIs. Schemas with the same name are versions of one schema.
 #[derive(Default)]
-pub(crate) struct Schemas(Vec<Registered>);
+pub(crate) struct Schemas(Vec<Registered>, BTreeSet<&'static str>);
 
 impl Schemas {
     pub(crate) fn add<S: Schema>(&mut self) -> Result<(), InvalidSchema> {
@@ -29,6 +31,14 @@ impl Schemas {
             });
         }
         Ok(())
+    }
+
+    pub(crate) fn add_api(&mut self, name: &'static str) {
+        self.1.insert(name);
+    }
+
+    pub(crate) fn has_api(&self, name: &str) -> bool {
+        self.1.contains(name)
     }
 
     /// The most recently added version of the schema with this name.

@@ -104,6 +104,9 @@ impl Builder {
         handler: impl Fn(&Database, A) -> Result<A::Response, A::Error> + Send + Sync + 'static,
     ) -> Self {
         self.options.apis = std::mem::take(&mut self.options.apis).with(handler);
+        if let Ok(schemas) = &mut self.schemas {
+            schemas.add_api(A::NAME);
+        }
         self
     }
 

@@ -6,7 +6,10 @@ use std::time::Duration;
 use pliantdb_cluster::NodeId;
 use pliantdb_cluster::routing::Access;
 use pliantdb_core::protocol::SchemaOffer;
-use pliantdb_core::{CollectionName, Consistency, Document, Error, Position, Request, RequestId, Response};
+use pliantdb_core::{
+    Body, CollectionName, Consistency, Document, Error, Position, Request, RequestId, Response,
+};
+use pliantdb_query::Call;
 use serde::{Deserialize, Serialize};
 
 use crate::patch::Patch;
@@ -44,6 +47,23 @@ pub(crate) enum Work {
 
     /// Work for one shard, and the slots that the sender expects it to have.
     Shard(Option<Range<u16>>, ShardWork),
+    /// Sent only from apply version 4 on.
+    Declared(DeclaredWork),
+}
+
+/// Work on a declared schema that the receiving node has authorized.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) enum DeclaredWork {
+    /// Gets the schema as JSON, unless it still has the generation `known`, which is 0 for none.
+    Fetch {
+        known: u64,
+    },
+    Call(Call),
+    /// A [`pliantdb_query::admin::Command`].
+    Command {
+        command: Body,
+        is_repeatable: bool,
+    },
 }
 
 impl Work {
@@ -54,6 +74,13 @@ impl Work {
             Self::Patch(_) => Access::Write(id),
             Self::Define(_) => Access::Idempotent,
             Self::Shard(_, work) => work.access(),
+            Self::Declared(DeclaredWork::Call(call)) if call.is_write() => Access::NonIdempotent,
+            Self::Declared(DeclaredWork::Fetch { .. } | DeclaredWork::Call(_)) => Access::Read,
+            // The leader also knows the progress of builds.
+            Self::Declared(DeclaredWork::Command {
+                is_repeatable: true, ..
+            }) => Access::Idempotent,
+            Self::Declared(DeclaredWork::Command { .. }) => Access::NonIdempotent,
             Self::Request(_) | Self::Schema | Self::Snapshot | Self::Collections => Access::Read,
         }
     }

@@ -68,6 +68,10 @@ impl Apis {
         self.registration_error.clone().map_or(Ok(()), Err)
     }
 
+    pub(crate) fn contains(&self, api: &ApiName) -> bool {
+        self.handlers.contains_key(api)
+    }
+
     pub(crate) fn call(
         &self,
         database: &Database,

@@ -13,6 +13,7 @@ use pliantdb_core::{
     Inbox, Message, Operation, Request, RequestId, Response, Schema, Step, StorageConnection, Subscriber,
     TopicPattern, run_steps_async,
 };
+use pliantdb_query::Additions;
 use tokio::sync::oneshot;
 
 use crate::database::Database;
@@ -176,11 +177,14 @@ impl AsyncDatabase {
     ) -> Result<Found, Error> {
         if self.0.router.is_none() {
             let (entry, store) = (self.0.entry()?, self.0.engine.store.as_ref());
-            if let Some(found) = self
+            if let Some(mut found) = self
                 .0
                 .engine
                 .read(|| reading::get_within_cached(store, entry, collection, id, max_bytes))?
             {
+                self.0
+                    .engine
+                    .present(self.0.name(), collection, found.document_mut())?;
                 return Ok(found);
             }
         }
@@ -211,8 +215,9 @@ impl AsyncDatabase {
         match request {
             Request::Get { collection, ids } => {
                 if let [id] = ids.as_slice()
-                    && let Some(found) = engine.get_cached(entry, &collection, id)?
+                    && let Some(mut found) = engine.get_cached(entry, &collection, id)?
                 {
+                    engine.present(self.0.name(), &collection, &mut found)?;
                     return Ok(Response::Documents(found.into_iter().collect()));
                 }
                 self.execute_blocking(Request::Get { collection, ids }).await
@@ -288,27 +293,54 @@ impl AsyncDatabase {
     }
 
     async fn write(&self, request: Request, id: Option<RequestId>) -> Result<Response, Error> {
-        // A transaction can have many changes, so clone it for retries only if its view entries can become stale.
-        if !self.0.engine.has_eager_views(self.0.name())? {
-            return self.submit(self.prepare(request, id).await?).await;
+        let mut retry = self.view_retry();
+        loop {
+            let (additions, outcome) = match self.prepare(request.clone(), id, &retry).await {
+                Ok((operation, additions)) => (additions, self.submit(operation).await),
+                Err(error) => (Additions::default(), Err(error)),
+            };
+            if let Some(result) = retry.settle_write(&additions, outcome).await {
+                return result;
+            }
         }
-        self.retry_while_building(|| async { self.submit(self.prepare(request.clone(), id).await?).await })
-            .await
     }
 
-    /// Validates a write and computes its view entries. The caller proposes the operation to the database's log.
+    /// Whether [`AsyncDatabase::prepare`] reads other documents, for which a shard needs a router.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn prepare_reads(&self, request: &Request, retry: &Retry<'_>) -> bool {
+        self.0
+            .engine
+            .prepare_reads(self.0.name(), request, retry.has_conflicted())
+    }
+
+    /// Validates a write and computes its view entries. The caller proposes the operation to the database's log, and passes the
+    /// outcome to [`Retry::settle_write`].
     ///
     /// # Errors
     /// As [`Database::operation`].
     #[doc(hidden)]
-    pub async fn prepare(&self, request: Request, id: Option<RequestId>) -> Result<Operation, Error> {
-        let (engine, name) = (&self.0.engine, self.0.name());
-        let operation = match &request {
-            Request::Transact(changes) if !is_small(changes) && engine.has_eager_views(name)? => {
-                let database = self.0.clone();
-                blocking(move || database.engine.operation(database.name(), request, id)).await
-            }
-            _ => engine.operation(name, request, id),
+    pub async fn prepare(
+        &self,
+        request: Request,
+        id: Option<RequestId>,
+        retry: &Retry<'_>,
+    ) -> Result<(Operation, Additions), Error> {
+        let (engine, name, has_conflicted) = (&self.0.engine, self.0.name(), retry.has_conflicted());
+        let is_large = matches!(&request, Request::Transact(changes) if !is_small(changes) && engine.has_eager_views(name)?);
+        let operation = if is_large || self.prepare_reads(&request, retry) {
+            self.run(move |database| {
+                database.engine.prepare(
+                    database.name(),
+                    request,
+                    id,
+                    database.router.as_deref(),
+                    has_conflicted,
+                )
+            })
+            .await
+        } else {
+            engine.prepare(name, request, id, None, false)
         };
         // The replica may have closed meanwhile, or the database may have been deleted and its name reused.
         self.0.entry()?;

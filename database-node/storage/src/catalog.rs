@@ -96,6 +96,18 @@ impl DatabaseMetadata {
             .find(|view| view.definition.collection == *collection && view.definition.name == *name)
     }
 
+    /// The views of the Rust schema.
+    pub(crate) fn rust_views(&self) -> impl Iterator<Item = &ViewRecord> {
+        self.views.iter().filter(|view| !view.is_declared())
+    }
+
+    /// The unfinished views of the declared schema.
+    pub(crate) fn declared_builds(&self) -> impl Iterator<Item = &ViewRecord> {
+        self.views
+            .iter()
+            .filter(|view| view.is_declared() && view.state == ViewState::Building)
+    }
+
     /// Returns the views of a collection that are updated with each write, except failed ones.
     pub fn eager_views(&self, collection: &CollectionName) -> impl Iterator<Item = &ViewRecord> {
         self.views.iter().filter(move |view| {
@@ -117,6 +129,13 @@ pub struct ViewRecord {
     pub state: ViewState,
     /// The previous version, which serves queries until this one is built.
     pub previous: Option<ViewId>,
+}
+
+impl ViewRecord {
+    /// Whether it belongs to the declared schema.
+    pub(crate) fn is_declared(&self) -> bool {
+        pliantdb_query::is_reserved(self.definition.name.as_str())
+    }
 }
 
 /// The build state of a view.

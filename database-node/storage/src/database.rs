@@ -27,7 +27,7 @@ use crate::views::delete_matching;
 #[derive(Clone)]
 pub struct Database {
     pub(crate) engine: Arc<Engine<StateStore>>,
-    apis: Arc<Apis>,
+    pub(crate) apis: Arc<Apis>,
     /// Keeps the owning storage open. `None` on a replica.
     owner: Option<Arc<Inner>>,
     name: DatabaseName,
@@ -150,12 +150,17 @@ impl Database {
     /// schema with another name, and any write error.
     pub fn define_schema<S: Schema>(&self) -> Result<(), Error> {
         self.entry()?;
-        if self.engine.define_schema::<S>(&self.name)?
-            && let Some(owner) = &self.owner
-        {
-            owner.wake_housekeeper();
+        if self.engine.define_schema::<S>(&self.name)? {
+            self.wake_housekeeper();
         }
         Ok(())
+    }
+
+    /// A replica's node polls for views to build instead.
+    pub(crate) fn wake_housekeeper(&self) {
+        if let Some(owner) = &self.owner {
+            owner.wake_housekeeper();
+        }
     }
 
     /// Registers the code of the schema `S` without writing anything. The code is used once the database has that
@@ -196,7 +201,7 @@ impl Database {
             return self.dispatch_locally(request, id);
         }
         match request {
-            Request::Call { api, body } => self.apis.call(self, &api, &body).map(Response::Called),
+            Request::Call { api, body } => self.call_api(&api, body).map(Response::Called),
             Request::DeleteMatching(query) => delete_matching(query, &|request, _| self.execute(request)),
             Request::Publish(message) => self
                 .engine
@@ -212,7 +217,7 @@ impl Database {
     fn dispatch_locally(&self, request: Request, id: Option<RequestId>) -> Result<Response, Error> {
         self.entry()?;
         match request {
-            Request::Call { api, body } => self.apis.call(self, &api, &body).map(Response::Called),
+            Request::Call { api, body } => self.call_api(&api, body).map(Response::Called),
             request => self.engine.execute(&self.name, request, id),
         }
     }
@@ -251,8 +256,21 @@ impl Database {
                 .and_then(|mut found| found.pop()));
         }
         let entry = self.entry()?;
+        let mut found = self
+            .engine
+            .read(|| reading::get(self.engine.store.as_ref(), entry, collection, id))?;
+        self.present(collection, &mut found)?;
+        Ok(found)
+    }
+
+    fn present<'d>(
+        &self,
+        collection: &CollectionName,
+        documents: impl IntoIterator<Item = &'d mut Document>,
+    ) -> Result<(), StorageError> {
         self.engine
-            .read(|| reading::get(self.engine.store.as_ref(), entry, collection, id))
+            .present(&self.name, collection, documents)
+            .map_err(storage_error)
     }
 
     /// Reads a document if its body has at most `max_bytes` bytes, and otherwise returns its size, so that the caller
@@ -270,8 +288,11 @@ impl Database {
             return Ok(Found::within(self.get(collection, id)?, max_bytes));
         }
         let entry = self.entry()?;
-        self.engine
-            .read(|| reading::get_within(self.engine.store.as_ref(), entry, collection, id, max_bytes))
+        let mut found = self
+            .engine
+            .read(|| reading::get_within(self.engine.store.as_ref(), entry, collection, id, max_bytes))?;
+        self.present(collection, found.document_mut())?;
+        Ok(found)
     }
 
     /// Reads the existing documents among `ids`, in that order, from one snapshot. Returns `None` if their bodies
@@ -293,7 +314,9 @@ impl Database {
         let snapshot = self
             .engine
             .read(|| Ok::<_, StorageError>(self.engine.store.snapshot()))?;
-        Ok(reading::get_all_at(&snapshot, entry, collection, ids, max_bytes)?)
+        let mut found = reading::get_all_at(&snapshot, entry, collection, ids, max_bytes)?;
+        self.present(collection, found.iter_mut().flatten())?;
+        Ok(found)
     }
 
     /// Reads one page of a collection in id order.
@@ -315,7 +338,9 @@ impl Database {
         let snapshot = self
             .engine
             .read(|| Ok::<_, StorageError>(self.engine.store.snapshot()))?;
-        reading::list(&snapshot, self.engine.scope.extent(entry), collection, listing)
+        let mut page = reading::list(&snapshot, self.engine.scope.extent(entry), collection, listing)?;
+        self.present(collection, &mut page.documents)?;
+        Ok(page)
     }
 
     /// The names of the collections that hold at least one document, in order.

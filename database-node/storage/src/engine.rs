@@ -11,14 +11,18 @@ use pliantdb_core::{
     ViewDefinition, ViewPolicy, WriteAction,
 };
 
+use pliantdb_query::{Additions, RawDocument};
+
 use crate::broker::Broker;
 use crate::catalog::{DatabaseEntry, DatabaseState, SharedCatalog, ViewState};
+use crate::declared::{self, DeclaredSchemas};
 use crate::error::StorageError;
 use crate::extent::Extent;
 use crate::log_clock::LogClock;
 use crate::machine::Scope;
 use crate::progress::Progress;
 use crate::proposer::{Done, LocalWriter, Proposer};
+use crate::retry::Retry;
 use crate::schemas::Schemas;
 use crate::shard::Monitor;
 use crate::store::{Batch, OrderedStore};
@@ -44,6 +48,7 @@ pub(crate) struct Engine<S> {
     pub(crate) broker: Broker,
     pub(crate) views: ViewRuntimes,
     pub(crate) schemas: Schemas,
+    pub(crate) declared: Arc<DeclaredSchemas>,
 }
 
 /// The components that an engine is built from.
@@ -82,6 +87,7 @@ impl<S: OrderedStore> Engine<S> {
             broker: Broker::default(),
             views: ViewRuntimes::default(),
             schemas: Schemas::default(),
+            declared: Arc::default(),
         }
     }
 
@@ -203,6 +209,7 @@ impl<S: OrderedStore> Engine<S> {
         self.broker.close(Some(entry.id));
         self.views.forget(entry.id);
         self.schemas.forget(entry.id);
+        self.declared.forget(entry.id);
         Ok(())
     }
 
@@ -216,6 +223,15 @@ impl<S: OrderedStore> Engine<S> {
         let state = self.state(name)?;
         let before = self.schemas.versions(state.entry.id);
         let views: Vec<_> = schematic.views().map(|view| view.definition().clone()).collect();
+        if let Some(view) = views
+            .iter()
+            .find(|view| pliantdb_query::is_reserved(view.name.as_str()))
+        {
+            return Err(Error::Invalid(format!(
+                "the view name {} is reserved for declared schemas; rename the view",
+                view.name
+            )));
+        }
         // A failed view is retried once per process.
         let retry_failed_views = !before.was_opened();
         let is_known = |view: &ViewDefinition| {
@@ -226,7 +242,7 @@ impl<S: OrderedStore> Engine<S> {
             })
         };
         let is_current = state.makeup.schema.as_ref() == Some(&schema)
-            && views.len() == state.makeup.views.len()
+            && views.len() == state.makeup.rust_views().count()
             && views.iter().all(is_known);
         // Register first, so that no reader sees the views without their code.
         let schematic = Arc::new(schematic);
@@ -267,8 +283,7 @@ impl<S: OrderedStore> Engine<S> {
         Ok(metadata.schema.clone().map(|name| SchemaOffer {
             name,
             views: metadata
-                .views
-                .iter()
+                .rust_views()
                 .map(|view| view.definition.clone())
                 .collect(),
         }))
@@ -283,13 +298,17 @@ impl<S: OrderedStore> Engine<S> {
     ) -> Result<Response, Error> {
         match request {
             Request::Transact(_) | Request::ChangeKey { .. } => {
-                // Bodies can be large, so clone the request for retries only if its view entries can become stale.
-                if !self.has_eager_views(name)? {
-                    return into_response(self.propose(self.operation(name, request, id)?));
+                let mut retry = Retry::new(&self.progress, name);
+                loop {
+                    let (additions, outcome) =
+                        match self.prepare(name, request.clone(), id, None, retry.has_conflicted()) {
+                            Ok((operation, additions)) => (additions, into_response(self.propose(operation))),
+                            Err(error) => (Additions::default(), Err(error)),
+                        };
+                    if let Some(result) = retry.settle_write_blocking(&additions, outcome) {
+                        return result;
+                    }
                 }
-                self.retry_while_building(name, || {
-                    into_response(self.propose(self.operation(name, request.clone(), id)?))
-                })
             }
             Request::Query { .. }
             | Request::Reduce(_)
@@ -332,7 +351,13 @@ impl<S: OrderedStore> Engine<S> {
                 }
             }),
             Request::Publish(message) => Ok(Response::Count(self.publish(name, message)?)),
-            request => self.read(|| self.handle_read_unchecked(name, request)),
+            request => {
+                let mut response = self.read(|| self.handle_read_unchecked(name, request))?;
+                if let Some((collection, documents)) = declared::documents_of(request, &mut response) {
+                    self.present(name, collection, documents)?;
+                }
+                Ok(response)
+            }
         }
     }
 
@@ -491,24 +516,23 @@ impl<S: OrderedStore> Engine<S> {
         )
     }
 
-    /// Calls [`operation`] with the database's current state and schema.
+    /// Like [`Engine::prepare`], for a caller that does not retry.
     pub(crate) fn operation(
         &self,
         name: &DatabaseName,
         request: Request,
         id: Option<RequestId>,
     ) -> Result<Operation, Error> {
-        let (state, schematic) = self.state_and_schematic(name)?;
-        operation(name, &state, &schematic, request, id)
+        Ok(self.prepare(name, request, id, None, false)?.0)
     }
 }
 
-/// Converts a write request into an operation, which is deduplicated if it has an id. `schematic` is the database's
-/// current schema.
+/// Converts a write request into an operation, which is deduplicated if it has an id. `schemas` are the database's
+/// current Rust schema and declared schema.
 pub(crate) fn operation(
     name: &DatabaseName,
     state: &DatabaseState,
-    schematic: &Schematic,
+    schemas: (&Schematic, Option<&pliantdb_query::Schema>),
     request: Request,
     id: Option<RequestId>,
 ) -> Result<Operation, Error> {
@@ -521,7 +545,7 @@ pub(crate) fn operation(
             }
             let change = |(number, change)| {
                 let generated = id.map(|id| id.document_id(number));
-                document_change(state, schematic, change, generated)
+                document_change(state, schemas, change, generated)
             };
             let changes = (0..).zip(changes).map(change);
             WriteAction::Transact(changes.collect::<Result<_, _>>()?)
@@ -563,7 +587,7 @@ pub fn into_response(outcome: Result<Outcome, StorageError>) -> Result<Response,
 /// lookup.
 fn document_change(
     state: &DatabaseState,
-    schematic: &Schematic,
+    (schematic, declared): (&Schematic, Option<&pliantdb_query::Schema>),
     change: Change,
     generated: Option<DocumentId>,
 ) -> Result<DocumentChange, Error> {
@@ -625,6 +649,28 @@ fn document_change(
                 entries,
             });
         }
+    }
+    let declared_views = || {
+        state
+            .makeup
+            .eager_views(&collection)
+            .filter(|view| view.is_declared())
+    };
+    if let Some(schema) = declared.filter(|_| declared_views().next().is_some()) {
+        // It is stored with a later revision than any schema change.
+        let stored = RawDocument {
+            revision: Revision::at(Timestamp::from_bits(u64::MAX)),
+            ..(&document).into()
+        };
+        let entries = schema.entries(
+            &collection,
+            stored,
+            declared_views().map(|view| &view.definition.name),
+        );
+        emitted.extend(declared_views().zip(entries).map(|(view, entries)| Emitted {
+            view: view.id,
+            entries,
+        }));
     }
     let body = document.body;
     Ok(DocumentChange {

@@ -20,6 +20,8 @@ use crate::values;
 
 /// Interval between scans for expired values.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
+/// Interval between the steps of a throttled conversion, and between attempts at a declared index.
+const BUILD_INTERVAL: Duration = Duration::from_millis(250);
 /// Interval between purges of old request ids.
 const REQUEST_PURGE_INTERVAL: Duration = Duration::from_secs(60);
 /// The change log is trimmed this many times per retention period, which sets the retention's granularity.
@@ -90,7 +92,15 @@ fn run<S: OrderedStore>(
     let (mut expired, mut trimmed, mut purged) = (Instant::now(), Instant::now(), Instant::now());
     while keep_running() {
         engine.build_views(&keep_running);
-        match wakeups.recv_timeout(interval) {
+        let is_busy = engine
+            .databases()
+            .iter()
+            .any(|(_, state)| state.makeup.declared_builds().next().is_some());
+        match wakeups.recv_timeout(if is_busy {
+            interval.min(BUILD_INTERVAL)
+        } else {
+            interval
+        }) {
             Ok(()) | Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return,
         }

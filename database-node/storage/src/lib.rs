@@ -59,6 +59,7 @@ mod broker;
 mod catalog;
 pub mod check;
 pub mod database;
+mod declared;
 mod directory;
 mod disk_space;
 pub mod dump;
@@ -115,19 +116,22 @@ pub use pliantdb_core::{
     APPLY_VERSION, Api, ApiName, Body, Change, ChangeAction, ChangeKind, ChangeOutcome, ChangedDocument,
     ChangesPage, Clock, Collection, CollectionName, CollectionSchema, Collections, Command,
     CommittedTransaction, Connection, DEDUPLICATION_WINDOW, DatabaseName, Document, DocumentAction,
-    DocumentChange, DocumentId, Documents, Emit, Emitted, Error, Expiry, FeedCursor, FeedStart, Freshness,
-    Group, GroupId, GroupOf, Id, IndexedDocument, InvalidBody, InvalidDocumentId, InvalidFeedCursor,
-    InvalidKey, InvalidKeyName, InvalidName, InvalidRequestId, InvalidRevision, InvalidSchema,
-    InvalidSlotCount, InvalidTopic, Key, KeyAction, KeyCondition, KeyList, KeyListing, KeyName, KeyOutcome,
-    KeyPage, KeySelection, KeyStatus, KeyValue, List, Listing, MAX_NESTING, Map, Message, Named,
-    NamespaceName, Number, Operation, Order, Outcome, Page, Precondition, Query, RawRow, Reduce, ReduceFn,
-    Rejection, Request, RequestId, Response, Revision, Row, RowCursor, RowOf, RowWithDocument, Rows, Schema,
-    SchemaName, Schematic, Slot, SlotCount, Step, StorageConnection, StorageOutput, Stored, Subscriber,
-    TakeSnapshot, Timestamp, Topic, TopicPattern, Transaction, TypedDocument, View, ViewDefinition,
-    ViewEntry, ViewId, ViewName, ViewPolicy, ViewQuery, ViewSchema, ViewStatus, Views, WriteAction,
+    DocumentChange, DocumentId, Documents, Emit, Emitted, EndpointPage, Error, Expiry, FeedCursor, FeedStart,
+    Freshness, Group, GroupId, GroupOf, Id, IndexedDocument, InvalidBody, InvalidDocumentId,
+    InvalidFeedCursor, InvalidKey, InvalidKeyName, InvalidName, InvalidRequestId, InvalidRevision,
+    InvalidSchema, InvalidSlotCount, InvalidTopic, Key, KeyAction, KeyCondition, KeyList, KeyListing,
+    KeyName, KeyOutcome, KeyPage, KeySelection, KeyStatus, KeyValue, List, Listing, MAX_NESTING, Map,
+    Message, Named, NamespaceName, Number, Operation, Order, Outcome, Page, Precondition, Query, RawRow,
+    Reduce, ReduceFn, Rejection, Request, RequestId, Response, Revision, Row, RowCursor, RowOf,
+    RowWithDocument, Rows, Schema, SchemaName, Schematic, Slot, SlotCount, Step, StorageConnection,
+    StorageOutput, Stored, Subscriber, TakeSnapshot, Timestamp, Topic, TopicPattern, Transaction,
+    TypedDocument, View, ViewDefinition, ViewEntry, ViewId, ViewName, ViewPolicy, ViewQuery, ViewSchema,
+    ViewStatus, Views, WriteAction,
 };
 #[doc(hidden)]
 pub use pliantdb_core::{Answer, REQUEST_MEMORY};
+/// Declared schemas: see [`Database::apply_schema`].
+pub use pliantdb_query as query;
 pub use proposer::{Done, Proposer};
 pub use reading::Found;
 pub use snapshot::{AsyncDatabaseSnapshot, DatabaseSnapshot};

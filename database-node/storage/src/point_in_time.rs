@@ -7,6 +7,7 @@ use pliantdb_core::{
 };
 
 use crate::catalog::{DatabaseId, DatabaseState};
+use crate::declared::{self, DeclaredSchemas};
 use crate::engine::Engine;
 use crate::error::StorageError;
 use crate::extent::Extent;
@@ -22,6 +23,7 @@ pub(crate) struct PointInTime {
     pub(crate) state: DatabaseState,
     pub(crate) extent: Extent,
     pub(crate) views: ViewsAt,
+    pub(crate) declared: Option<Arc<pliantdb_query::Schema>>,
     /// The last durable command in the snapshot.
     synced: Timestamp,
     /// The time that decides expiry, in milliseconds since the Unix epoch.
@@ -31,6 +33,7 @@ pub(crate) struct PointInTime {
 /// Engine state captured together with a snapshot.
 pub(crate) struct CapturedState {
     pub(crate) known: Arc<SchemaVersions>,
+    pub(crate) declared: Arc<DeclaredSchemas>,
     pub(crate) synced: Timestamp,
     pub(crate) now_ms: u64,
     pub(crate) scope: Scope,
@@ -49,6 +52,7 @@ impl<S: OrderedStore> Engine<S> {
         let captured = CapturedState {
             // Read last, so that the snapshot's schema is among the registered versions.
             known: self.schemas.versions(database),
+            declared: Arc::clone(&self.declared),
             synced,
             now_ms,
             scope: self.scope,
@@ -64,7 +68,7 @@ impl<S: OrderedStore> Engine<S> {
     ) -> Result<Response, Error> {
         let database = self.entry(name)?.id;
         let (snapshot, captured) = self.take_snapshot(database, || self.store.snapshot())?;
-        PointInTime::new(&snapshot, name, database, captured)?.handle_read(&snapshot, request)
+        PointInTime::new(&snapshot, name, database, captured)?.read_stored(&snapshot, request)
     }
 }
 
@@ -96,6 +100,9 @@ impl PointInTime {
         Ok(Self {
             name: name.clone(),
             extent: scope.extent(entry),
+            declared: captured
+                .declared
+                .get(&SnapshotReader(snapshot), &state, scope.extent(entry))?,
             views: ViewsAt::new(
                 scope,
                 state.clone(),
@@ -117,11 +124,26 @@ impl PointInTime {
         max_bytes: usize,
     ) -> Result<Option<Vec<Document>>, Error> {
         let found = reading::get_all_at(snapshot, self.state.entry, collection, ids, max_bytes);
-        Ok(found.map_err(StorageError::from)?)
+        let mut found = found.map_err(StorageError::from)?;
+        declared::present(self.declared.as_deref(), collection, found.iter_mut().flatten());
+        Ok(found)
     }
 
     /// Serves a read request. `snapshot` must be the snapshot that this was created from.
     pub(crate) fn handle_read(&self, snapshot: &impl Snapshot, request: &Request) -> Result<Response, Error> {
+        let mut response = self.read_stored(snapshot, request)?;
+        self.present(request, &mut response);
+        Ok(response)
+    }
+
+    /// Converts the documents of a response to the declared schema's current version.
+    pub(crate) fn present(&self, request: &Request, response: &mut Response) {
+        if let Some((collection, documents)) = declared::documents_of(request, response) {
+            declared::present(self.declared.as_deref(), collection, documents);
+        }
+    }
+
+    fn read_stored(&self, snapshot: &impl Snapshot, request: &Request) -> Result<Response, Error> {
         let entry = self.state.entry;
         let read_only = |operation: &str| Err(Error::ReadOnlySnapshot(operation.to_owned()));
         let response = match request {

@@ -4,7 +4,8 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pliantdb_core::{DatabaseName, Error, Rejection};
+use pliantdb_core::{DatabaseName, Error, Rejection, Response};
+use pliantdb_query::{Additions, Conclusion};
 
 use crate::engine::Engine;
 use crate::progress::{Progress, Watch};
@@ -13,12 +14,17 @@ use crate::store::OrderedStore;
 /// Maximum wait for a view build between attempts.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The retry policy for transient rejections. It retries once if the schema changed after a write's view entries were
-/// computed, and indefinitely while a view is being built.
+const MAX_SCHEMA_CHANGES: u32 = 8;
+/// Each conflict means that another write succeeded.
+const MAX_CONFLICTS: u32 = 256;
+
+/// The retry policy for transient rejections. It retries a few times if the schema changed after a write was
+/// prepared or a related document did, and indefinitely while a view is being built.
 pub struct Retry<'p> {
     progress: &'p Arc<Progress>,
     name: &'p DatabaseName,
-    retried_schema_change: bool,
+    schema_changes: u32,
+    conflicts: u32,
     watch: Option<Watch>,
 }
 
@@ -27,7 +33,8 @@ impl<'p> Retry<'p> {
         Self {
             progress,
             name,
-            retried_schema_change: false,
+            schema_changes: 0,
+            conflicts: 0,
             watch: None,
         }
     }
@@ -42,12 +49,64 @@ impl<'p> Retry<'p> {
         None
     }
 
+    /// Whether a change that the declared schema added to the write has failed.
+    #[must_use]
+    pub fn has_conflicted(&self) -> bool {
+        self.conflicts > 0
+    }
+
+    /// Like [`Retry::settle`], for a write that was prepared with `additions`.
+    pub async fn settle_write(
+        &mut self,
+        additions: &Additions,
+        outcome: Result<Response, Error>,
+    ) -> Option<Result<Response, Error>> {
+        let outcome = self.conclude(additions, outcome)?;
+        self.settle(outcome).await
+    }
+
+    pub(crate) fn settle_write_blocking(
+        &mut self,
+        additions: &Additions,
+        outcome: Result<Response, Error>,
+    ) -> Option<Result<Response, Error>> {
+        let outcome = self.conclude(additions, outcome)?;
+        self.settle_blocking(outcome)
+    }
+
+    fn settle_blocking<T>(&mut self, outcome: Result<T, Error>) -> Option<Result<T, Error>> {
+        match self.after(outcome) {
+            ControlFlow::Break(done) => return Some(done),
+            ControlFlow::Continue(Some(watch)) => {
+                watch.wait(POLL_INTERVAL);
+            }
+            ControlFlow::Continue(None) => {}
+        }
+        None
+    }
+
+    fn conclude(
+        &mut self,
+        additions: &Additions,
+        outcome: Result<Response, Error>,
+    ) -> Option<Result<Response, Error>> {
+        match additions.conclude(outcome) {
+            Conclusion::Done(result) => Some(result),
+            Conclusion::Conflict => {
+                self.conflicts += 1;
+                (self.conflicts > MAX_CONFLICTS).then_some(Err(Error::Busy))
+            }
+        }
+    }
+
     /// Decides what follows an attempt: return its result, retry immediately, or retry after waiting on the returned
     /// watch.
     fn after<T>(&mut self, outcome: Result<T, Error>) -> ControlFlow<Result<T, Error>, Option<&mut Watch>> {
         match &outcome {
-            Err(Error::Rejected(Rejection::SchemaMoved { .. })) if !self.retried_schema_change => {
-                self.retried_schema_change = true;
+            Err(Error::Rejected(Rejection::SchemaMoved { .. }))
+                if self.schema_changes < MAX_SCHEMA_CHANGES =>
+            {
+                self.schema_changes += 1;
                 ControlFlow::Continue(None)
             }
             Err(Error::Rejected(Rejection::ViewBuilding { .. })) if self.progress.is_closed() => {
@@ -76,12 +135,8 @@ impl<S: OrderedStore> Engine<S> {
     ) -> Result<T, Error> {
         let mut retry = Retry::new(&self.progress, name);
         loop {
-            match retry.after(attempt()) {
-                ControlFlow::Break(done) => return done,
-                ControlFlow::Continue(None) => {}
-                ControlFlow::Continue(Some(watch)) => {
-                    watch.wait(POLL_INTERVAL);
-                }
+            if let Some(done) = retry.settle_blocking(attempt()) {
+                return done;
             }
         }
     }

@@ -120,7 +120,9 @@ fn matches_database(version: &Schematic, metadata: &DatabaseMetadata) -> bool {
         let record = metadata.view(&definition.collection, &definition.name);
         record.is_some_and(|record| record.definition == *definition)
     };
-    version.name() == metadata.schema.as_ref() && version.views().all(has) && count == metadata.views.len()
+    version.name() == metadata.schema.as_ref()
+        && version.views().all(has)
+        && count == metadata.rust_views().count()
 }
 
 /// Whether two versions have the same name and views, ignoring order.

@@ -106,14 +106,19 @@ pub(super) fn describe(old: Option<&Schema>, new: &Schema, status: &Status) -> V
             .filter(|path| !after.contains_key(*path))
             .map(|path| format!("remove {path}")),
     );
-    let failed = status
+    let all = status
         .indexes
         .iter()
-        .filter(|index| index.state == ViewState::Failed);
-    let kept = failed
-        .map(|index| format!("collections.{} {}", index.collection, index.name))
-        .filter(|path| after.contains_key(path));
-    changes.extend(kept.map(|path| format!("rebuild {path}")));
+        .chain(&status.checks)
+        .chain(&status.conversions);
+    let failed = all
+        .filter(|progress| progress.state == ViewState::Failed)
+        .map(|progress| format!("collections.{} {}", progress.collection, progress.name));
+    changes.extend(
+        failed
+            .filter(|path| after.contains_key(path) || !before.contains_key(path))
+            .map(|path| format!("rebuild {path}")),
+    );
     if let Some((before, after)) = old
         .and_then(|old| old.record.conversion.as_ref())
         .zip(new.record.conversion.as_ref())

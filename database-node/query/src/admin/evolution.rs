@@ -82,7 +82,8 @@ pub(super) fn apply(
             .as_ref()
             .is_some_and(|migration| migration.confirmed);
         record.next = Some(next_version(&record.current, definition)?);
-        return if is_confirmed {
+        // After a failure, this apply only starts the builds again.
+        return if is_confirmed && status.state != State::Failed {
             confirm(record, status)
         } else {
             Ok(record)

@@ -14,7 +14,7 @@ mod status;
 
 use std::sync::Arc;
 
-use pliantdb_core::{Body, CollectionName, Error, Request, Response};
+use pliantdb_core::{Body, CollectionName, Error, Rejection, Request, Response};
 use serde::{Deserialize, Serialize};
 
 pub use self::report::{Check, InvalidDocument, Report, Sample};
@@ -142,8 +142,9 @@ pub fn change(host: &dyn Host, command: &Command) -> Result<Report, Failure> {
 fn retry_if_moved<T>(attempt: impl Fn() -> Result<T, Failure>) -> Result<T, Failure> {
     for _ in 0..8 {
         match attempt() {
-            Err(Failure::Database(error))
-                if error == Schema::moved() || matches!(error, Error::UnknownView { .. }) => {}
+            Err(Failure::Database(
+                Error::Rejected(Rejection::SchemaMoved { .. }) | Error::UnknownView { .. },
+            )) => {}
             result => return result,
         }
     }

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use pliantdb_core::access::{KeyHash, KeyOwner, Need, Permission, Permissions, needed};
+use pliantdb_core::access::{KeyHash, KeyOwner, Need, Permission, Permissions, administrator, needed};
 use pliantdb_core::protocol::{Secret, ServerRequest, WhoAmI};
 use pliantdb_core::sync::RwLock;
 use pliantdb_core::{ApiKeyName, Error, UserName};
@@ -137,7 +137,7 @@ impl Caller {
         cached.permissions.clone()
     }
 
-    fn deny(&self, missing: &Need<'_>) -> Error {
+    pub(crate) fn deny(&self, missing: &Need<'_>) -> Error {
         let database = match missing {
             Need::Any(database) => Some(*database),
             Need::Action(_, resource) => resource.database(),
@@ -190,6 +190,52 @@ impl Caller {
             | VerifiedCredential::Token(_)
             | VerifiedCredential::Jwt { .. } => None,
         }
+    }
+
+    /// Whether authentication is on and the caller sent no credentials.
+    pub(crate) fn is_anonymous(&self) -> bool {
+        matches!(self.0.credential, VerifiedCredential::Anonymous)
+    }
+
+    /// The caller as row rules see it. Fails if its credentials are no longer valid.
+    pub(crate) fn endpoint_user(&self) -> Result<pliantdb_query::User, Error> {
+        if !self.is_anonymous() {
+            self.check_authenticated()?;
+        }
+        let (_, accounts) = self.access().accounts();
+        let of_user = |name: &UserName| {
+            (
+                Some(name.to_string()),
+                accounts
+                    .user(name)
+                    .into_iter()
+                    .flat_map(|user| user.roles.iter().cloned())
+                    .collect(),
+            )
+        };
+        let mut claims = serde_json::Map::new();
+        let (id, roles) = match &self.0.credential {
+            VerifiedCredential::Anonymous => (None, Vec::new()),
+            VerifiedCredential::Open | VerifiedCredential::Token(_) => (None, vec![administrator()]),
+            VerifiedCredential::User { user, .. } => of_user(user),
+            VerifiedCredential::ApiKey { name, .. } => match accounts.key(name).map(|key| &key.owner) {
+                Some(KeyOwner::User(user)) => of_user(user),
+                Some(KeyOwner::Roles(roles)) => {
+                    (Some(format!("key:{name}")), roles.iter().cloned().collect())
+                }
+                None => (None, Vec::new()),
+            },
+            VerifiedCredential::Jwt { claims: jwt } => {
+                claims.clone_from(&jwt.others);
+                (Some(jwt.sub.clone()).filter(|sub| !sub.is_empty()), jwt.roles())
+            }
+        };
+        Ok(pliantdb_query::User {
+            id,
+            roles,
+            anonymous: self.is_anonymous(),
+            claims,
+        })
     }
 
     pub(crate) fn who_am_i(&self) -> Result<WhoAmI, Error> {

@@ -31,6 +31,9 @@ pub(super) struct Claims {
     exp: f64,
     #[serde(default)]
     roles: Vec<String>,
+    /// For row rules.
+    #[serde(flatten)]
+    pub(super) others: serde_json::Map<String, serde_json::Value>,
 }
 
 impl Claims {

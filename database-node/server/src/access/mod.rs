@@ -260,6 +260,13 @@ impl Access {
         self.0.first_user.lock().await
     }
 
+    /// A caller without credentials, even if the role `anonymous` permits nothing. An endpoint can still admit it.
+    pub(crate) fn unauthenticated_caller(&self, peer: SocketAddr) -> Caller {
+        self.anonymous_caller(peer).unwrap_or_else(|_| {
+            Caller::new(self, peer, "anonymous".to_owned(), VerifiedCredential::Anonymous)
+        })
+    }
+
     fn anonymous_caller(&self, peer: SocketAddr) -> Result<Caller, Error> {
         if self.is_open() {
             return self.admit("everybody".to_owned(), VerifiedCredential::Open, peer);

@@ -77,7 +77,9 @@ fn run(cluster: &Weak<ClusterNode>, retention: Duration) {
                 continue;
             }
             // Check leadership per database, because the previous ones may have taken a while.
-            if (is_due || database.has_views_to_build().unwrap_or(false)) && cluster.leads(group.id) {
+            if (is_due || database.has_declared_builds() || database.has_views_to_build().unwrap_or(false))
+                && cluster.leads(group.id)
+            {
                 // If leadership changes midway, the new leader continues the work.
                 if can_upgrade && let Err(error) = cluster.schemas.upgrade(database) {
                     tracing::debug!(group = %group.id, %error, "Schema upgrade failed; retrying later");

@@ -20,7 +20,7 @@ use crate::executor::{MAX_PAGE_BYTES, read_snapshot, too_large};
 
 use crate::patch::Patch;
 use crate::router::{self, ClusterSnapshot, RemoteSnapshot};
-use crate::work::{Output, RequestOptions, Served, Work};
+use crate::work::{DeclaredWork, Output, RequestOptions, Served, Work};
 
 /// The served databases. Clones share state.
 #[derive(Clone)]
@@ -127,6 +127,33 @@ impl Databases {
     ) -> Result<(Response, Option<Position>), Error> {
         let (output, position) = self.execute(database, Work::Request(request), options).await?;
         Ok((output.into_response()?, position))
+    }
+
+    /// Whether every node supports declared schemas.
+    pub(crate) fn supports_declared(&self) -> Result<bool, Error> {
+        const APPLY_VERSION: u16 = 4;
+        self.cluster_node().map_or(Ok(true), |node| {
+            Ok(node.router.catalog()?.meta.apply_version() >= APPLY_VERSION)
+        })
+    }
+
+    pub(crate) async fn declared(
+        &self,
+        database: &DatabaseHandle,
+        work: DeclaredWork,
+        consistency: Consistency,
+    ) -> Result<(Response, Option<Position>), Error> {
+        let (output, position) = self
+            .execute(database, Work::Declared(work), RequestOptions::read(consistency))
+            .await?;
+        Ok((output.into_response()?, position))
+    }
+
+    pub(crate) async fn shard_count(&self, database: &DatabaseHandle) -> Result<usize, Error> {
+        match self {
+            Self::Standalone(_) => Ok(1),
+            Self::Clustered(node) => Ok(node.find(database).await?.groups().count()),
+        }
     }
 
     /// Applies a patch, at most once if it has an id.

@@ -1,19 +1,23 @@
 //! `Authorization: Bearer TOKEN`, or `Basic` with a user's name and password.
 
 use axum::extract::{Request, State};
-use axum::http::HeaderMap;
 use axum::http::header::AUTHORIZATION;
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, HeaderValue};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use pliantdb_core::Error;
+use percent_encoding::percent_decode_str;
 use pliantdb_core::access::{Action, Need, Resource};
 use pliantdb_core::protocol::{Credentials, Secret};
+use pliantdb_core::{DatabaseName, Error};
 
 use super::Problem;
 use crate::access::{Access, Caller};
 use crate::connections::Peer;
+
+pub(super) const CHALLENGE: &str = "Bearer realm=\"pliantdb\"";
 
 /// Authenticates a request and attaches the [`Caller`] as an extension.
 pub(super) async fn authenticate(State(access): State<Access>, request: Request, next: Next) -> Response {
@@ -36,10 +40,60 @@ pub(super) async fn caller(access: &Access, headers: &HeaderMap, peer: Peer) -> 
     access.authenticate(credentials.as_ref(), peer.0).await.map_err(|error| match error {
   Error::Unauthenticated(_) if credentials.is_none() => Problem::unauthorized(
    "authentication is required: send the header \"Authorization: Bearer TOKEN\", or Basic credentials",
-   "Bearer realm=\"pliantdb\"",
+   CHALLENGE,
   ),
   error => error.into(),
  })
+}
+
+/// Like [`caller`], but a request without credentials is not refused.
+pub(super) async fn caller_or_anonymous(access: &Access, parts: &Parts) -> Result<Caller, Problem> {
+    let peer = parts.extensions.get::<Peer>().map_or(Peer::UNKNOWN, |peer| *peer);
+    if parts.headers.contains_key(AUTHORIZATION) {
+        caller(access, &parts.headers, peer).await
+    } else {
+        Ok(access.unauthenticated_caller(peer.0))
+    }
+}
+
+/// The database, if the path is that of an event stream.
+pub(super) fn stream_database(path: &str) -> Option<DatabaseName> {
+    let (database, route) = path.strip_prefix("/v1/")?.split_once('/')?;
+    matches!(route, "_changes" | "_subscribe").then(|| database.parse().ok())?
+}
+
+/// A browser's `EventSource` cannot set headers, so an event stream also takes its token from the query parameter
+/// `access_token` (RFC 6750). This moves it to the header, so that no error or log can repeat it.
+pub(super) fn move_stream_token(mut request: Request) -> Request {
+    let (path, query) = (request.uri().path(), request.uri().query().unwrap_or_default());
+    let (tokens, others): (Vec<_>, Vec<_>) = match stream_database(path) {
+        Some(_) => query
+            .split('&')
+            .partition(|parameter| parameter.starts_with("access_token=")),
+        None => return request,
+    };
+    let values = tokens.iter().filter_map(|parameter| parameter.split_once('='));
+    let headers: Vec<_> = values
+        .filter_map(|(_, token)| {
+            HeaderValue::try_from(format!(
+                "Bearer {}",
+                percent_decode_str(token).decode_utf8_lossy()
+            ))
+            .ok()
+        })
+        .collect();
+    if let (false, Ok(uri)) = (
+        tokens.is_empty(),
+        format!("{path}?{}", others.join("&"))
+            .trim_end_matches('?')
+            .parse(),
+    ) {
+        *request.uri_mut() = uri;
+        for header in headers {
+            request.headers_mut().append(AUTHORIZATION, header);
+        }
+    }
+    request
 }
 
 /// Requires the permission to monitor. Must run after [`authenticate`].

@@ -30,6 +30,44 @@ pub(super) async fn reserve(app: &App, bytes: usize, copies: usize) -> Result<Re
 /// Reads a body and validates it as one JSON value. Memory is reserved before reading.
 pub(super) async fn document(app: &App, request: Request) -> Result<(Body, Reserved), Problem> {
     let (bytes, reserved) = bytes(app, request).await?;
+    parse(bytes, reserved).await
+}
+
+/// Like [`document`], but the body may be empty.
+pub(super) async fn optional_document(
+    app: &App,
+    request: Request,
+) -> Result<Option<(Body, Reserved)>, Problem> {
+    let (bytes, reserved) = bytes(app, request).await?;
+    if bytes.is_empty() {
+        Ok(None)
+    } else {
+        parse(bytes, reserved).await.map(Some)
+    }
+}
+
+/// Reads YAML, or JSON, which is a subset of it.
+pub(super) async fn yaml(app: &App, mut request: Request) -> Result<(String, Reserved), Problem> {
+    match media_type(request.headers()) {
+        Some(name) if name.ends_with("yaml") => drop(request.headers_mut().remove(CONTENT_TYPE)),
+        Some(name) if !name.ends_with("json") => {
+            return Err(Problem::unsupported_media_type(
+                "Content-Type",
+                &name,
+                "send Content-Type: application/yaml",
+            ));
+        }
+        _ => {}
+    }
+    let (bytes, reserved) = bytes(app, request).await?;
+    Ok((
+        String::from_utf8(bytes)
+            .map_err(|_| Problem::invalid("body", "", "the schema is not UTF-8; save it in that encoding"))?,
+        reserved,
+    ))
+}
+
+async fn parse(bytes: Vec<u8>, reserved: Reserved) -> Result<(Body, Reserved), Problem> {
     // Validating a large body would block a runtime thread for too long.
     let body = if bytes.len() <= SMALL {
         Body::parse(bytes)

@@ -92,10 +92,7 @@ pub(super) async fn describe(exchange: Exchange) -> Result<Response, Problem> {
         .into_iter()
         .map(|(name, views)| json!({ "name": name, "views": views }))
         .collect();
-    let shards = match exchange.app.databases.cluster_node() {
-        Some(node) => node.find(&database).await?.groups().count(),
-        None => 1,
-    };
+    let shards = exchange.app.databases.shard_count(&database).await?;
     let mut description = json!({
         "name": database.name,
         "number": database.number,

@@ -21,7 +21,7 @@ use super::parameters::parse;
 use super::{Problem, body, conditions, consistency};
 use crate::access::Caller;
 use crate::app::App;
-use crate::dispatch::{Outcome, Write};
+use crate::dispatch::{Called, EndpointRequest, NotCalled, Outcome, Write};
 use crate::idempotency::{IdempotencyKey, key_reused};
 use crate::metrics::{self, OperationTracker, Protocol};
 use crate::patch::Patch;
@@ -295,6 +295,34 @@ impl Exchange {
             tracker.observe(dispatcher.dispatch_with_memory(&self.caller, command, self.options(), memory));
         match tokio::time::timeout(self.app.request_timeout, execution).await {
             Ok(outcome) => response(self.finish(outcome?)),
+            Err(_) => Err(Problem::unknown_outcome()),
+        }
+    }
+
+    /// Calls a declared endpoint, at the request's consistency.
+    pub(super) async fn call_endpoint(
+        &self,
+        request: EndpointRequest,
+    ) -> Result<Result<Called, NotCalled>, Problem> {
+        self.refuse_key()?;
+        let (tracker, request) = (
+            self.track("endpoint"),
+            EndpointRequest {
+                consistency: self.consistency,
+                ..request
+            },
+        );
+        let calling = tracker.observe(async {
+            match self.app.dispatcher().call_endpoint(&self.caller, &request).await {
+                Err(NotCalled::Failed(error)) => Err(error),
+                result => Ok(result),
+            }
+        });
+        match tokio::time::timeout(self.app.request_timeout, calling).await {
+            Ok(result) => Ok(result
+                .unwrap_or_else(|error| Err(error.into()))
+                .inspect(|called| self.response_position.record(called.position))),
+            Err(_) if request.is_read_only => Err(Problem::timed_out(self.app.request_timeout)),
             Err(_) => Err(Problem::unknown_outcome()),
         }
     }

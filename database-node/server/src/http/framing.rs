@@ -90,12 +90,16 @@ fn check_browser(request: &Request, Unprotected(unprotected): Unprotected) -> Re
             return Err(foreign("Host", &host, detail));
         }
         let own = origin.strip_prefix("http://");
-        if headers.contains_key(ORIGIN) && !own.is_some_and(|own| own.eq_ignore_ascii_case(&host)) {
+        let is_declared = request.extensions().get::<super::cors::AllowedOrigin>().is_some();
+        if headers.contains_key(ORIGIN)
+            && !is_declared
+            && !own.is_some_and(|own| own.eq_ignore_ascii_case(&host))
+        {
             let detail = "without authentication, cross-origin requests are refused: configure a token";
             return Err(foreign("Origin", &origin, detail));
         }
     }
-    // A JSON content type forces a CORS preflight, which the server never grants.
+    // A JSON content type forces a CORS preflight, which the server grants only as a declared schema says.
     let writes = matches!(*request.method(), Method::POST | Method::PUT | Method::PATCH);
     if writes && headers.contains_key(ORIGIN) && !headers.contains_key(CONTENT_TYPE) {
         let detail =

@@ -7,8 +7,11 @@ mod body;
 mod cluster;
 mod conditions;
 mod consistency;
+mod cors;
 mod databases;
+mod declared;
 mod documents;
+mod endpoints;
 mod events;
 mod exchange;
 mod feed;
@@ -58,7 +61,10 @@ pub(crate) fn api(app: Arc<App>) -> Router {
     let protected = routes::router()
         .method_not_allowed_fallback(problem::method_not_allowed)
         .fallback(problem::unknown_route)
-        .layer(from_fn_with_state(app.access().clone(), auth::authenticate));
+        .layer(from_fn_with_state(
+            Arc::clone(&app),
+            endpoints::serve_or_authenticate,
+        ));
     let unprotected = framing::Unprotected(app.access().is_open());
     // WebSocket clients authenticate in their first message.
     let websocket = Router::new()
@@ -71,8 +77,9 @@ pub(crate) fn api(app: Arc<App>) -> Router {
             .merge(routes::login().method_not_allowed_fallback(problem::method_not_allowed)),
         Arc::clone(&app.metrics),
         unprotected,
-        app,
+        Arc::clone(&app),
     )
+    .layer(from_fn_with_state(app, cors::apply))
 }
 
 /// The routes of the admin listener.
@@ -89,7 +96,8 @@ pub(crate) fn admin(app: Arc<App>) -> Router {
     };
     let cluster = cluster::router()
         .merge(rebalance::router())
-        .merge(shards::router());
+        .merge(shards::router())
+        .merge(declared::admin_router());
     #[cfg(feature = "test-hooks")]
     let cluster = cluster.merge(test_hooks::router());
     // Cluster changes require authentication, on loopback too.

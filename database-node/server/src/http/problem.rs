@@ -7,6 +7,7 @@ use axum::http::header::{CONTENT_TYPE, HeaderName, RETRY_AFTER, WWW_AUTHENTICATE
 use axum::http::{HeaderValue, Method, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use pliantdb_core::{Error, Rejection, shorten};
+use pliantdb_query::{Refusal, Violations};
 use pliantdb_storage::StorageError;
 use pliantdb_storage::store::StoreError;
 use serde::Serialize;
@@ -414,6 +415,25 @@ impl From<Error> for Problem {
             Error::UnknownApi(api) => {
                 Self::not_found("unknown-api", "There is no such API", detail).with("api", api.as_str())
             }
+            Error::Invalid(message) if let Some(refusal) = Refusal::of(&message) => match refusal {
+                Refusal::Referenced => Self::conflict(
+                    "still-referenced",
+                    "Other documents reference the document",
+                    detail,
+                ),
+                Refusal::NoMatch => {
+                    Self::conflict("no-match", "A required write step matched no document", detail)
+                }
+                Refusal::OverBudget => {
+                    Self::unprocessable("over-budget", "The query is over its scan budget", detail)
+                }
+                Refusal::UnknownVersion => Self::new(
+                    StatusCode::GONE,
+                    "unknown-schema-version",
+                    "The schema version is not served",
+                    detail,
+                ),
+            },
             Error::Invalid(_) | Error::ReadOnlySnapshot(_) | Error::SnapshotExpired { .. } => {
                 Self::unprocessable("unfit-request", "The request cannot be executed", detail)
             }
@@ -421,10 +441,16 @@ impl From<Error> for Problem {
                 collection,
                 id,
                 reason,
-            } => Self::invalid_document(detail)
-                .with("collection", collection.as_str())
-                .with("id", id.as_str())
-                .with("reason", reason),
+            } => {
+                let problem = Self::invalid_document(detail)
+                    .with("collection", collection.as_str())
+                    .with("id", id.as_str());
+                match Violations::parse(&reason) {
+                    Some(errors) => problem.with("errors", serde_json::json!(errors)),
+                    None => problem,
+                }
+                .with("reason", reason.trim_start())
+            }
             Error::OtherNaturalId {
                 collection,
                 id,

@@ -31,6 +31,7 @@ pub(super) fn all() -> OpenApiRouter {
 
 fn authenticated() -> OpenApiRouter {
     database_routes()
+        .merge(super::declared::routes())
         .merge(document_routes())
         .merge(view_routes())
         .merge(key_value_routes())
@@ -226,7 +227,7 @@ fn message_routes() -> OpenApiRouter {
         .errors(&[404]);
     api.get("/v1/{db}/_subscribe", messages::subscribe, "subscribe")
         .summary("Subscribes to topics with server-sent events: `message`, `lagged` if messages were dropped, and `end`.")
-        .query::<parameters::Subscription>()
+        .query::<parameters::Subscription>().query::<parameters::StreamToken>()
         .events()
         .errors(&[404]);
     api
@@ -239,6 +240,7 @@ fn feed_routes() -> OpenApiRouter {
             "Lists changes in commit order. With `Accept: text/event-stream`, streams them as they happen.",
         )
         .query::<parameters::Feed>()
+        .query::<parameters::StreamToken>()
         .headers::<parameters::LastEventId>()
         .ok::<bodies::Changes>()
         .events()
@@ -249,7 +251,7 @@ fn feed_routes() -> OpenApiRouter {
 fn server_routes() -> OpenApiRouter {
     let mut api = OpenApiRouter::new("server");
     api.get("/openapi.json", openapi::serve, "openApi")
-        .summary("Returns this OpenAPI document.")
+        .summary("Returns this OpenAPI document, with the declared endpoints of the databases that the caller has a permission in.")
         .ok::<AnyJson>();
     api
 }

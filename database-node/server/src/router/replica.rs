@@ -7,6 +7,7 @@ use pliantdb_cluster::routing::{Access, Failure};
 use pliantdb_core::{
     Consistency, Error, Operation, Outcome, Position, Rejection, Request, RequestId, Response, TakeSnapshot,
 };
+use pliantdb_query::Additions;
 use pliantdb_storage::shard::needs_coordination;
 use pliantdb_storage::{AsyncDatabase, StorageError, into_response};
 
@@ -43,11 +44,16 @@ impl Replica<'_> {
                     Work::Request(Request::Get { collection, ids }) => {
                         Self::wait_for_locks(&database, Some((collection, ids))).await?;
                     }
-                    Work::Schema => {
+                    Work::Schema | Work::Declared(_) => {
                         Self::wait_for_locks(&database, None).await?;
                     }
                     _ => {}
                 }
+                let database = if let Work::Declared(_) = work {
+                    self.whole_database(&database, options.consistency)?
+                } else {
+                    database
+                };
                 self.run(&database, work).await
             }
             work => {
@@ -57,7 +63,8 @@ impl Replica<'_> {
                     work @ Work::Define(_) => Box::pin(self.run(&database, work)).await,
                     work => {
                         self.wait_for_inherited_intents().await?;
-                        Box::pin(self.run(&self.whole_database(&database)?, work)).await
+                        Box::pin(self.run(&self.whole_database(&database, Consistency::default())?, work))
+                            .await
                     }
                 }
             }
@@ -79,7 +86,7 @@ impl Replica<'_> {
         }
     }
 
-    /// Prepares and proposes a write, again if a schema change or a view build rejects it.
+    /// Prepares and proposes a write, again if a schema change, a view build or a related document rejects it.
     async fn write(
         self,
         database: &AsyncDatabase,
@@ -89,15 +96,29 @@ impl Replica<'_> {
         let _waiting = self.router.executor.metrics.track_write();
         let mut retry = database.view_retry();
         loop {
-            let operation = database.prepare(request.clone(), id).await?;
-            let outcome = self.propose(operation).await?;
-            if let (true, Err(building @ Rejection::ViewBuilding { .. })) = (self.is_batched, &outcome) {
-                return Err(Failure::Retryable(building.to_string()));
-            }
-            if let Some(result) = retry
-                .settle(into_response(outcome.map_err(StorageError::from)))
-                .await
-            {
+            let prepared =
+                if !shard_of(database.blocking())?.is_whole() && database.prepare_reads(&request, &retry) {
+                    // The reads may wait for a transaction of the same batch.
+                    if self.is_batched {
+                        return Err(batch::send_alone());
+                    }
+                    let _permit = self.router.executor.permits.related_reads().await?;
+                    self.whole_database(database, Consistency::default())?
+                        .prepare(request.clone(), id, &retry)
+                        .await
+                } else {
+                    database.prepare(request.clone(), id, &retry).await
+                };
+            let (additions, outcome) = match prepared {
+                Ok((operation, additions)) => match self.propose(operation).await? {
+                    Err(building @ Rejection::ViewBuilding { .. }) if self.is_batched => {
+                        return Err(Failure::Retryable(building.to_string()));
+                    }
+                    outcome => (additions, into_response(outcome.map_err(StorageError::from))),
+                },
+                Err(error) => (Additions::default(), Err(error)),
+            };
+            if let Some(result) = retry.settle_write(&additions, outcome).await {
                 return Ok(result?);
             }
         }

@@ -4,14 +4,19 @@ use std::fmt::Display;
 use std::io::{self, Write};
 use std::str::FromStr;
 
-use pliantdb_core::Order;
+use pliantdb_core::{Body, Document, Order};
+use pliantdb_query::{Schema, is_guard_collection};
 
 use super::line::{FORMAT, Line, Totals};
+use crate::catalog::DatabaseState;
+use crate::declared::record;
 use crate::error::StorageError;
 use crate::inspect::{self, ParsedKey};
+use crate::machine::Scope;
 use crate::records::{self, corrupt};
+use crate::shard::storage_error;
 use crate::storage::Storage;
-use crate::store::{Cursor, KeyRange, OrderedStore, Snapshot};
+use crate::store::{Cursor, KeyRange, OrderedStore, Snapshot, SnapshotReader};
 
 /// Why a dump failed. The partial output lacks the end line, so it cannot be mistaken for a complete dump.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -25,8 +30,8 @@ pub enum DumpError {
 }
 
 /// Writes a point-in-time dump of `storage` to `out`, one database at a time, with documents and values in no
-/// particular order. Views are omitted: they are rebuilt when the database is opened with its schema. Reads and writes
-/// continue during the dump.
+/// particular order. Views are omitted: they are rebuilt when the database is opened with its schema. A declared schema
+/// is written as one value in a reserved namespace. Reads and writes continue during the dump.
 ///
 /// # Errors
 /// [`DumpError`].
@@ -45,12 +50,35 @@ pub fn dump(storage: &Storage, mut out: impl Write) -> Result<Totals, DumpError>
             slots: entry.slots,
         })?;
         totals.databases += 1;
+        let state = DatabaseState {
+            entry,
+            makeup: Scope::Storage
+                .metadata_at(&snapshot, entry)
+                .map_err(StorageError::from)?
+                .into(),
+        };
+        let declared = storage
+            .engine()
+            .declared
+            .get(&SnapshotReader(&snapshot), &state, entry.into())
+            .map_err(storage_error)?;
+        if let Some(schema) = &declared {
+            let value =
+                Body::of(&schema.settled_record()).map_err(|error| DumpError::Write(error.to_string()))?;
+            write(Line::Value {
+                namespace: self::name("value", record::NAME.as_bytes())?,
+                key: self::name("value", b"current")?,
+                value,
+                expires: None,
+            })?;
+            totals.values += 1;
+        }
         let range = KeyRange::prefixed(&entry.id.get().to_be_bytes());
         let mut cursor = snapshot
             .scan(range, Order::Ascending)
             .map_err(StorageError::from)?;
         while let Some((key, value)) = cursor.entry() {
-            let line = content(key, value)?;
+            let line = content(key, value, declared.as_deref())?;
             match &line {
                 Some(Line::Document { .. }) => totals.documents += 1,
                 Some(_) => totals.values += 1,
@@ -66,13 +94,32 @@ pub fn dump(storage: &Storage, mut out: impl Write) -> Result<Totals, DumpError>
 }
 
 /// Converts a document or value to a line. Returns `None` for other records, which are derived data.
-fn content(key: &[u8], value: &[u8]) -> Result<Option<Line>, StorageError> {
+fn content(key: &[u8], value: &[u8], declared: Option<&Schema>) -> Result<Option<Line>, StorageError> {
     let line = match ParsedKey::parse(key) {
-        Some((_, ParsedKey::Document { collection, id, .. })) => Line::Document {
-            collection: name("document", collection)?,
-            id: name("document", id)?,
-            body: records::decode_document(value)?.1,
-        },
+        Some((_, ParsedKey::Document { collection, id, .. })) => {
+            let (collection, (revision, body)) =
+                (name("document", collection)?, records::decode_document(value)?);
+            if is_guard_collection(&collection) {
+                return Ok(None);
+            }
+            let mut document = Document {
+                id: name("document", id)?,
+                revision,
+                body,
+            };
+            // Loading gives it a new revision, which would mark it as converted.
+            if let Some(schema) = declared {
+                schema.settle(&collection, &mut document);
+            }
+            Line::Document {
+                collection,
+                id: document.id,
+                body: document.body,
+            }
+        }
+        Some((_, ParsedKey::Value { namespace, .. })) if namespace == record::NAME.as_bytes() => {
+            return Ok(None);
+        }
         Some((_, ParsedKey::Value { namespace, key, .. })) => {
             let stored = records::decode_value(value)?;
             Line::Value {

@@ -6,11 +6,12 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
 use pliantdb_core::{
-    Change, ChangeAction, DatabaseName, Error, Expiry, KeyAction, KeyCondition, KeyStatus, Outcome,
+    Body, Change, ChangeAction, DatabaseName, Error, Expiry, KeyAction, KeyCondition, KeyStatus, Outcome,
     Precondition, Rejection, Request, shorten,
 };
 
 use super::line::{FORMAT, Line, Totals};
+use crate::declared::record;
 use crate::error::StorageError;
 use crate::storage::Storage;
 
@@ -183,6 +184,8 @@ struct Loader<'a> {
     failed: BTreeMap<u64, Error>,
     in_flight: usize,
     bytes: usize,
+    /// Declared schemas by line. They are installed last, so that documents load as they were, valid or not.
+    schemas: Vec<(u64, DatabaseName, Body)>,
 }
 
 impl<'a> Loader<'a> {
@@ -193,6 +196,7 @@ impl<'a> Loader<'a> {
             failed: BTreeMap::new(),
             in_flight: 0,
             bytes: 0,
+            schemas: Vec::new(),
         }
     }
 
@@ -213,6 +217,11 @@ impl<'a> Loader<'a> {
                     precondition,
                 };
                 Request::Transact(vec![Change { collection, action }])
+            }
+            Line::Value { namespace, value, .. } if namespace.as_str() == record::NAME => {
+                self.schemas
+                    .extend(database.map(|database| (line, database.clone(), value)));
+                return Ok(());
             }
             Line::Value {
                 namespace,
@@ -291,7 +300,20 @@ impl<'a> Loader<'a> {
         while self.in_flight > 0 {
             self.receive();
         }
-        self.first_failure()
+        self.first_failure()?;
+        for (line, name, stored) in &self.schemas {
+            let install = || {
+                let database = self.storage.get(name)?;
+                if database.declared_schema()?.is_some() {
+                    return Err(Error::Invalid(format!(
+                        "the database {name} already has a declared schema; load into an empty directory"
+                    )));
+                }
+                record::install(&database, 0, &record::compile(stored, 0)?)
+            };
+            install().map_err(|error| not_stored(*line, error))?;
+        }
+        Ok(())
     }
 }
 

@@ -127,6 +127,15 @@ impl Database {
         self.engine.has_views_to_build(self.name())
     }
 
+    /// Like [`Database::has_views_to_build`], for the indexes and conversions of the declared schema.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_declared_builds(&self) -> bool {
+        self.engine
+            .state(self.name())
+            .is_ok_and(|state| state.makeup.declared_builds().next().is_some())
+    }
+
     /// Proposes pending maintenance: entries for views that are being built, and the removal of expired values, changes
     /// older than `retention` and expired request ids. Call it on the group's leader every few seconds. View builds
     /// stop early when `keep_running` returns `false`.

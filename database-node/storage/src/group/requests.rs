@@ -95,6 +95,7 @@ impl<S: OrderedStore> GroupState<S> {
             shard.entry.id,
             || CapturedState {
                 known: Arc::default(),
+                declared: Arc::default(),
                 synced,
                 now_ms: synced.millis(),
                 scope,
@@ -125,7 +126,7 @@ impl<S: OrderedStore> GroupState<S> {
             entry: self.extent.database,
             makeup: self.metadata(),
         };
-        engine::operation(&self.shard().database, &state, schematic, request, id)
+        engine::operation(&self.shard().database, &state, (schematic, None), request, id)
     }
 
     /// Returns the keys that have expired by log time, at most `limit` per slot, for the leader to remove with a

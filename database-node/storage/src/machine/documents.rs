@@ -104,11 +104,13 @@ impl<S: OrderedStore> Applier<'_, S> {
                 on_unique(&mut self.pending, view, &old, entries)?;
             }
         }
-        let slot = keys::slot_of(entry, id);
-        self.pending
-            .put_unread_with(keys::change(entry.id, slot, time, number), |to| {
-                records::encode_change(kind, collection, id, to);
-            });
+        if !pliantdb_query::is_guard_collection(collection) {
+            let slot = keys::slot_of(entry, id);
+            self.pending
+                .put_unread_with(keys::change(entry.id, slot, time, number), |to| {
+                    records::encode_change(kind, collection, id, to);
+                });
+        }
         let revision = Revision::at(time);
         Ok(match action {
             DocumentAction::Put { body, .. } | DocumentAction::Create { body, .. } => {

@@ -312,7 +312,7 @@ impl<'a, S: OrderedStore> Applier<'a, S> {
                 database,
                 schema,
                 views,
-            } => self.define_schema(database, schema, views)?,
+            } => self.define_schema(database, schema, views, time)?,
             Operation::Transact { database, changes } => {
                 let state = self.database(database)?;
                 return self.transact(&state, changes, time).map(Outcome::Transacted);

@@ -6,6 +6,7 @@ use pliantdb_core::{DatabaseName, Rejection, SchemaName, SlotCount, Timestamp, V
 
 use super::Applier;
 use crate::catalog::{DatabaseEntry, DatabaseMetadata, DatabaseState, ViewRecord, ViewState};
+use crate::declared::record;
 use crate::error::StorageError;
 use crate::keys::{self, Space};
 use crate::records;
@@ -55,20 +56,41 @@ impl<S: OrderedStore> Applier<'_, S> {
         database: &DatabaseName,
         schema: &SchemaName,
         views: &[ViewDefinition],
+        time: Timestamp,
     ) -> Result<(), StorageError> {
         let state = self.database(database)?;
         let mut metadata = (*state.makeup).clone();
-        if let Some(current) = metadata.schema.replace(schema.clone())
-            && current != *schema
-        {
-            return Err(Rejection::OtherSchema {
-                database: database.clone(),
-                current,
-                wanted: schema.clone(),
+        let pointer = record::proposed_pointer(schema, views);
+        match (pointer, record::pointer(&state.makeup)) {
+            // The proposal was repeated.
+            (Some(new), Some(current)) if new.name == current.name => return Ok(()),
+            (Some(new), current) if new.version != current.map_or(0, |current| current.version) => {
+                return Err(Rejection::SchemaMoved {
+                    collection: new.collection.clone(),
+                    view: new.name.clone(),
+                }
+                .into());
             }
-            .into());
+            (Some(_), _) => {}
+            (None, _) => {
+                if let Some(current) = metadata
+                    .schema
+                    .replace(schema.clone())
+                    .filter(|current| current != schema)
+                {
+                    return Err(Rejection::OtherSchema {
+                        database: database.clone(),
+                        current,
+                        wanted: schema.clone(),
+                    }
+                    .into());
+                }
+            }
         }
-        let mut before = std::mem::take(&mut metadata.views);
+        // The Rust schema and the declared schema each replace only their own views.
+        let has_declared = record::pointer(&state.makeup).is_some();
+        let is_replaced = |view: &mut ViewRecord| (has_declared && view.is_declared()) == pointer.is_some();
+        let mut before: Vec<_> = metadata.views.extract_if(.., is_replaced).collect();
         for definition in views {
             let same = |view: &ViewRecord| {
                 view.definition.collection == definition.collection && view.definition.name == definition.name
@@ -95,7 +117,19 @@ impl<S: OrderedStore> Applier<'_, S> {
                     }
                 }
             };
-            metadata.views.push(view);
+            metadata.views.push(if Some(definition) == pointer {
+                let definition = ViewDefinition {
+                    version: time.bits(),
+                    ..view.definition
+                };
+                ViewRecord {
+                    definition,
+                    state: ViewState::Ready,
+                    ..view
+                }
+            } else {
+                view
+            });
         }
         for view in before {
             if let Some(previous) = self.superseded(state.entry, &view) {

@@ -38,7 +38,8 @@ pub use operation::{
     TransactionId, UniqueKeys,
 };
 pub use plan::{
-    DocumentKey, Plan, StoredKeys, first_slot, needs_coordination, operation_slot, unique_lookups,
+    DocumentKey, Plan, StoredKeys, changes_schema, first_slot, needs_coordination, operation_slot,
+    unique_lookups,
 };
 pub use replica::ShardReplica;
 pub use routed::{RoutedSnapshot, ShardRouter};

@@ -83,7 +83,9 @@ fn building_unique_view(metadata: &DatabaseMetadata, id: ViewId) -> Option<&View
     })
 }
 
-fn changes_schema(operation: &Operation) -> bool {
+/// Whether an operation locks every shard.
+#[must_use]
+pub fn changes_schema(operation: &Operation) -> bool {
     matches!(
         operation,
         Operation::DefineSchema { .. }

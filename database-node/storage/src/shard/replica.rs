@@ -131,6 +131,7 @@ impl<'d> ShardReplica<'d> {
         }
         let snapshot = ShardSnapshot::open(&engine.store, &engine.monitor, name, id, || CapturedState {
             known: engine.schemas.versions(id),
+            declared: Arc::clone(&engine.declared),
             synced: engine.progress.applied(),
             now_ms: engine.log_clock.now_ms(),
             scope: engine.scope,

@@ -17,6 +17,12 @@ pub trait ShardRouter: Send + Sync {
     fn collections(&self) -> Result<Vec<CollectionName>, Error>;
 
     fn snapshot(&self) -> Result<RoutedSnapshot, Error>;
+
+    /// A snapshot for declared queries, of all shards or of those that have `documents`.
+    fn reader(
+        &self,
+        documents: Option<(CollectionName, Vec<DocumentId>)>,
+    ) -> Result<Box<dyn pliantdb_query::Reader>, Error>;
 }
 
 /// Reads documents by id with `execute`. Returns `None` if their bodies exceed `max_bytes` in total.

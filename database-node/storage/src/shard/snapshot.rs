@@ -67,6 +67,7 @@ pub enum ShardRead {
         after: Vec<u8>,
         limit: usize,
     },
+    Declared(pliantdb_query::Read),
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -80,6 +81,7 @@ pub enum ShardResponse {
     Chunk(Chunk),
     /// The requested documents exceed the size limit.
     TooLarge,
+    Declared(pliantdb_query::Partial),
 }
 
 pub struct ShardSnapshot<S: OrderedStore> {
@@ -204,15 +206,19 @@ impl<S: OrderedStore> ShardSnapshot<S> {
             }
             ShardRead::Request(request @ Request::Query { .. }) => {
                 let mut cursors = Vec::new();
-                match point
+                let mut response = point
                     .views
-                    .handle_read(snapshot, &request, |cursor| cursors.push(cursor.to_vec()))?
-                {
+                    .handle_read(snapshot, &request, |cursor| cursors.push(cursor.to_vec()))?;
+                response
+                    .iter_mut()
+                    .for_each(|response| point.present(&request, response));
+                match response {
                     Some(Response::Rows(rows)) => ShardResponse::Rows(rows, cursors),
                     _ => return Err(Error::unexpected_response()),
                 }
             }
             ShardRead::Request(request) => ShardResponse::Response(point.handle_read(snapshot, &request)?),
+            ShardRead::Declared(read) => ShardResponse::Declared(point.read_declared(snapshot, &read)?),
             ShardRead::Collections => {
                 let names = reading::collections(snapshot, point.extent).map_err(StorageError::from)?;
                 ShardResponse::Collections(names.into_iter().collect())

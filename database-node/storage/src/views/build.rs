@@ -6,9 +6,11 @@ use pliantdb_core::{
     DatabaseName, Document, DocumentId, Error, IndexedDocument, Operation, Order, Slot, Timestamp, ViewPolicy,
 };
 
+use pliantdb_query::CONVERSION_VIEW;
+
 use super::update::BATCH_BYTES;
 use super::{ResolvedView, ViewRuntime, store_result};
-use crate::catalog::ViewState;
+use crate::catalog::{DatabaseState, ViewState};
 use crate::engine::{Engine, MAX_WRITE_BYTES};
 use crate::error::StorageError;
 use crate::extent::Extent;
@@ -24,7 +26,14 @@ impl<S: OrderedStore> Engine<S> {
     /// Builds every unfinished view whose map function this process has. Stops when `keep_running` returns `false`.
     pub(crate) fn build_views(&self, keep_running: &dyn Fn() -> bool) {
         for (name, state) in self.databases() {
-            for view in self.known_views(&state) {
+            let (conversions, indexes): (Vec<_>, Vec<_>) = self
+                .declared_builds(&state)
+                .into_iter()
+                .partition(|view| view.record.definition.name.as_str() == CONVERSION_VIEW);
+            if let Err(error) = self.run_conversions(&name, &state, &conversions) {
+                tracing::debug!(database = %name, %error, "Conversion of documents interrupted; retrying");
+            }
+            for view in self.known_views(&state).into_iter().chain(indexes) {
                 if view.record.state != ViewState::Building || !keep_running() {
                     continue;
                 }
@@ -55,6 +64,30 @@ impl<S: OrderedStore> Engine<S> {
                 }
             }
         }
+    }
+
+    /// Converts one collection at a time, so that they share the rate.
+    fn run_conversions(
+        &self,
+        name: &DatabaseName,
+        state: &DatabaseState,
+        views: &[ResolvedView],
+    ) -> Result<(), Error> {
+        for (view, schema) in views
+            .iter()
+            .filter_map(|view| Some((view, view.declared.as_ref()?)))
+        {
+            let runtime = self.views.get(view.database.id, view.id);
+            if !runtime.is_built.load(Ordering::Acquire)
+                && !self.convert(name, state, view, schema, &runtime)?
+            {
+                break;
+            }
+            runtime.is_built.store(true, Ordering::Release);
+            // This fails until every shard has come this far.
+            let _ = self.add_documents(name, view, Vec::new(), true);
+        }
+        Ok(())
     }
 
     fn build(
@@ -168,19 +201,22 @@ impl<S: OrderedStore> Engine<S> {
                         document.id
                     )));
                 }
-                bytes += document_bytes;
-                found.push(IndexedDocument {
-                    id: document.id,
-                    revision: document.revision,
-                    entries,
-                });
+                // The view started empty, so a document without entries needs no command.
+                if !entries.is_empty() {
+                    bytes += document_bytes;
+                    found.push(IndexedDocument {
+                        id: document.id,
+                        revision: document.revision,
+                        entries,
+                    });
+                }
                 runtime.documents.fetch_add(1, Ordering::Relaxed);
                 if found.len() == DOCUMENTS_PER_COMMAND || bytes > BATCH_BYTES {
                     bytes = 0;
                     self.add_documents(name, view, std::mem::take(&mut found), false)?;
-                    if !keep_running() {
-                        return Err(Error::Closed);
-                    }
+                }
+                if !keep_running() {
+                    return Err(Error::Closed);
                 }
             }
             runtime.slots_done.fetch_add(1, Ordering::Relaxed);
@@ -220,7 +256,7 @@ fn fail_if_corrupt<T>(view: &ResolvedView, read: Result<T, StoreError>) -> Resul
 }
 
 /// Iterates over the documents of a view's collection in one slot.
-struct SlotDocuments<C> {
+pub(super) struct SlotDocuments<C> {
     base: usize,
     cursor: C,
 }
@@ -231,14 +267,26 @@ impl<C: Cursor> SlotDocuments<C> {
         view: &ResolvedView,
         slot: Slot,
     ) -> Result<Self, StoreError> {
+        Self::scan_after(snapshot, view, slot, None)
+    }
+
+    pub(super) fn scan_after<'s, S: Snapshot<Cursor<'s> = C>>(
+        snapshot: &'s S,
+        view: &ResolvedView,
+        slot: Slot,
+        after: Option<&DocumentId>,
+    ) -> Result<Self, StoreError> {
         let base = keys::collection(view.database.id, slot, &view.record.definition.collection, 0);
         Ok(Self {
             base: base.len(),
-            cursor: snapshot.scan(KeyRange::prefixed(&base), Order::Ascending)?,
+            cursor: snapshot.scan(
+                KeyRange::listed(&base, "", after.map(DocumentId::as_str), Order::Ascending),
+                Order::Ascending,
+            )?,
         })
     }
 
-    fn next(&mut self) -> Result<Option<Document>, StoreError> {
+    pub(super) fn next(&mut self) -> Result<Option<Document>, StoreError> {
         let Some((key, value)) = self.cursor.entry() else {
             return Ok(None);
         };

@@ -1,6 +1,7 @@
 //! Views: building them, updating lazy ones, and serving queries.
 
 mod build;
+mod conversion;
 mod deletion;
 mod entries;
 mod partials;
@@ -53,6 +54,7 @@ pub(crate) struct ViewRuntime {
     slots_done: AtomicU16,
     /// Whether the build has finished all slots, so that only the change of the view's state is left.
     is_built: AtomicBool,
+    conversion: Mutex<conversion::ConversionCursor>,
 }
 
 impl ViewRuntimes {
@@ -75,6 +77,8 @@ struct ResolvedView {
     /// The version to read: the record's own, or its predecessor.
     id: ViewId,
     schematic: Arc<Schematic>,
+    /// Set for building a declared view, whose map function it has.
+    declared: Option<Arc<pliantdb_query::Schema>>,
 }
 
 /// Where a view version stores its entries and related records.
@@ -105,6 +109,7 @@ impl ResolvedView {
             record: record.clone(),
             id: record.id,
             schematic: Arc::clone(schematic),
+            declared: None,
         }
     }
 
@@ -283,6 +288,18 @@ impl<S: OrderedStore> Engine<S> {
     pub(crate) fn has_views_to_build(&self, name: &DatabaseName) -> Result<bool, Error> {
         let views = self.known_views(&self.state(name)?);
         Ok(views.iter().any(|view| view.record.state == ViewState::Building))
+    }
+
+    /// The unfinished views of a database's declared schema.
+    fn declared_builds(&self, state: &DatabaseState) -> Vec<ResolvedView> {
+        let resolve = |record| {
+            let declared = Some(self.declared_at(state).ok()??);
+            Some(ResolvedView {
+                declared,
+                ..ResolvedView::current(self.scope, state, record, &Arc::default())
+            })
+        };
+        state.makeup.declared_builds().filter_map(resolve).collect()
     }
 
     /// Resolves a lazy view for a query, only if it is already up to date.

@@ -182,6 +182,13 @@ impl ResolvedView {
 
     /// Runs the map function on a document.
     pub(super) fn entries_of(&self, document: &Document) -> Result<Vec<ViewEntry>, Error> {
+        if let Some(schema) = &self.declared {
+            let view = &self.record.definition;
+            return Ok(schema
+                .entries(&view.collection, document.into(), [&view.name].into_iter())
+                .pop()
+                .unwrap_or_default());
+        }
         let schema = self.schema()?;
         let collection = self.schematic.collection(&self.record.definition.collection);
         let typed = match collection {

@@ -11,14 +11,19 @@ use std::sync::LazyLock;
 use axum::Json;
 use serde_json::{Value, json};
 
-use super::routes;
+use super::exchange::Exchange;
+use super::{declared, routes};
 use crate::VERSION;
 
 pub(super) use router::OpenApiRouter;
 
 /// `GET /openapi.json`
-pub(super) async fn serve() -> Json<&'static Value> {
-    Json(document())
+pub(super) async fn serve(exchange: Exchange) -> Json<Value> {
+    let (mut document, endpoints) = (document().clone(), declared::endpoint_paths(&exchange).await);
+    if let Some(Value::Object(paths)) = document.get_mut("paths") {
+        paths.extend(endpoints);
+    }
+    Json(document)
 }
 
 /// The document of the routes that every server has.

@@ -60,6 +60,15 @@ schemas! {
         #[schemars(length(min = 1, max = 100))]
         topic: Vec<TopicPattern>,
     }
+    pub struct SchemaVersion {
+        /// The version of the model. The default is the newest.
+        #[schemars(range(min = 1))]
+        version: u32,
+    }
+    pub struct StreamToken {
+        /// A bearer token, for `EventSource`, which cannot set headers. Prefer a short-lived one, because proxies log URLs.
+        access_token: String,
+    }
     pub struct Feed {
         after: Cursor,
         /// Starts at the oldest retained change, or with the next new one.

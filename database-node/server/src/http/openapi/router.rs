@@ -13,7 +13,7 @@ use super::operation::Operation;
 use super::schema::{DocumentId, KeyName, Name, Topic};
 use crate::app::App;
 
-type Paths = BTreeMap<&'static str, Map<String, Value>>;
+type Paths = BTreeMap<String, Map<String, Value>>;
 
 /// An axum router, and the OpenAPI description of its routes.
 pub(in crate::http) struct OpenApiRouter {
@@ -28,7 +28,7 @@ macro_rules! methods {
         /// Adds a route. `id` is its `operationId`, which generated clients use as a name.
         pub(in crate::http) fn $method<T: 'static>(
             &mut self,
-            path: &'static str,
+            path: &str,
             handler: impl axum::handler::Handler<T, Arc<App>>,
             id: &str,
         ) -> Operation<'_> {
@@ -52,15 +52,9 @@ impl OpenApiRouter {
 
     methods!(get, put, post, patch, delete);
 
-    fn add(
-        &mut self,
-        method: &str,
-        path: &'static str,
-        route: MethodRouter<Arc<App>>,
-        id: &str,
-    ) -> Operation<'_> {
+    fn add(&mut self, method: &str, path: &str, route: MethodRouter<Arc<App>>, id: &str) -> Operation<'_> {
         self.router = std::mem::take(&mut self.router).route(path, route);
-        let item = self.paths.entry(path).or_default();
+        let item = self.paths.entry(path.to_owned()).or_default();
         item.insert(
             "parameters".to_owned(),
             path_parameters(path, &mut self.generator),

@@ -12,7 +12,7 @@ use pliantdb_core::sync::Mutex;
 use pliantdb_core::{Consistency, Error, GroupId, Operation, Outcome, Rejection, RequestId};
 use pliantdb_storage::shard::{
     Conclusion, DocumentKey, Part, Plan, ShardOperation, ShardOutcome, StoredKeys, TransactionId, Votes,
-    operation_slot, unique_lookups,
+    changes_schema, operation_slot, unique_lookups,
 };
 use tokio::time::{Instant, sleep};
 
@@ -47,13 +47,12 @@ pub(in crate::router) enum SchemaChange {
 
 impl SchemaChange {
     pub(in crate::router) fn of(operation: &Operation) -> Option<Self> {
-        match operation {
-            Operation::DefineSchema { .. } => Some(Self::Definition),
-            Operation::FailView { .. } | Operation::BuildView { is_last: true, .. } => {
-                Some(Self::BuildResult)
-            }
-            _ => None,
-        }
+        let is_definition = matches!(operation, Operation::DefineSchema { .. });
+        changes_schema(operation).then_some(if is_definition {
+            Self::Definition
+        } else {
+            Self::BuildResult
+        })
     }
 }
 

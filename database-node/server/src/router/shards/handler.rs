@@ -3,13 +3,15 @@
 use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
 
+use futures::future::try_join_all;
 use pliantdb_cluster::routing::Failure;
-use pliantdb_core::{CollectionName, Consistency, Error, GroupId, Request, RequestId, Response};
+use pliantdb_core::{CollectionName, Consistency, DocumentId, Error, GroupId, Request, RequestId, Response};
+use pliantdb_query::{Partial, Read, Reader};
 use pliantdb_storage::AsyncDatabase;
-use pliantdb_storage::shard::{RoutedSnapshot, ShardRouter};
+use pliantdb_storage::shard::{RoutedSnapshot, ShardRead, ShardResponse, ShardRouter};
 use tokio::runtime::Handle;
 
-use super::Purpose;
+use super::{ClusterSnapshot, Purpose};
 use crate::router::{Replica, Router};
 use crate::work::{Output, RequestOptions, Work};
 
@@ -18,14 +20,21 @@ struct BlockingRouter {
     /// The database's first group.
     first: GroupId,
     runtime: Handle,
+    /// That of declared queries. Other requests use the default.
+    consistency: Consistency,
 }
 
 impl Replica<'_> {
-    pub(in crate::router) fn whole_database(self, shard: &AsyncDatabase) -> Result<AsyncDatabase, Failure> {
+    pub(in crate::router) fn whole_database(
+        self,
+        shard: &AsyncDatabase,
+        consistency: Consistency,
+    ) -> Result<AsyncDatabase, Failure> {
         let router = BlockingRouter {
             router: Arc::clone(self.router),
             first: self.shard_map()?.first,
             runtime: Handle::current(),
+            consistency,
         };
         Ok(shard.blocking().with_router(Arc::new(router)).into())
     }
@@ -86,5 +95,40 @@ impl ShardRouter for BlockingRouter {
             let snapshot = Arc::clone(&snapshot);
             wait(&runtime, async move { snapshot.read(request).await })
         }))
+    }
+
+    fn reader(&self, documents: Option<(CollectionName, Vec<DocumentId>)>) -> Result<Box<dyn Reader>, Error> {
+        let (router, first, consistency) = (Arc::clone(&self.router), self.first, self.consistency);
+        let snapshot = wait(&self.runtime, async move {
+            router.snapshot_for_queries(first, documents, consistency).await
+        })?;
+        Ok(Box::new(ShardsReader {
+            snapshot: Arc::new(snapshot),
+            runtime: self.runtime.clone(),
+        }))
+    }
+}
+
+struct ShardsReader {
+    snapshot: Arc<ClusterSnapshot>,
+    runtime: Handle,
+}
+
+impl Reader for ShardsReader {
+    fn read(&self, read: &Read) -> Result<Vec<Partial>, Error> {
+        let (snapshot, read) = (Arc::clone(&self.snapshot), ShardRead::Declared(read.clone()));
+        let reading = async move {
+            try_join_all(
+                snapshot
+                    .groups()
+                    .map(|group| snapshot.read_part(group, read.clone())),
+            )
+            .await
+        };
+        let partial = |response| match response {
+            ShardResponse::Declared(partial) => Ok(partial),
+            _ => Err(Error::unexpected_response()),
+        };
+        wait(&self.runtime, reading)?.into_iter().map(partial).collect()
     }
 }

@@ -9,7 +9,8 @@ use pliantdb_cluster::meta::ShardMap;
 use pliantdb_cluster::routing::{Failure, MAX_BACKOFF, RETRY_TIMEOUT};
 use pliantdb_core::backoff::Backoff;
 use pliantdb_core::{
-    Consistency, Document, Error, FeedCursor, FeedStart, GroupId, Position, Request, Response, Timestamp,
+    CollectionName, Consistency, Document, DocumentId, Error, FeedCursor, FeedStart, GroupId, Position,
+    Request, Response, Timestamp,
 };
 use pliantdb_storage::shard::{Merged, ShardRead, ShardResponse, first_slot, merge, share};
 use tokio::time::{Instant, sleep};
@@ -23,6 +24,9 @@ use crate::router::Router;
 use crate::work::{Output, Served, Work};
 
 const INITIAL_BACKOFF: Duration = Duration::from_millis(5);
+
+/// How long other nodes hold the parts of a declared call's snapshot if this node fails to release them.
+const QUERY_LIFETIME: Duration = Duration::from_secs(60);
 
 /// The groups that have a share of a request's result.
 fn groups_for(map: &ShardMap, request: &Request) -> Vec<GroupId> {
@@ -119,6 +123,27 @@ impl Router {
             |snapshot: ClusterSnapshot| async move { snapshot.hold(lifetime).await.map(|()| snapshot) };
         Ok(self
             .with_snapshot(first, (None, &purpose), consistency, hold)
+            .await?
+            .0)
+    }
+
+    /// Takes a snapshot for the reads of one declared call: of all shards, or of those that have `documents`.
+    pub(super) async fn snapshot_for_queries(
+        self: &Arc<Self>,
+        first: GroupId,
+        documents: Option<(CollectionName, Vec<DocumentId>)>,
+        consistency: Consistency,
+    ) -> Result<ClusterSnapshot, Failure> {
+        let request = documents
+            .clone()
+            .map(|(collection, ids)| Request::Get { collection, ids });
+        let purpose = documents.map_or(Purpose::Scan, |(collection, ids)| {
+            Purpose::Documents(collection, ids)
+        });
+        let hold =
+            |snapshot: ClusterSnapshot| async move { snapshot.hold(QUERY_LIFETIME).await.map(|()| snapshot) };
+        Ok(self
+            .with_snapshot(first, (request.as_ref(), &purpose), consistency, hold)
             .await?
             .0)
     }

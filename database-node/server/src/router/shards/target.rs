@@ -32,7 +32,8 @@ pub(in crate::router) fn reads_several(work: &Work) -> bool {
         | Work::Define(_)
         | Work::Schema
         | Work::Patch(_)
-        | Work::Shard(..) => false,
+        | Work::Shard(..)
+        | Work::Declared(_) => false,
         Work::Request(_) | Work::Snapshot | Work::Collections => true,
     }
 }

@@ -1,0 +1,261 @@
+//! Authorizes and executes the calls of declared endpoints, for every protocol.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use pliantdb_core::access::{Action, Need, Resource, administrator};
+use pliantdb_core::protocol::{DatabaseHandle, Reply};
+use pliantdb_core::{ApiName, Body, Consistency, DatabaseName, Error, Position, Rejection, Response};
+use pliantdb_query::{Call, Endpoint, Parameters, Schema, User, Violations};
+
+use super::{Dispatcher, Outcome};
+use crate::access::Caller;
+use crate::work::DeclaredWork;
+
+/// How often a call is checked again because the schema changed, and the pause in between.
+const MAX_ATTEMPTS: u32 = 40;
+const BACKOFF: Duration = Duration::from_millis(25);
+
+pub(crate) struct EndpointRequest {
+    pub(crate) database: DatabaseHandle,
+    /// The endpoint's name, or the segments of its path.
+    pub(crate) path: Vec<String>,
+    pub(crate) parameters: Parameters,
+    /// Whether the request promises to change nothing.
+    pub(crate) is_read_only: bool,
+    pub(crate) consistency: Consistency,
+}
+
+pub(crate) struct Called {
+    pub(crate) body: Body,
+    pub(crate) position: Option<Position>,
+    /// How long the caller may reuse the response.
+    pub(crate) max_age: Option<Duration>,
+}
+
+/// Why a call was not executed.
+pub(crate) enum NotCalled {
+    Unknown,
+    Parameters(Violations),
+    /// The endpoint writes, but the request is read-only.
+    Writes,
+    /// The caller must wait this long.
+    RateLimited(Duration),
+    Failed(Error),
+}
+
+impl From<Error> for NotCalled {
+    fn from(error: Error) -> Self {
+        Self::Failed(error)
+    }
+}
+
+impl Dispatcher {
+    /// Whether this server has a custom API of this name, which then hides an endpoint.
+    pub(crate) fn has_custom_api(&self, name: &str) -> bool {
+        self.schemas.has_api(name)
+    }
+
+    pub(crate) async fn call_endpoint(
+        &self,
+        caller: &Caller,
+        request: &EndpointRequest,
+    ) -> Result<Called, NotCalled> {
+        let EndpointRequest {
+            database,
+            consistency,
+            ..
+        } = request;
+        let (mut schema, mut is_counted) = (self.cached_schema(&database.name), false);
+        for attempt in 0..MAX_ATTEMPTS {
+            match self.check_call(caller, request, schema.as_ref(), &mut is_counted) {
+                Ok((call, max_age)) => match self
+                    .databases
+                    .declared(database, DeclaredWork::Call(call), *consistency)
+                    .await
+                {
+                    Ok((Response::Called(Ok(body)), position)) => {
+                        return Ok(Called {
+                            body,
+                            position,
+                            max_age,
+                        });
+                    }
+                    Ok(_) => return Err(Error::unexpected_response().into()),
+                    // A shard can apply a schema change a moment after another.
+                    Err(Error::Rejected(Rejection::SchemaMoved { .. })) if attempt > 0 => {
+                        tokio::time::sleep(BACKOFF).await
+                    }
+                    Err(Error::Rejected(Rejection::SchemaMoved { .. })) => {}
+                    Err(error) => return Err(error.into()),
+                },
+                // The copy may be outdated.
+                Err(_) if attempt == 0 => {}
+                Err(refusal) => return Err(refusal),
+            }
+            schema = self.declared_schema(database, *consistency).await?;
+        }
+        Err(Error::Busy.into())
+    }
+
+    fn check_call(
+        &self,
+        caller: &Caller,
+        request: &EndpointRequest,
+        schema: Option<&Arc<Schema>>,
+        is_counted: &mut bool,
+    ) -> Result<(Call, Option<Duration>), NotCalled> {
+        let (schema, user, database) = (
+            schema.ok_or(NotCalled::Unknown)?,
+            caller.endpoint_user()?,
+            &request.database.name,
+        );
+        let version = request.parameters.version().map_err(NotCalled::Parameters)?;
+        let (endpoint, in_path) = schema.route(version, &request.path)?.ok_or(NotCalled::Unknown)?;
+        authorize(caller, &user, database, endpoint)?;
+        if endpoint.is_write() && request.is_read_only {
+            return Err(NotCalled::Writes);
+        }
+        let mut parameters = request.parameters.clone();
+        parameters.text.extend(in_path);
+        let call = endpoint
+            .call(schema, &parameters, &user, self.databases.now_ms())
+            .map_err(NotCalled::Parameters)?;
+        if !endpoint.permits(&call) {
+            return Err(deny(
+                caller,
+                database,
+                endpoint,
+                "its rule does not hold for this caller",
+            )
+            .into());
+        }
+        if let Some(limit) = endpoint.definition().rate_limit.as_ref().filter(|_| !*is_counted) {
+            let principal = if user.id.is_some() {
+                caller.principal()
+            } else {
+                format!("{} at {}", caller.principal(), caller.peer().ip())
+            };
+            self.rate_limits
+                .admit(
+                    (database.clone(), endpoint.name().clone(), principal),
+                    limit,
+                    Instant::now(),
+                )
+                .map_err(NotCalled::RateLimited)?;
+            *is_counted = true;
+        }
+        Ok((call, endpoint.definition().cache.map(|period| period.0)))
+    }
+
+    /// Serves a [`pliantdb_core::Request::Call`]. Returns `None` if the database has no such endpoint.
+    pub(super) async fn call_by_name(
+        &self,
+        caller: &Caller,
+        database: &DatabaseHandle,
+        (name, body): (&ApiName, &Body),
+        consistency: Consistency,
+    ) -> Result<Option<Outcome>, Error> {
+        let parameters = Parameters {
+            text: Vec::new(),
+            json: Some(body.clone()),
+        };
+        let request = EndpointRequest {
+            database: database.clone(),
+            path: vec![name.to_string()],
+            parameters,
+            is_read_only: false,
+            consistency,
+        };
+        match self.call_endpoint(caller, &request).await {
+            Ok(Called { body, position, .. }) => Ok(Some(Outcome {
+                reply: Reply::Response(Response::Called(Ok(body))),
+                position,
+            })),
+            // The permission check that follows keeps this from revealing which databases exist.
+            Err(NotCalled::Unknown | NotCalled::Writes | NotCalled::Failed(Error::UnknownDatabase(_))) => {
+                Ok(None)
+            }
+            Err(NotCalled::Parameters(violations)) => Err(Error::Invalid(format!(
+                "the parameters of {name} are invalid:{violations}"
+            ))),
+            Err(NotCalled::RateLimited(wait)) => Err(Error::Invalid(rate_limited(wait))),
+            Err(NotCalled::Failed(error)) => Err(error),
+        }
+    }
+}
+
+pub(crate) fn rate_limited(wait: Duration) -> String {
+    format!(
+        "the caller has reached the endpoint's rate limit; retry in {} s",
+        wait.as_secs_f64().ceil()
+    )
+}
+
+fn authorize(
+    caller: &Caller,
+    user: &User,
+    database: &DatabaseName,
+    endpoint: &Endpoint,
+) -> Result<(), Error> {
+    let access = &endpoint.definition().access;
+    let call = Need::Action(Action::Call, Resource::Api(database, endpoint.name()));
+    if access.anonymous {
+        Ok(())
+    } else if user.anonymous {
+        Err(deny(
+            caller,
+            database,
+            endpoint,
+            "it does not admit anonymous callers",
+        ))
+    } else if !access.roles.is_empty() {
+        let roles = || {
+            access
+                .roles
+                .iter()
+                .map(ToString::to_string)
+                .collect::<Vec<_>>()
+                .join(", ")
+        };
+        let has_role = user
+            .roles
+            .iter()
+            .any(|role| access.roles.contains(role) || *role == administrator());
+        if has_role {
+            Ok(())
+        } else {
+            Err(deny(
+                caller,
+                database,
+                endpoint,
+                &format!("it needs one of the roles {}", roles()),
+            ))
+        }
+    } else if access.rule.is_some()
+        || caller.may(&call)
+        || endpoint.actions().into_iter().all(|(action, collection)| {
+            caller.may(&Need::Action(action, Resource::Collection(database, collection)))
+        })
+    {
+        Ok(())
+    } else {
+        caller.check_need(&call)
+    }
+}
+
+/// Audits the refusal.
+fn deny(caller: &Caller, database: &DatabaseName, endpoint: &Endpoint, reason: &str) -> Error {
+    let message = format!(
+        "{} may not call the endpoint {}: {reason}",
+        caller.name(),
+        endpoint.name()
+    );
+    match caller.deny(&Need::Action(
+        Action::Call,
+        Resource::Api(database, endpoint.name()),
+    )) {
+        Error::Unauthenticated(_) => Error::Unauthenticated(message + "; provide credentials"),
+        _ => Error::Denied(message),
+    }
+}

@@ -1,0 +1,176 @@
+//! Serves declared endpoints at `/api/{db}/…`, and those of the database `default` also at `/api/{name}` and `/…`.
+
+use std::sync::Arc;
+
+use axum::extract::{MatchedPath, RawQuery, Request, State};
+use axum::http::header::{ALLOW, CACHE_CONTROL, CONTENT_TYPE, RETRY_AFTER, VARY};
+use axum::http::{HeaderValue, Method, StatusCode};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use percent_encoding::percent_decode_str;
+use pliantdb_core::protocol::DatabaseHandle;
+use pliantdb_core::{Consistency, DatabaseName, Error};
+use pliantdb_query::{Parameters, Schema};
+
+use super::exchange::{Exchange, header};
+use super::{Problem, auth, body, parameters, problem};
+use crate::app::App;
+use crate::dispatch::{Called, EndpointRequest, NotCalled, rate_limited};
+
+/// A path that may belong to an endpoint.
+pub(super) struct Target {
+    pub(super) database: DatabaseName,
+    path: Vec<String>,
+}
+
+impl Target {
+    pub(super) fn of(app: &App, request: &Request) -> Option<Self> {
+        let path = request.uri().path();
+        let under_api = path.strip_prefix("/api/");
+        if under_api.is_none()
+            && (path.starts_with("/v1/") || request.extensions().get::<MatchedPath>().is_some())
+        {
+            return None;
+        }
+        let segments = under_api
+            .or(path.strip_prefix('/'))?
+            .split('/')
+            .map(|segment| percent_decode_str(segment).decode_utf8().ok().map(String::from));
+        let mut path = segments.collect::<Option<Vec<_>>>()?;
+        let database = if under_api.is_some() && path.len() > 1 {
+            path.remove(0).parse().ok()?
+        } else {
+            DatabaseName::default_database()
+        };
+        let is_custom = matches!(path.as_slice(), [name] if app.dispatcher().has_custom_api(name));
+        (!is_custom).then_some(Self { database, path })
+    }
+
+    /// Whether any version has such an endpoint.
+    pub(super) fn is_in(&self, schema: &Schema) -> bool {
+        matches!(schema.route(None, &self.path), Ok(Some(_)))
+    }
+}
+
+/// The middleware of the authenticated routes and of unknown paths. An endpoint authenticates by itself, because it can admit
+/// anonymous callers.
+pub(super) async fn serve_or_authenticate(
+    State(app): State<Arc<App>>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    if let Some(target) = Target::of(&app, &request) {
+        let database = DatabaseHandle::from(target.database.clone());
+        let (parts, content) = request.into_parts();
+        let consistency = super::consistency::from_headers(&parts).unwrap_or_default();
+        request = Request::from_parts(parts, content);
+        let finding = app
+            .dispatcher()
+            .schema_satisfies(&database, consistency, |schema| target.is_in(schema));
+        match tokio::time::timeout(app.request_timeout, Box::pin(finding)).await {
+            Ok(Ok(true)) => return Box::pin(serve(app, target, request)).await.into_response(),
+            Ok(Ok(false)) => {}
+            Ok(Err(error)) => return Problem::from(error).into_response(),
+            Err(_) => return Problem::timed_out(app.request_timeout).into_response(),
+        }
+    }
+    auth::authenticate(
+        State(app.access().clone()),
+        auth::move_stream_token(request),
+        next,
+    )
+    .await
+}
+
+async fn serve(app: Arc<App>, target: Target, request: Request) -> Result<Response, Problem> {
+    let (parts, content) = request.into_parts();
+    let caller = auth::caller_or_anonymous(app.access(), &parts).await?;
+    let segments = vec![("db".into(), target.database.to_string())];
+    let exchange = Exchange::new(
+        &app,
+        caller,
+        segments,
+        &parts,
+        parts.extensions.get().cloned().unwrap_or_default(),
+    )?;
+    let (method, uri) = (parts.method.clone(), parts.uri.clone());
+    let mut text = parameters::decode_all(RawQuery(uri.query().map(str::to_owned)))?;
+    let version: Option<u32> = header(&parts, "Schema-Version", "a version such as 1")?;
+    text.extend(version.map(|version| ("schemaVersion".to_owned(), version.to_string())));
+    let (json, _memory) = match method {
+        Method::GET | Method::HEAD => (None, None),
+        Method::POST => {
+            super::conditions::reject_on_post(&parts.headers)?;
+            body::optional_document(&app, Request::from_parts(parts, content))
+                .await?
+                .unzip()
+        }
+        _ => {
+            return Err(problem::method_not_allowed(method)
+                .await
+                .with_header(ALLOW, HeaderValue::from_static("GET,HEAD,POST")));
+        }
+    };
+    let request = EndpointRequest {
+        database: exchange.database()?,
+        path: target.path,
+        parameters: Parameters { text, json },
+        is_read_only: method != Method::POST,
+        consistency: Consistency::default(),
+    };
+    match exchange.call_endpoint(request).await? {
+        Ok(called) => Ok(response(called)),
+        Err(NotCalled::Unknown) => Err(problem::unknown_route(uri).await),
+        Err(NotCalled::Writes) => Err(problem::method_not_allowed(method)
+            .await
+            .with_header(ALLOW, HeaderValue::from_static("POST"))),
+        Err(NotCalled::Parameters(violations)) => {
+            let detail = violations
+                .0
+                .iter()
+                .map(ToString::to_string)
+                .collect::<Vec<_>>()
+                .join("; ");
+            let field = violations.0.first().map(|violation| violation.field.clone());
+            Err(Problem::new(
+                StatusCode::BAD_REQUEST,
+                "invalid-parameter",
+                "A parameter of the endpoint is invalid",
+                detail,
+            )
+            .with("field", field)
+            .with("errors", serde_json::json!(violations)))
+        }
+        Err(NotCalled::RateLimited(wait)) => {
+            let seconds = HeaderValue::from(wait.as_secs() + u64::from(wait.subsec_nanos() > 0));
+            Err(Problem::new(
+                StatusCode::TOO_MANY_REQUESTS,
+                "rate-limited",
+                "The caller has sent too many requests",
+                rate_limited(wait),
+            )
+            .with_header(RETRY_AFTER, seconds))
+        }
+        Err(NotCalled::Failed(Error::Unauthenticated(detail))) if exchange.caller.is_anonymous() => {
+            Err(Problem::unauthorized(&detail, auth::CHALLENGE))
+        }
+        Err(NotCalled::Failed(error)) => Err(error.into()),
+    }
+}
+
+fn response(called: Called) -> Response {
+    let mut response = ([(CONTENT_TYPE, "application/json")], called.body.into_bytes()).into_response();
+    if let Some(Ok(policy)) = called
+        .max_age
+        .map(|age| HeaderValue::try_from(format!("private, max-age={}", age.as_secs())))
+    {
+        response.headers_mut().extend([
+            (CACHE_CONTROL, policy),
+            (
+                VARY,
+                HeaderValue::from_static("Authorization, Schema-Version, Origin"),
+            ),
+        ]);
+    }
+    response
+}

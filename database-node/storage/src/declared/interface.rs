@@ -1,0 +1,203 @@
+//! The methods of a database for its declared schema.
+
+use std::sync::Arc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use pliantdb_core::access::administrator;
+use pliantdb_core::backoff::Backoff;
+use pliantdb_core::{
+    ApiName, Body, CollectionName, DocumentId, Error, Precondition, Rejection, Request, Response,
+};
+use pliantdb_query::admin::{self, Command, Failure, Host, Report, SCHEMA_API, Status};
+use pliantdb_query::{Call, Parameters, Reader, Schema, User};
+
+use super::record;
+use crate::database::Database;
+use crate::storage::generate_document_id;
+
+/// How long a call is repeated while its documents or the schema keep changing.
+const CONFLICT_TIMEOUT: Duration = Duration::from_secs(10);
+
+impl Database {
+    /// Applies a declared schema, in YAML or JSON. Its indexes are built in the background, and its endpoints are served at
+    /// once: see [`pliantdb_core::Connection::endpoint`].
+    ///
+    /// # Errors
+    /// The errors in the schema, or those of a write. The previous schema then keeps serving.
+    pub fn apply_schema(&self, source: &str) -> Result<Report, Failure> {
+        self.change_schema(&Command::Apply {
+            source: source.to_owned(),
+            dry_run: false,
+        })
+    }
+
+    /// Applies a declared schema, or confirms, rolls back or pauses its migration.
+    ///
+    /// # Errors
+    /// As [`Database::apply_schema`].
+    pub fn change_schema(&self, command: &Command) -> Result<Report, Failure> {
+        admin::change(&Admin(self), command)
+    }
+
+    /// Reports the declared schema's index builds, its migration, and the documents that do not fit it.
+    ///
+    /// # Errors
+    /// Any read error.
+    pub fn schema_status(&self) -> Result<Status, Error> {
+        admin::status(&Admin(self))
+    }
+
+    /// Returns the declared schema, if the database has one.
+    ///
+    /// # Errors
+    /// Any read error.
+    pub fn declared_schema(&self) -> Result<Option<Arc<Schema>>, Error> {
+        self.entry()?;
+        self.engine.declared(self.name())
+    }
+
+    /// Calls an endpoint as a user, whom row rules then apply to. Roles and rate limits are left to the program.
+    ///
+    /// # Errors
+    /// [`Error::UnknownApi`], [`Error::Invalid`] for wrong parameters or an exceeded limit, [`Error::Denied`] by a row rule,
+    /// and the errors of a read or write.
+    pub fn call_endpoint(&self, name: &ApiName, parameters: Body, user: &User) -> Result<Body, Error> {
+        let parameters = Parameters {
+            text: Vec::new(),
+            json: Some(parameters),
+        };
+        let invalid =
+            |violations| Error::Invalid(format!("the parameters of {name} are invalid:{violations}"));
+        let (version, unknown) = (parameters.version().map_err(invalid)?, || {
+            Error::UnknownApi(name.clone())
+        });
+        let call = || {
+            let schema = self.declared_schema()?.ok_or_else(unknown)?;
+            let (endpoint, _) = schema.route(version, &[name.to_string()])?.ok_or_else(unknown)?;
+            let call = endpoint
+                .call(&schema, &parameters, user, self.now_ms())
+                .map_err(invalid)?;
+            if !endpoint.permits(&call) {
+                return Err(Error::Denied(format!(
+                    "the user does not satisfy the rule of the endpoint {name}"
+                )));
+            }
+            self.run_endpoint(&call)
+        };
+        retry(call, |rejection| {
+            matches!(rejection, Rejection::SchemaMoved { .. })
+        })
+    }
+
+    /// Runs a call that is already authorized.
+    ///
+    /// # Errors
+    /// As [`Database::call_endpoint`], and [`Rejection::SchemaMoved`] if the call is for another generation of the schema.
+    #[doc(hidden)]
+    pub fn run_endpoint(&self, call: &Call) -> Result<Body, Error> {
+        // A handle with a router outlives its replica, but the schema is read from the replica.
+        let schema = self.declared_schema()?.ok_or_else(Schema::moved)?;
+        if !call.is_write() {
+            return schema.run_read(call, self.reader(schema.documents_of(call))?.as_ref());
+        }
+        let write = || {
+            let writes = schema.plan_write(call, self.reader(None)?.as_ref(), &generate_document_id)?;
+            if !writes.changes.is_empty() {
+                self.execute(Request::Transact(writes.changes))?;
+            }
+            Ok(writes.response)
+        };
+        retry(write, |rejection| {
+            matches!(
+                rejection,
+                Rejection::PreconditionFailed {
+                    wanted: Precondition::Revision(_),
+                    ..
+                }
+            )
+        })
+    }
+
+    fn reader(
+        &self,
+        documents: Option<(CollectionName, Vec<DocumentId>)>,
+    ) -> Result<Box<dyn Reader + '_>, Error> {
+        self.serve(
+            || self.engine.reader(self.name(), None, None),
+            |router| router.reader(documents).map(|reader| reader as _),
+        )
+    }
+
+    /// Calls a custom API, and never an endpoint or a built-in API, which a server must authorize differently.
+    ///
+    /// # Errors
+    /// [`Error::UnknownApi`], and the errors of the call.
+    #[doc(hidden)]
+    pub fn call_custom_api(&self, api: &ApiName, body: &Body) -> Result<Result<Body, Body>, Error> {
+        self.apis.call(self, api, body)
+    }
+
+    /// Calls a custom API, a built-in one or an endpoint. An embedded program has all rights.
+    pub(crate) fn call_api(&self, api: &ApiName, body: Body) -> Result<Result<Body, Body>, Error> {
+        match api.as_str() {
+            _ if self.apis.contains(api) => self.call_custom_api(api, &body),
+            SCHEMA_API => admin::call(&Admin(self), &body),
+            _ => self
+                .call_endpoint(
+                    api,
+                    body,
+                    &User {
+                        roles: vec![administrator()],
+                        ..User::default()
+                    },
+                )
+                .map(Ok),
+        }
+    }
+}
+
+/// Repeats work that changed nothing because of a conflict.
+fn retry(work: impl Fn() -> Result<Body, Error>, is_conflict: fn(&Rejection) -> bool) -> Result<Body, Error> {
+    let (started, mut backoff) = (
+        Instant::now(),
+        Backoff::new(Duration::from_millis(1), Duration::from_millis(50)),
+    );
+    loop {
+        match work() {
+            Err(Error::Rejected(rejection))
+                if is_conflict(&rejection) && started.elapsed() > CONFLICT_TIMEOUT =>
+            {
+                return Err(Error::Busy);
+            }
+            Err(Error::Rejected(rejection)) if is_conflict(&rejection) => {
+                thread::sleep(backoff.next_delay().mul_f64(rand::random()));
+            }
+            result => return result,
+        }
+    }
+}
+
+/// Keeps the methods of [`Host`] out of the public interface.
+struct Admin<'d>(&'d Database);
+
+impl Host for Admin<'_> {
+    fn schema(&self) -> Result<Option<Arc<Schema>>, Error> {
+        self.0.declared_schema()
+    }
+
+    fn execute(&self, request: Request) -> Result<Response, Error> {
+        self.0.execute(request)
+    }
+
+    fn has_rust_views(&self, collection: &CollectionName) -> Result<bool, Error> {
+        let metadata = self.0.engine.state(self.0.name())?.makeup;
+        Ok(metadata
+            .rust_views()
+            .any(|view| view.definition.collection == *collection))
+    }
+
+    fn install(&self, base: u64, schema: &Schema) -> Result<(), Error> {
+        record::install(self.0, base, schema)
+    }
+}

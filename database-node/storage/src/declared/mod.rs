@@ -1,0 +1,136 @@
+//! Declared schemas in storage. `pliantdb_query` has their logic, and docs/decisions/0013-declared-schemas.md the design.
+//!
+//! - `record`: where a schema is stored, and how it is replaced
+//! - `store`: reads for queries
+//! - `writes`: prepares transactions
+//! - `interface`: the methods of [`crate::Database`]
+
+mod interface;
+pub(crate) mod record;
+mod store;
+mod writes;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use pliantdb_core::sync::{Mutex, RwLock};
+use pliantdb_core::{CollectionName, DatabaseName, Document, Error, Request, Response};
+use pliantdb_query::Schema;
+
+use crate::catalog::{DatabaseId, DatabaseState};
+use crate::engine::Engine;
+use crate::extent::Extent;
+use crate::reading::Found;
+use crate::store::{OrderedStore, PointReader};
+
+/// The latest compiled schema of each database.
+#[derive(Default)]
+pub(crate) struct DeclaredSchemas {
+    compiled: RwLock<HashMap<DatabaseId, Arc<Schema>>>,
+    /// Keeps concurrent requests from compiling the same schema.
+    compiling: Mutex<()>,
+}
+
+impl DeclaredSchemas {
+    /// The schema that `state` names. Fails with [`Schema::moved`] if `store` has only a later one.
+    pub(crate) fn get(
+        &self,
+        store: &impl PointReader,
+        state: &DatabaseState,
+        extent: Extent,
+    ) -> Result<Option<Arc<Schema>>, Error> {
+        let Some(pointer) = record::pointer(&state.makeup) else {
+            return Ok(None);
+        };
+        let (id, generation) = (state.entry.id, pointer.version);
+        let cached = || {
+            self.compiled
+                .read()
+                .get(&id)
+                .filter(|schema| schema.generation() == generation)
+                .cloned()
+        };
+        if let Some(schema) = cached() {
+            return Ok(Some(schema));
+        }
+        let _compiling = self.compiling.lock();
+        let schema = cached().map_or_else(|| record::load(store, extent, pointer).map(Arc::new), Ok)?;
+        let mut compiled = self.compiled.write();
+        if compiled
+            .get(&id)
+            .is_none_or(|known| known.generation() < generation)
+        {
+            compiled.insert(id, Arc::clone(&schema));
+        }
+        Ok(Some(schema))
+    }
+
+    pub(crate) fn forget(&self, database: DatabaseId) {
+        self.compiled.write().remove(&database);
+    }
+}
+
+impl<S: OrderedStore> Engine<S> {
+    pub(crate) fn declared_at(&self, state: &DatabaseState) -> Result<Option<Arc<Schema>>, Error> {
+        self.declared
+            .get(self.store.as_ref(), state, self.scope.extent(state.entry))
+    }
+
+    pub(crate) fn declared(&self, name: &DatabaseName) -> Result<Option<Arc<Schema>>, Error> {
+        loop {
+            let state = self.state(name)?;
+            match self.read(|| self.declared_at(&state)) {
+                Err(_) if self.state(name)? != state => {}
+                result => return result,
+            }
+        }
+    }
+
+    /// Converts stored documents to the schema's current version. Call it after the read: a later schema knows how to
+    /// convert an earlier document, but not the reverse.
+    pub(crate) fn present<'d>(
+        &self,
+        name: &DatabaseName,
+        collection: &CollectionName,
+        documents: impl IntoIterator<Item = &'d mut Document>,
+    ) -> Result<(), Error> {
+        present(self.declared(name)?.as_deref(), collection, documents);
+        Ok(())
+    }
+}
+
+pub(crate) fn present<'d>(
+    schema: Option<&Schema>,
+    collection: &CollectionName,
+    documents: impl IntoIterator<Item = &'d mut Document>,
+) {
+    if let Some(schema) = schema.filter(|schema| schema.is_migrating(collection)) {
+        for document in documents {
+            schema.present(collection, document);
+        }
+    }
+}
+
+/// The documents in a response, and their collection.
+pub(crate) fn documents_of<'r>(
+    request: &'r Request,
+    response: &'r mut Response,
+) -> Option<(&'r CollectionName, &'r mut Vec<Document>)> {
+    match (request, response) {
+        (Request::Get { collection, .. }, Response::Documents(documents)) => Some((collection, documents)),
+        (Request::List { collection, .. }, Response::Page(page)) => Some((collection, &mut page.documents)),
+        (Request::Query { query, .. }, Response::Rows(rows)) => {
+            Some((&query.collection, &mut rows.documents))
+        }
+        _ => None,
+    }
+}
+
+impl Found {
+    pub(crate) fn document_mut(&mut self) -> Option<&mut Document> {
+        match self {
+            Self::Document(document) => Some(document),
+            Self::Nothing | Self::Larger(_) => None,
+        }
+    }
+}

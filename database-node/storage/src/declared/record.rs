@@ -1,0 +1,182 @@
+//! Stores a declared schema.
+//!
+//! Its record is written to the key-value store, once in every slot, so that any shard has a copy whatever its slots.
+//! One `DefineSchema` then replaces the declared views. Among them is the *pointer*, a view without entries whose name
+//! identifies the record, and whose version is the commit timestamp: the schema's generation.
+
+use std::thread;
+
+use pliantdb_core::{
+    Body, DatabaseName, Error, Expiry, KeyAction, KeyCondition, KeyListing, KeyName, NamespaceName,
+    Operation, Request, Response, SchemaName, Slot, ViewDefinition, ViewPolicy,
+};
+use pliantdb_query::admin::Stored;
+use pliantdb_query::{RESERVED_PREFIX, Schema, is_reserved};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::catalog::{DatabaseEntry, DatabaseMetadata};
+use crate::database::Database;
+use crate::error::StorageError;
+use crate::extent::Extent;
+use crate::store::PointReader;
+use crate::{keys, values};
+
+/// The namespace of the records, the collection of the pointer, and the schema name of the command.
+pub(crate) const NAME: &str = "pliantdb.schema";
+/// The size of all copies of a record.
+const MAX_STORED_BYTES: usize = 64 << 20;
+/// Concurrent writes share a sync.
+const WRITERS: usize = 8;
+
+pub(crate) fn is_pointer(view: &ViewDefinition) -> bool {
+    view.collection.as_str() == NAME && is_reserved(view.name.as_str())
+}
+
+pub(crate) fn pointer(metadata: &DatabaseMetadata) -> Option<&ViewDefinition> {
+    metadata
+        .views
+        .iter()
+        .map(|view| &view.definition)
+        .find(|view| is_pointer(view))
+}
+
+/// The new pointer, if a `DefineSchema` replaces the declared views. Its version is the generation that it replaces.
+pub(crate) fn proposed_pointer<'v>(
+    schema: &SchemaName,
+    views: &'v [ViewDefinition],
+) -> Option<&'v ViewDefinition> {
+    views
+        .iter()
+        .find(|view| schema.as_str() == NAME && is_pointer(view))
+}
+
+/// The key of the copy in a slot: the pointer's name, and the first number that makes it hash to that slot.
+fn key_in(
+    database: DatabaseEntry,
+    namespace: &NamespaceName,
+    pointer: &ViewDefinition,
+    slot: Slot,
+) -> Result<KeyName, Error> {
+    let mut candidates =
+        (0u32..).map_while(|number| format!("{}.{number}", pointer.name).parse::<KeyName>().ok());
+    candidates
+        .find(|key| keys::slot_of_key(database, namespace, key) == slot)
+        .ok_or_else(Error::unexpected_response)
+}
+
+pub(crate) fn load(
+    store: &impl PointReader,
+    extent: Extent,
+    pointer: &ViewDefinition,
+) -> Result<Schema, Error> {
+    let (namespace, slot) = (NAME.parse()?, extent.slots().next().ok_or(Error::Closed)?);
+    let key = key_in(extent.database, &namespace, pointer, slot)?;
+    let record = values::get(store, extent.database, &namespace, &key, 0).map_err(StorageError::from)?;
+    compile(&record.ok_or_else(Schema::moved)?, pointer.version)
+}
+
+pub(crate) fn compile(record: &Body, generation: u64) -> Result<Schema, Error> {
+    let record = record.read().map_err(|error| {
+        Error::Invalid(format!(
+            "this release cannot read the database's schema; upgrade it ({error})"
+        ))
+    })?;
+    Stored { generation, record }.compile()
+}
+
+/// Replaces the schema of the generation `base`.
+pub(crate) fn install(database: &Database, base: u64, schema: &Schema) -> Result<(), Error> {
+    let (entry, namespace): (_, NamespaceName) = (database.engine.entry(database.name())?, NAME.parse()?);
+    let record = Body::of(schema.record()).map_err(Error::invalid)?;
+    let slots: Vec<_> = entry.slots.slots().collect();
+    if record.as_str().len() * slots.len() > MAX_STORED_BYTES {
+        let (size, limit) = (record.as_str().len(), MAX_STORED_BYTES / slots.len());
+        return Err(Error::Invalid(format!(
+            "the stored schema has {size} bytes, but the limit for a database with {} slots is {limit}; shorten it",
+            slots.len()
+        )));
+    }
+    let name = format!(
+        "{RESERVED_PREFIX}{base:016x}.{:016x}",
+        xxh3_64(record.as_str().as_bytes())
+    )
+    .parse()?;
+    let pointer = ViewDefinition {
+        collection: NAME.parse()?,
+        name,
+        version: base,
+        policy: ViewPolicy::Eager,
+        reduces: false,
+    };
+    let write = |slot: &Slot| {
+        let action = KeyAction::Set {
+            value: record.clone(),
+            expiry: Expiry::Never,
+            condition: KeyCondition::Always,
+        };
+        database
+            .execute(Request::ChangeKey {
+                key: key_in(entry, &namespace, &pointer, *slot)?,
+                namespace: namespace.clone(),
+                action,
+            })
+            .map(drop)
+    };
+    thread::scope(|scope| {
+        let writers: Vec<_> = slots
+            .chunks(slots.len().div_ceil(WRITERS))
+            .map(|slots| scope.spawn(|| slots.iter().try_for_each(write)))
+            .collect();
+        writers
+            .into_iter()
+            .try_for_each(|writer| writer.join().unwrap_or(Err(Error::Closed)))
+    })?;
+    database
+        .engine
+        .propose(definition(database.name(), schema, pointer.clone())?)?;
+    database.wake_housekeeper();
+    if let Err(error) = remove_outdated(database, &namespace, &pointer) {
+        tracing::debug!(%error, "Failed to remove outdated schema records; the next change retries");
+    }
+    Ok(())
+}
+
+fn definition(database: &DatabaseName, schema: &Schema, pointer: ViewDefinition) -> Result<Operation, Error> {
+    Ok(Operation::DefineSchema {
+        database: database.clone(),
+        schema: NAME.parse()?,
+        views: [pointer].into_iter().chain(schema.views()).collect(),
+    })
+}
+
+/// Removes the records that can no longer be installed. Those with a later base belong to a concurrent change.
+fn remove_outdated(
+    database: &Database,
+    namespace: &NamespaceName,
+    pointer: &ViewDefinition,
+) -> Result<(), Error> {
+    let end = format!("{RESERVED_PREFIX}{:016x}/", pointer.version);
+    let mut listing = KeyListing::default();
+    loop {
+        let Response::Keys(page) = database.execute(Request::ListKeys {
+            namespace: namespace.clone(),
+            listing: listing.clone(),
+        })?
+        else {
+            return Err(Error::unexpected_response());
+        };
+        for (key, _) in page.keys {
+            if key.as_str() < end.as_str() && !key.as_str().starts_with(pointer.name.as_str()) {
+                database.execute(Request::ChangeKey {
+                    namespace: namespace.clone(),
+                    key,
+                    action: KeyAction::Delete {
+                        condition: KeyCondition::Always,
+                    },
+                })?;
+            }
+        }
+        let Some(next) = page.next else { return Ok(()) };
+        listing.after = Some(next);
+    }
+}

@@ -1,0 +1,68 @@
+//! Prepares writes by the database's Rust schema and its declared schema.
+
+use pliantdb_core::{CollectionName, DatabaseName, DocumentId, Error, Operation, Request, RequestId};
+use pliantdb_query::{Additions, Reader};
+
+use super::store::LocalReader;
+use crate::engine::{self, Engine};
+use crate::shard::ShardRouter;
+use crate::storage::generate_document_id;
+use crate::store::OrderedStore;
+
+impl<S: OrderedStore> Engine<S> {
+    /// A snapshot of the whole database, or at least of `documents`.
+    pub(crate) fn reader<'e>(
+        &'e self,
+        name: &DatabaseName,
+        router: Option<&dyn ShardRouter>,
+        documents: Option<(CollectionName, Vec<DocumentId>)>,
+    ) -> Result<Box<dyn Reader + 'e>, Error> {
+        match router {
+            _ if self.extent(name)?.is_whole() => Ok(Box::new(LocalReader::new(self, name)?)),
+            Some(router) => router.reader(documents),
+            None => Err(Error::Closed),
+        }
+    }
+
+    /// Whether preparing a write reads other documents. After a conflict, it always does.
+    pub(crate) fn prepare_reads(&self, name: &DatabaseName, request: &Request, has_conflicted: bool) -> bool {
+        let Request::Transact(changes) = request else {
+            return false;
+        };
+        has_conflicted || matches!(self.declared(name), Ok(Some(schema)) if schema.needs_reader(changes))
+    }
+
+    /// Converts a write request into an operation. It blocks if [`Engine::prepare_reads`].
+    pub(crate) fn prepare(
+        &self,
+        name: &DatabaseName,
+        request: Request,
+        id: Option<RequestId>,
+        router: Option<&dyn ShardRouter>,
+        has_conflicted: bool,
+    ) -> Result<(Operation, Additions), Error> {
+        let (state, schematic) = self.state_and_schematic(name)?;
+        let declared = self.read(|| self.declared_at(&state))?;
+        let (request, additions) = match (request, &declared) {
+            (Request::Transact(changes), Some(schema)) if changes.len() <= engine::MAX_CHANGES => {
+                let reader = match (has_conflicted || schema.needs_reader(&changes))
+                    .then(|| self.reader(name, router, None))
+                {
+                    // The schema changed after the caller had decided that it needs no router.
+                    Some(Err(Error::Closed)) if router.is_none() && self.check_open().is_ok() => {
+                        return Err(pliantdb_query::Schema::moved());
+                    }
+                    reader => reader.transpose()?,
+                };
+                let new_id = |position| id.map_or_else(generate_document_id, |id| id.document_id(position));
+                let (changes, additions) = schema.rewrite(changes, &new_id, reader.as_deref())?;
+                (Request::Transact(changes), additions)
+            }
+            (request, _) => (request, Additions::default()),
+        };
+        Ok((
+            engine::operation(name, &state, (&schematic, declared.as_deref()), request, id)?,
+            additions,
+        ))
+    }
+}
