@@ -47,7 +47,7 @@ impl Kind {
     }
 }
 
-/// A command error with a one-line message.
+/// A command error with a message.
 #[derive(Debug)]
 pub struct Failure {
     pub(crate) kind: Kind,

@@ -2,12 +2,14 @@
 //!
 //! `pliantdb_server::main` combines them with `serve`. This crate has no stable API.
 //!
-//! Each command has its own module. They share `target` (a server or a data directory), `password` (prompts), `output`
-//! (text or JSON) and `failure` (errors and exit codes).
+//! Each command has its own module. They share `target` (a server or a data directory), `builtin` (its built-in APIs),
+//! `password` and `confirmation` (prompts), `output` (text or JSON) and `failure` (errors and exit codes).
 
 mod accounts;
 mod backup;
+mod builtin;
 pub mod cluster;
+mod confirmation;
 mod directory;
 mod export;
 mod failure;
@@ -16,6 +18,7 @@ pub mod manual;
 mod output;
 mod parse_error;
 mod password;
+mod schema;
 mod shell;
 mod target;
 
@@ -29,6 +32,9 @@ pub enum Command {
     /// Run database commands interactively, from the command line or from standard input
     #[command(after_help = shell::COMMANDS_HELP)]
     Shell(shell::ShellArgs),
+    /// Manage a database's declared schema, endpoints and migrations
+    #[command(subcommand)]
+    Schema(schema::SchemaCommand),
     /// Import a CSV, TSV or JSON file into a collection
     Import(import::ImportArgs),
     /// Export a collection as JSON lines or CSV
@@ -64,6 +70,7 @@ impl Command {
     pub fn run(self, out: Output) -> Result<(), Failure> {
         match self {
             Self::Shell(args) => shell::run(args, out),
+            Self::Schema(command) => schema::run(&command, out),
             Self::Import(args) => import::run(&args, out),
             Self::Export(args) => export::run(&args, out),
             Self::Backup(args) => backup::backup(&args, out),

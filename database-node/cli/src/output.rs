@@ -51,6 +51,26 @@ fn to_json(value: &impl Serialize) -> Result<String, Failure> {
         .map_err(|error| anyhow::Error::from(error).context("cannot write JSON").into())
 }
 
+/// Safe because valid JSON has raw line breaks only between tokens, never inside strings.
+pub(crate) fn one_line(json: &str) -> String {
+    json.replace(['\n', '\r'], " ")
+}
+
+/// Escapes the control characters that a terminal would execute. Valid JSON keeps its value.
+pub(crate) fn printable(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for c in text.chars() {
+        match c {
+            '\r' => escaped.push(' '),
+            c if c.is_control() && c != '\n' && c != '\t' => {
+                escaped.push_str(&format!("\\u{:04x}", u32::from(c)));
+            }
+            c => escaped.push(c),
+        }
+    }
+    escaped
+}
+
 impl Output {
     /// Creates an output that prints in `format`.
     pub fn new(format: Format) -> Self {
@@ -94,6 +114,14 @@ impl Output {
         }
     }
 
+    /// Like [`Output::result`], for a result that contains text or raw JSON from documents.
+    pub(crate) fn untrusted_result(self, text: &str, json: &impl Serialize) -> Result<(), Failure> {
+        match self.format {
+            Format::Text => print(&printable(text)),
+            Format::Json => print(&printable(&one_line(&to_json(json)?))),
+        }
+    }
+
     /// Prints a table, or one JSON object per row.
     pub(crate) fn rows<const N: usize>(
         self,
@@ -126,7 +154,7 @@ impl Output {
     /// Prints an error to standard error.
     pub fn failure(self, failure: &Failure) {
         let line = match self.format {
-            Format::Text => format!("pliant-node: {}", failure.message),
+            Format::Text => format!("pliant-node: {}", printable(&failure.message)),
             Format::Json => serde_json::json!({
                 "error": failure.kind.name(),
                 "message": failure.message,
@@ -162,4 +190,17 @@ fn print(line: &str) -> Result<(), Failure> {
                 .context("cannot write to standard output")
                 .into()
         })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn printable_escapes_terminal_controls() {
+        assert_eq!(
+            printable("é\u{1b}[2J\u{9b}\u{7f}\r\n"),
+            "é\\u001b[2J\\u009b\\u007f \n"
+        );
+    }
 }
