@@ -31,6 +31,7 @@ pub(super) enum FirstArgument {
     Other,
     Database,
     Collection,
+    Endpoint,
     Command,
     /// A `kv` subcommand.
     KeyCommand,
@@ -260,11 +261,11 @@ pub(super) const COMMANDS: &[Command] = &[
     },
     Command {
         name: "call",
-        arguments: "API JSON",
-        about: "call a custom API",
+        arguments: "API [JSON | NAME=VALUE…]",
+        about: "call a custom API with JSON, or an endpoint with JSON or named parameters",
         options: &[],
-        example: "call greet {\"name\": \"Ada\"}",
-        first_argument: FirstArgument::Other,
+        example: "call get_user country=\"United States\" limit=10",
+        first_argument: FirstArgument::Endpoint,
     },
     Command {
         name: "help",

@@ -13,11 +13,12 @@ use rustyline::{Context, Helper};
 use super::commands::{self, COMMANDS, FirstArgument, KEY_COMMANDS};
 use super::line::{self, Line};
 
-/// The database and collection names seen so far.
+/// The database, collection and endpoint names seen so far.
 #[derive(Debug, Clone, Default)]
 pub(super) struct KnownNames {
     pub(super) databases: BTreeSet<String>,
     pub(super) collections: BTreeSet<String>,
+    pub(super) endpoints: BTreeSet<String>,
 }
 
 impl KnownNames {
@@ -75,6 +76,7 @@ impl KnownNames {
                 FirstArgument::Other => Vec::new(),
                 FirstArgument::Database => self.databases.iter().map(String::as_str).collect(),
                 FirstArgument::Collection => self.collections.iter().map(String::as_str).collect(),
+                FirstArgument::Endpoint => self.endpoints.iter().map(String::as_str).collect(),
                 FirstArgument::Command => COMMANDS.iter().map(|command| command.name).collect(),
                 FirstArgument::KeyCommand => KEY_COMMANDS.to_vec(),
             },
@@ -116,6 +118,7 @@ mod tests {
         let mut known = KnownNames::default();
         let history = ["use shop", "get users 42", "nonsense", "view orders by-day"].map(str::to_owned);
         known.learn_history(history.iter());
+        known.endpoints.insert("get_user".to_owned());
         for (typed, start, expected) in [
             ("da", 0, &["databases "][..]),
             ("use ", 4, &["shop "]),
@@ -123,6 +126,7 @@ mod tests {
             ("list ", 5, &["orders ", "users "]),
             ("list users --l", 11, &["--limit "]),
             ("get users 4", 10, &[]),
+            ("call g", 5, &["get_user "]),
             ("kv s", 3, &["set "]),
             ("help su", 5, &["subscribe "]),
             ("frob x", 5, &[]),

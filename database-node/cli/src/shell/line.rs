@@ -3,9 +3,9 @@
 use std::str::FromStr;
 
 use pliantdb_core::{
-    Change, ChangeAction, CollectionName, DatabaseName, DocumentId, Expiry, FeedStart, Freshness, KeyAction,
-    KeyCondition, KeyListing, KeySelection, Listing, Message, Number, Order, Precondition, Query, Request,
-    TopicPattern, key_json, shorten,
+    ApiName, Change, ChangeAction, CollectionName, DatabaseName, DocumentId, Expiry, FeedStart, Freshness,
+    KeyAction, KeyCondition, KeyListing, KeySelection, Listing, Message, Number, Order, Precondition, Query,
+    Request, TopicPattern, key_json, shorten,
 };
 
 use super::commands::{self, Command, KEY_COMMANDS};
@@ -26,6 +26,11 @@ pub(super) enum Line {
     },
     /// A request that is sent to the current database.
     Request(Request),
+    /// A call whose parameters get their types from the declared schema.
+    Endpoint {
+        name: ApiName,
+        parameters: Vec<(String, String)>,
+    },
     Subscribe {
         patterns: Vec<TopicPattern>,
         count: Option<u64>,
@@ -175,8 +180,16 @@ fn parse_command(name: &str, words: &mut Words<'_>) -> Result<Line, Failure> {
         }
         "call" => {
             let api = words.parsed("API")?;
-            let body = words.json("JSON")?;
-            Line::Request(Request::Call { api, body })
+            match words.pairs()? {
+                Some(parameters) => Line::Endpoint {
+                    name: api,
+                    parameters,
+                },
+                None => {
+                    let body = words.json("JSON")?;
+                    Line::Request(Request::Call { api, body })
+                }
+            }
         }
         "help" => match words.next()? {
             None => Line::Help(None),
@@ -363,6 +376,27 @@ mod tests {
             (listing.limit, listing.prefix.as_str(), listing.order),
             (5, "a  b", Order::Descending)
         );
+    }
+
+    #[test]
+    fn call_takes_json_or_pairs() {
+        for json in [r#"{"a":"b=c"}"#, r#""a=b""#, "7"] {
+            assert!(matches!(
+                parse_request(&format!("call f {json}")),
+                Request::Call { .. }
+            ));
+        }
+        let pairs = |line| match parse_line(line) {
+            Ok(Some(Line::Endpoint { parameters, .. })) => parameters,
+            other => panic!("{line}: {other:?}"),
+        };
+        assert!(pairs("call f").is_empty());
+        assert_eq!(
+            pairs(r#"call f a="x y" b= c='[1, 2]' d=e=f"#),
+            [("a", "x y"), ("b", ""), ("c", "[1, 2]"), ("d", "e=f")]
+                .map(|(name, value)| (name.to_owned(), value.to_owned()))
+        );
+        assert!(parse_line("call f a=x y").is_err());
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 mod commands;
 mod completion;
+mod endpoint;
 mod line;
 mod render;
 mod session;
@@ -124,6 +125,7 @@ fn run_interactive(session: &mut Session, out: Output) -> Result<(), Failure> {
         let _ = editor.load_history(path);
     }
     session.known.learn_history(editor.history().iter());
+    session.learn_endpoints();
     out.note("type help to list the commands, Ctrl-D to exit");
     loop {
         editor.set_helper(Some(session.known.clone()));

@@ -9,7 +9,7 @@ use serde_json::json;
 use serde_json::value::RawValue;
 
 use crate::failure::{Failure, Kind};
-use crate::output::{Output, Row};
+use crate::output::{Output, Row, one_line};
 
 /// One line of JSON output. Values stay raw, so that numbers keep all their digits.
 #[derive(Default, Serialize)]
@@ -64,11 +64,6 @@ fn document_row(document: &Document) -> Result<Row, Failure> {
     Row::new(cells, &document_json(document)?)
 }
 
-/// Safe because valid JSON has raw line breaks only between tokens, never inside strings.
-fn one_line(json: &str) -> String {
-    json.replace(['\n', '\r'], " ")
-}
-
 /// Prints a response. Fails if a requested document or key does not exist.
 pub(super) fn print(request: &Request, response: &Response, out: Output) -> Result<(), Failure> {
     match response {
@@ -109,7 +104,7 @@ pub(super) fn print(request: &Request, response: &Response, out: Output) -> Resu
         Response::Keys(page) => keys(page, out),
         Response::Key(outcome) => key_outcome(outcome, out),
         Response::Changes(page) => changes(page, out),
-        Response::Called(Ok(response)) => out.result(response.as_str(), &value(response.as_str())?),
+        Response::Called(Ok(response)) => out.untrusted_result(response.as_str(), &value(response.as_str())?),
         Response::Called(Err(error)) => Err(Failure::new(
             Kind::Failed,
             format!("the API returned an error: {}", error.as_str()),

@@ -1,24 +1,23 @@
 //! Executes parsed shell lines.
 
-use std::io::{BufRead, Write, stderr, stdin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use pliantdb_core::protocol::COLLECTIONS_API;
 use pliantdb_core::{
-    Body, CollectionName, Connection, DatabaseName, Error, FeedStart, KeyListing, Listing, Query, Request,
-    Response, StorageConnection, Subscriber, TopicPattern,
+    Connection, DatabaseName, Error, FeedStart, KeyListing, Listing, Query, Request, Response,
+    StorageConnection, Subscriber, TopicPattern,
 };
 use serde_json::json;
 
 use super::commands::{COMMANDS, Command, Value};
 use super::completion::KnownNames;
 use super::line::Line;
-use super::render;
+use super::{endpoint, render};
 use crate::failure::Failure;
 use crate::output::{Output, Row};
 use crate::target::{Target, TargetDatabase, execute};
+use crate::{builtin, confirmation};
 
 /// How often an idle subscription checks for messages and for Ctrl-C.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -91,6 +90,7 @@ impl Session {
             Line::Use(name) => {
                 self.database = Some(self.target.open_database(name.as_str())?);
                 name.as_str().clone_into(&mut self.name);
+                self.learn_endpoints();
             }
             Line::Databases => self.databases()?,
             Line::Collections => self.collections()?,
@@ -102,11 +102,30 @@ impl Session {
             }
             Line::Drop { name, is_confirmed } => self.delete_database(name, *is_confirmed)?,
             Line::Request(request) => self.run_request(request)?,
+            Line::Endpoint { name, parameters } => {
+                let request = endpoint::request(&self.database()?, name, parameters)?;
+                self.run_request(&request)?;
+            }
             Line::Subscribe { patterns, count } => self.subscribe(patterns, *count)?,
             Line::Changes { from, limit, follow } => self.changes(from.clone(), *limit, *follow)?,
         }
         self.known.learn(&line);
         Ok(Flow::Continue)
+    }
+
+    /// Loads the endpoint names for completion. An error is left to the next command that needs the database.
+    pub(super) fn learn_endpoints(&mut self) {
+        if !self.is_interactive {
+            return;
+        }
+        let schema = self
+            .database()
+            .and_then(|database| builtin::schema_if_any(&database));
+        let models = schema.iter().flatten().flat_map(|schema| schema.models());
+        let endpoints = models.flat_map(|model| model.endpoints());
+        self.known.endpoints = endpoints
+            .map(|endpoint| endpoint.name().as_str().to_owned())
+            .collect();
     }
 
     fn databases(&mut self) -> Result<(), Failure> {
@@ -119,7 +138,7 @@ impl Session {
     }
 
     fn collections(&mut self) -> Result<(), Failure> {
-        let names = collections(&self.database()?)?;
+        let names = builtin::collections(&self.database()?)?;
         self.known
             .collections
             .extend(names.iter().map(|name| name.as_str().to_owned()));
@@ -133,7 +152,7 @@ impl Session {
     fn delete_database(&mut self, name: &DatabaseName, is_confirmed: bool) -> Result<(), Failure> {
         let is_confirmed = is_confirmed
             || if self.is_interactive {
-                confirm(name)?
+                confirmation::prompt("This deletes all data in the database.", name)?
             } else {
                 return Err(Failure::usage(format!(
                     "drop {name} deletes all data in the database; add --yes to confirm"
@@ -296,40 +315,6 @@ impl Session {
             from = FeedStart::After(page.next);
         }
     }
-}
-
-fn collections(database: &TargetDatabase) -> Result<Vec<CollectionName>, Error> {
-    if let TargetDatabase::Embedded(database) = database {
-        return Ok(database.collections()?);
-    }
-    let request = Request::Call {
-        api: COLLECTIONS_API.parse()?,
-        body: Body::of(&()).map_err(Error::invalid)?,
-    };
-    match execute(database, request) {
-        Ok(Response::Called(Ok(names))) => names.read().map_err(|_| Error::unexpected_response()),
-        Ok(_) => Err(Error::unexpected_response()),
-        Err(Error::UnknownApi(_)) => Err(Error::Unavailable(
-            "the server runs an older version, which cannot list collections; upgrade it".to_owned(),
-        )),
-        Err(error) => Err(error),
-    }
-}
-
-/// Prompts for the database's name and returns whether the input matches.
-fn confirm(name: &DatabaseName) -> Result<bool, Failure> {
-    let prompt = || {
-        write!(
-            stderr(),
-            "This deletes all data in the database. Type its name to confirm: "
-        )?;
-        let mut line = String::new();
-        stdin().lock().read_line(&mut line)?;
-        Ok(line)
-    };
-    let input = prompt()
-        .map_err(|error: std::io::Error| Failure::usage(format!("cannot read the confirmation: {error}")))?;
-    Ok(input.trim() == name.as_str())
 }
 
 fn help(command: Option<&Command>, out: Output) -> Result<(), Failure> {

@@ -68,6 +68,26 @@ impl<'l> Words<'l> {
         }
     }
 
+    /// Takes the rest of the line as `NAME=VALUE` pairs. Takes nothing and returns `None` if it starts like JSON.
+    pub(super) fn pairs(&mut self) -> Result<Option<Vec<(String, String)>>, Failure> {
+        let mut pairs = Vec::new();
+        loop {
+            self.take_options()?;
+            let is_name =
+                |name: &str| !name.is_empty() && !name.contains(|c: char| c.is_whitespace() || c == '"');
+            let Some((name, rest)) = self.rest.split_once('=').filter(|(name, _)| is_name(name)) else {
+                return Ok((self.rest.is_empty() || !pairs.is_empty()).then_some(pairs));
+            };
+            self.rest = rest;
+            let value = if rest.starts_with(char::is_whitespace) {
+                None
+            } else {
+                take_word(&mut self.rest).map_err(|reason| self.usage_error(reason))?
+            };
+            pairs.push((name.to_owned(), value.unwrap_or_default()));
+        }
+    }
+
     /// Takes the rest of the line as view keys.
     pub(super) fn keys(&mut self) -> Result<Vec<Vec<u8>>, Failure> {
         let mut keys = Vec::new();
