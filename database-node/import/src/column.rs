@@ -6,7 +6,7 @@ use serde_json::value::RawValue;
 use crate::dates::Dates;
 use crate::json::push_string;
 use crate::numbers::{self, Marks};
-use crate::{ColumnType, Options};
+use crate::{ColumnType, FieldType, Options};
 
 /// Booleans as spreadsheets and databases write them, in lower case.
 const TRUE: [&str; 8] = ["true", "t", "yes", "y", "1", "wahr", "vrai", "verdadero"];
@@ -29,12 +29,20 @@ pub(crate) struct Column {
     pub(crate) kind: ColumnType,
     /// `None` unless the type is inferred.
     seen: Option<Seen>,
+    /// Whether `--types` names the column.
+    is_explicit: bool,
+    /// The schema's type, if it determines `kind`.
+    field_type: Option<FieldType>,
     pub(crate) marks: Marks,
     pub(crate) dates: Dates,
 }
 
 fn is_any_of(text: &str, words: &[&str]) -> bool {
     words.iter().any(|word| word.eq_ignore_ascii_case(text))
+}
+
+fn has_fraction(number: &str) -> bool {
+    number.contains(['.', 'e', 'E']) && number.parse::<f64>().is_ok_and(|number| number.fract() != 0.0)
 }
 
 impl Column {
@@ -47,8 +55,18 @@ impl Column {
             key,
             kind: declared.unwrap_or(ColumnType::String),
             seen: (infer && declared.is_none()).then(Seen::default),
+            is_explicit: declared.is_some(),
+            field_type: None,
             marks: Marks::default(),
             dates: Dates::default(),
+        }
+    }
+
+    /// Takes the type of the schema's field, unless `--types` names the column.
+    pub(crate) fn apply_schema(&mut self, kind: FieldType) {
+        if !self.is_explicit {
+            (self.kind, self.field_type, self.seen) = (kind.into(), Some(kind), None);
+            self.marks = Marks::default();
         }
     }
 
@@ -113,6 +131,8 @@ impl Column {
                     "; the type was inferred from earlier rows, so pass --types '{}:string'",
                     shorten(&self.name)
                 )
+            } else if self.field_type.is_some() {
+                "; correct the cell, or change the field's type in the schema".to_owned()
             } else {
                 String::new()
             };
@@ -130,7 +150,13 @@ impl Column {
             ColumnType::Number if self.is_inferred() && !numbers::is_quantity(text, options.decimal) => {
                 return Err("not a plain number");
             }
-            ColumnType::Number => self.marks.write(text, options.decimal, json)?,
+            ColumnType::Number => {
+                let start = json.len();
+                self.marks.write(text, options.decimal, json)?;
+                if self.field_type == Some(FieldType::Integer) && has_fraction(&json[start..]) {
+                    return Err("not an integer");
+                }
+            }
             ColumnType::Bool => {
                 let words = if self.is_inferred() { 1 } else { TRUE.len() };
                 match (is_any_of(text, &TRUE[..words]), is_any_of(text, &FALSE[..words])) {

@@ -9,7 +9,7 @@ use serde::de::{Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
 use crate::options::find_id_names;
-use crate::{ids, mongo};
+use crate::{SchemaFields, ids, mongo};
 
 /// The field that holds a document that cannot be merged with its id, such as an array.
 pub const BODY_FIELD: &str = "_body";
@@ -98,6 +98,8 @@ fn minify(json: &str) -> String {
 #[derive(Default)]
 pub(crate) struct JsonDocuments {
     pub(crate) id_fields: Vec<String>,
+    /// An id field that the schema declares stays in the document.
+    pub(crate) schema: SchemaFields,
     /// Whether to remove indentation. JSON lines are stored as they are written.
     pub(crate) minifies: bool,
     /// Whether to convert MongoDB's wrappers in every record, and not only in those whose id is one.
@@ -131,6 +133,7 @@ impl JsonDocuments {
         }
         let (id, rewritten) = match (id_fields.as_slice(), parts.as_slice()) {
             ([], _) => (None, None),
+            ([at], [part]) if self.schema.contains_key(&*fields.0[*at].0) => (Some(ids::parse(part)?), None),
             ([at], [part]) => {
                 fields.0.remove(*at);
                 let body = match fields.0.as_slice() {

@@ -30,6 +30,7 @@ mod one_column;
 mod options;
 mod reader;
 mod records;
+mod schema;
 mod table;
 
 pub use detected::Detected;
@@ -37,6 +38,7 @@ pub use json::{BODY_FIELD, Fields};
 pub use options::{ColumnType, ColumnTypes, DateOrder, Decimal, Delimiter, Encoding, Format, Options, Zone};
 pub use reader::{Document, Reader};
 pub use records::Record;
+pub use schema::{FieldType, SchemaFields};
 
 /// Why a file cannot be read any further. A single bad record is no such error: see [`Reader::document`].
 #[derive(Debug, thiserror::Error)]

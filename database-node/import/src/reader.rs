@@ -10,7 +10,9 @@ use crate::dialect::{self, Candidate};
 use crate::json::JsonDocuments;
 use crate::records::{Framing, LONGEST, Records};
 use crate::table::Table;
-use crate::{ColumnType, Detected, Error, Format, Options, Record, escaping, format, header, ids};
+use crate::{
+    ColumnType, Detected, Error, Format, Options, Record, SchemaFields, escaping, format, header, ids,
+};
 
 /// A document to import.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -103,6 +105,19 @@ impl Reader {
             warnings,
             documents: 0,
         })
+    }
+
+    /// Takes column types from the target collection's fields, and keeps an id column that is one of them.
+    /// [`Options::types`] takes precedence. Call it before the first record.
+    pub fn apply_schema(&mut self, fields: &SchemaFields) {
+        match &mut self.converter {
+            Converter::Json(documents) => documents.schema.clone_from(fields),
+            Converter::Table(_) if fields.is_empty() => {}
+            Converter::Table(table) => {
+                table.apply_schema(fields);
+                table.observe_sample();
+            }
+        }
     }
 
     /// Infers column types from a whole file instead of its start. `second` is another reader of the same file.
@@ -288,14 +303,14 @@ fn open_table(
         Table::new(None, 0, sample, options, warnings)?
     };
     let mut ahead = Records::new(start.as_slice(), framing, 0, first_line);
-    while table.needs_observations() && ahead.advance().unwrap_or(false) {
+    while ahead.advance().unwrap_or(false) {
         if ahead.record.line > records.record.line
             && let Ok(record) = str::from_utf8(&ahead.record.bytes)
         {
-            table.observe(record);
+            table.sample.push(record.to_owned());
         }
     }
-    table.settle();
+    table.observe_sample();
     Ok((records, table))
 }
 

@@ -8,7 +8,7 @@ use crate::cells::{Cell, Dialect};
 use crate::column::Column;
 use crate::dialect::Candidate;
 use crate::options::{find_id_names, find_name};
-use crate::{ColumnType, Error, Options, escaping, header, ids};
+use crate::{ColumnType, Error, Options, SchemaFields, escaping, header, ids};
 
 /// First cells that suggest a summary row, in lower case.
 const TOTALS: [&str; 6] = ["total", "totals", "total:", "grand total", "sum", "summe"];
@@ -17,9 +17,13 @@ pub(crate) struct Table {
     pub(crate) dialect: Dialect,
     pub(crate) columns: Vec<Column>,
     options: Options,
+    /// The first rows, which resolve ambiguous values.
+    pub(crate) sample: Vec<String>,
     /// The text of the header, to recognise concatenated files.
     header: String,
     id_columns: Vec<usize>,
+    /// Whether a single id column is also a field, because the schema declares it.
+    keeps_id: bool,
     /// The unnamed column whose values become the field `""`. Other unnamed columns must be empty.
     unnamed_column: Option<usize>,
     /// A width besides the header's that rows may have, because they differ from it by trailing delimiters.
@@ -134,8 +138,10 @@ impl Table {
             dialect: sample.dialect,
             columns: names.into_iter().zip(declared).enumerate().map(column).collect(),
             options: options.clone(),
+            sample: Vec::new(),
             header: header.unwrap_or_default().to_owned(),
             id_columns,
+            keeps_id: false,
             unnamed_column,
             other_width,
             unescapes,
@@ -145,9 +151,33 @@ impl Table {
         })
     }
 
+    pub(crate) fn apply_schema(&mut self, fields: &SchemaFields) {
+        for (at, column) in self.columns.iter_mut().enumerate() {
+            if let Some(kind) = fields.get(&column.name) {
+                column.apply_schema(*kind);
+                self.keeps_id |= self.id_columns == [at];
+            }
+        }
+    }
+
     /// Whether any column's interpretation depends on its values.
-    pub(crate) fn needs_observations(&self) -> bool {
-        self.options.infer_types || !self.options.types.is_empty()
+    fn needs_observations(&self) -> bool {
+        self.options.infer_types
+            || self
+                .columns
+                .iter()
+                .any(|column| column.kind != ColumnType::String)
+    }
+
+    pub(crate) fn observe_sample(&mut self) {
+        if self.needs_observations() {
+            let sample = std::mem::take(&mut self.sample);
+            for record in &sample {
+                self.observe(record);
+            }
+            self.sample = sample;
+        }
+        self.settle();
     }
 
     /// Records what a row shows about types, decimal marks and date orders. [`Table::settle`] applies it.
@@ -209,7 +239,7 @@ impl Table {
         let mut object = String::with_capacity(record.len() + 16 * cells.len());
         object.push('{');
         for (at, (column, cell)) in self.columns.iter_mut().zip(&cells).enumerate() {
-            if self.id_columns == [at] || is_null(&cell.text, &self.options) {
+            if (self.id_columns == [at] && !self.keeps_id) || is_null(&cell.text, &self.options) {
                 continue;
             }
             if column.name.is_empty() && self.unnamed_column != Some(at) {

@@ -103,7 +103,7 @@ pub struct ImportArgs {
     #[arg(long, value_name = "NAME,…", value_delimiter = ',', help_heading = TABLES)]
     columns: Vec<String>,
 
-    /// Column types: number, bool, date, json or string [default: string]
+    /// Column types: number, bool, date, json or string [default: from the declared schema, otherwise string]
     #[arg(long, value_name = "COLUMN:TYPE,…", help_heading = TABLES)]
     types: Vec<ColumnTypes>,
 

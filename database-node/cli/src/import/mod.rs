@@ -2,6 +2,7 @@
 
 mod args;
 mod batches;
+mod schema;
 mod state;
 mod summary;
 mod writer;
@@ -16,7 +17,7 @@ use serde_json::json;
 use serde_json::value::RawValue;
 
 use super::failure::{Failure, Kind};
-use super::output::Output;
+use super::output::{Output, printable};
 pub(crate) use args::ImportArgs;
 use batches::{Batch, Origin, Stop};
 use state::{Rejects, State, StateFile};
@@ -60,7 +61,10 @@ pub(crate) fn run(args: &ImportArgs, out: Output) -> Result<(), Failure> {
         collection: args.collection.clone(),
         on_conflict: args.on_conflict,
     };
-    let result = import.run(reader, Some(&writer));
+    let result = schema::fields(&writer.database, &args.collection).and_then(|fields| {
+        reader.apply_schema(&fields);
+        import.run(reader, Some(&writer))
+    });
     drop(writer);
     result.and(target.close())
 }
@@ -176,7 +180,7 @@ impl Import<'_> {
         let reject = batch.reject(origin, reason);
         if !self.rejects.add(&reject)? {
             let note = format!("line {} was rejected: {reason}", reject.line);
-            self.progress.suspend(|| self.out.note(&note));
+            self.progress.suspend(|| self.out.note(&printable(&note)));
         }
         match self.args.max_rejects {
             Some(limit) if self.state.rejected > limit => Err(self.stopped(Failure::new(

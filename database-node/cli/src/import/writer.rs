@@ -4,6 +4,7 @@ use pliantdb_core::{
     Change, ChangeAction, ChangeOutcome, CollectionName, Error, Precondition, Rejection, Request, Response,
 };
 use pliantdb_import::Document;
+use pliantdb_query::Violations;
 
 use super::args::OnConflict;
 use super::batches::Origin;
@@ -84,7 +85,7 @@ impl Writer {
             // A resumed import repeats the batch that was written just before the interruption.
             Outcome::Unchanged
         } else {
-            Outcome::Rejected(error.to_string())
+            Outcome::Rejected(reason(error))
         })
     }
 
@@ -98,6 +99,17 @@ impl Writer {
             _ => Err(Error::unexpected_response()),
         }
     }
+}
+
+/// The error on one line.
+fn reason(error: &Error) -> String {
+    if let Error::OtherType { reason, .. } = error
+        && let Some(Violations(violations)) = Violations::parse(reason)
+    {
+        let violations: Vec<_> = violations.iter().map(ToString::to_string).collect();
+        return format!("it does not fit the schema: {}", violations.join("; "));
+    }
+    error.to_string()
 }
 
 /// Whether other documents can still be written after this error.

@@ -5,11 +5,12 @@
 mod ambiguity;
 mod dialects;
 mod json;
+mod schema;
 mod tables;
 
 use std::io::{Cursor, Write};
 
-use pliantdb_import::{ColumnTypes, Detected, Options, Reader};
+use pliantdb_import::{ColumnTypes, Detected, Options, Reader, SchemaFields};
 
 /// Everything that reading a file produced.
 #[derive(Debug)]
@@ -32,8 +33,18 @@ impl Read {
 }
 
 fn read(name: &str, content: impl AsRef<[u8]>, options: &Options) -> Result<Read, String> {
+    read_with_schema(name, content, options, &SchemaFields::new())
+}
+
+fn read_with_schema(
+    name: &str,
+    content: impl AsRef<[u8]>,
+    options: &Options,
+    fields: &SchemaFields,
+) -> Result<Read, String> {
     let input = Cursor::new(content.as_ref().to_vec());
     let mut reader = Reader::open(input, name, options).map_err(|error| error.to_string())?;
+    reader.apply_schema(fields);
     let (mut documents, mut rejected) = (Vec::new(), Vec::new());
     while reader.advance().map_err(|error| error.to_string())? {
         match reader.document() {
