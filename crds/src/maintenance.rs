@@ -75,7 +75,7 @@ pub struct MaintenanceWindow {
 
     /// The kinds of operation that may run in this window. Defaults to all.
     #[serde(default = "default_allow")]
-    #[schemars(length(min = 1, max = 6))]
+    #[schemars(length(min = 1, max = 7))]
     pub allow: Vec<OperationKind>,
 }
 
@@ -168,17 +168,20 @@ pub enum OperationKind {
     Upgrade,
     /// Certificates are replaced.
     CertificateRotation,
+    /// Stored documents are converted after a schema migration that sets maintenanceWindow.
+    Migration,
 }
 
 impl OperationKind {
     /// All kinds.
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 7] = [
         Self::Rebalance,
         Self::Split,
         Self::Merge,
         Self::ModeSwitch,
         Self::Upgrade,
         Self::CertificateRotation,
+        Self::Migration,
     ];
 }
 
