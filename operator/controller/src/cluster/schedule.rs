@@ -9,6 +9,8 @@ use pliant_maintenance::{Maintenance, Opening};
 
 use super::validate::FieldError;
 
+const DAY: i64 = 86_400;
+
 /// The validated `spec.maintenance`.
 #[derive(Clone, Debug, Default)]
 pub struct Schedule {
@@ -136,6 +138,12 @@ impl Schedule {
     pub fn opening(&self, now: Timestamp) -> Option<Opening> {
         self.maintenance.openings(None, now).next()
     }
+}
+
+/// The end of a permit for a window that stays open for more than eight days, beyond which openings are not computed. It
+/// advances once a day.
+pub fn renewal_limit(from: Timestamp) -> Option<Timestamp> {
+    Timestamp::from_second((from.as_second().div_euclid(DAY) + 7) * DAY).ok()
 }
 
 /// The kinds that `spec.maintenance.apply` configures, with their field names. All other kinds always wait for a

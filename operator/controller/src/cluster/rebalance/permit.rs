@@ -11,6 +11,7 @@ use pliantdb_core::admin::rebalance::{Move, MoveKind, MoveState, Permit, Phase, 
 
 use super::{is_active, report};
 use crate::cluster::intervals;
+use crate::cluster::schedule::renewal_limit;
 
 /// How many openings are searched for one that is long enough.
 const MAX_OPENINGS: usize = 400;
@@ -18,7 +19,6 @@ const MAX_OPENINGS: usize = 400;
 const NAMED_DATABASES: usize = 5;
 /// For how long after a period opens the plan is polled for its start.
 const START_GRACE: SignedDuration = SignedDuration::from_secs(10);
-const DAY: i64 = 86_400;
 
 /// When a plan may run.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -208,12 +208,6 @@ fn operation_kind(plan: &Plan) -> OperationKind {
         (false, true) => OperationKind::Merge,
         _ => OperationKind::Rebalance,
     }
-}
-
-/// The end of a permit for a window that stays open for more than eight days, beyond which openings are not computed. It
-/// advances once a day.
-fn renewal_limit(from: Timestamp) -> Option<Timestamp> {
-    Timestamp::from_second((from.as_second().div_euclid(DAY) + 7) * DAY).ok()
 }
 
 /// Names the databases whose moves fit into none of the openings.
