@@ -193,11 +193,24 @@ impl NodeClient {
         body: Option<&impl Serialize>,
         timeout: Duration,
     ) -> Result<Response, TransportError> {
+        self.send(node, method, &format!("{PATH}{path}"), body, timeout)
+            .await
+    }
+
+    /// Unlike in [`Self::request`], the path is absolute.
+    pub(super) async fn send(
+        &self,
+        node: &Address,
+        method: Method,
+        path: &str,
+        body: Option<&impl Serialize>,
+        timeout: Duration,
+    ) -> Result<Response, TransportError> {
         // Serializing these request types cannot fail.
         let body = body.map(|body| serde_json::to_vec(body).unwrap_or_default());
         let request = Request::builder()
             .method(method)
-            .uri(format!("{PATH}{path}"))
+            .uri(path)
             .header(HOST, &node.host)
             .header(AUTHORIZATION, &self.authorization)
             .header(CONNECTION, "close")

@@ -15,6 +15,7 @@ mod rebalance;
 mod report;
 #[cfg(test)]
 pub mod samples;
+mod schema;
 #[cfg(test)]
 mod tests;
 

@@ -325,3 +325,27 @@ async fn set_placement_sends_only_the_given_layout() {
         assert!(request.contains(query), "{request}");
     }
 }
+
+#[tokio::test]
+async fn schema_change_separates_validation_errors_from_retryable_ones() {
+    let authority = authority();
+    let errors = json!([{"field": "version", "message": "it is\n0"}]);
+    let invalid = json!({"type": "https://pliantdb.dev/problems/invalid-schema", "errors": errors});
+    let replies = vec![
+        response(200, &json!({"applied": true})),
+        response(422, &invalid),
+        problem(503, "busy"),
+    ];
+    let mut node = node(&authority, replies).await;
+    let (client, database) = (client(&authority), "shop".parse().expect("a name"));
+    let command = pliantdb_query::admin::Command::Rollback;
+    let change = || client.change_schema(&node.address, &database, &command);
+    assert_eq!(change().await, Ok(Vec::new()));
+    assert_eq!(change().await.expect("errors")[0].to_string(), "version: it is 0");
+    assert!(matches!(change().await, Err(NodeError::Unavailable(_))));
+    let request = node.requests.recv().await.expect("a request");
+    assert!(
+        request.contains("POST /admin/v1/databases/shop/schema"),
+        "{request}"
+    );
+}
