@@ -1,9 +1,11 @@
-//! `PliantDatabase`: one database of a cluster and the placement of its replicas.
+//! `PliantDatabase`: one database of a cluster, the placement of its replicas and its schema.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+
+use crate::{RawObject, SchemaStatus};
 
 /// The desired state of the database.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, CustomResource, KubeSchema)]
@@ -14,7 +16,7 @@ use serde::{Deserialize, Serialize};
     kind = "PliantDatabase",
     namespaced,
     derive = "PartialEq",
-    doc = "One database in a PliantCluster. The operator creates it if it is missing, and sets its replication factor and placement rule.",
+    doc = "One database in a PliantCluster. The operator creates it if it is missing, and sets its replication factor, placement rule and schema.",
     status = "PliantDatabaseStatus",
     shortname = "pld",
     category = "pliant",
@@ -24,6 +26,7 @@ use serde::{Deserialize, Serialize};
     printcolumn(name = "Ready", type_ = "string", json_path = ".status.conditions[?(@.type==\"Ready\")].status", description = "Whether the database exists and has this rule"),
     printcolumn(name = "Status", type_ = "string", json_path = ".status.conditions[?(@.type==\"Ready\")].reason", description = "The reason of the Ready condition"),
     printcolumn(name = "Placed", type_ = "string", json_path = ".status.conditions[?(@.type==\"Placed\")].status", description = "Whether the replicas are on eligible nodes"),
+    printcolumn(name = "Schema", type_ = "string", json_path = ".status.conditions[?(@.type==\"SchemaReady\")].reason", description = "The reason of the SchemaReady condition"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
     validation = Rule::new("has(self.spec.name) || size(self.metadata.name) <= 63")
         .message("a database name has at most 63 characters: shorten metadata.name or set spec.name")
@@ -67,6 +70,11 @@ pub struct PliantDatabaseSpec {
     /// Which nodes get the replicas in Quorum mode. By default they spread over zones, then over Kubernetes nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub placement: Option<Placement>,
+
+    /// The declared schema: version, collections, endpoints and migration, as in the file for `pliant-node schema apply`.
+    /// The nodes validate it, and the SchemaReady condition reports errors. If omitted, the database keeps its schema.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub schema: Option<RawObject>,
 
     /// What happens to the data when this resource is deleted.
     #[serde(default)]
@@ -121,7 +129,7 @@ pub struct PliantDatabaseStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
 
-    /// Ready and Placed. docs/conditions.md lists their reasons.
+    /// Ready, Placed and, with spec.schema, SchemaReady. docs/conditions.md lists their reasons.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,
@@ -137,6 +145,10 @@ pub struct PliantDatabaseStatus {
     /// How the spec's placement rule applies to each node, also if the rule was refused.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<NodePlacement>,
+
+    /// The schema that the database serves. Present only with spec.schema.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub schema: Option<SchemaStatus>,
 }
 
 /// How a placement rule applies to one node.

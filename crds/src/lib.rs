@@ -17,6 +17,7 @@ mod quantity;
 mod raw_object;
 mod rebalance;
 mod resources;
+mod schema;
 mod service_account;
 mod services;
 mod status;
@@ -42,6 +43,7 @@ pub use rebalance::{
     Rebalance, RebalancePhase, RebalanceSummary,
 };
 pub use resources::ComputeResources;
+pub use schema::{IndexStatus, InvalidDocuments, SchemaStatus};
 pub use service_account::ServiceAccountTemplate;
 pub use services::{ExternalTrafficPolicy, Protocol, ServiceTemplate, ServiceType, Services};
 pub use status::{

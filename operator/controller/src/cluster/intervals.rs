@@ -26,6 +26,8 @@ pub const MAX_AUXILIARY_BACKOFF: Duration = Duration::from_secs(60);
 
 pub const DATABASE_REQUEUE_PENDING: Duration = Duration::from_secs(5);
 pub const DATABASE_REQUEUE_IDLE: Duration = Duration::from_secs(60);
+/// A refused schema can become valid without an edit, when the user fixes the stored documents.
+pub const SCHEMA_RETRY: Duration = Duration::from_secs(300);
 /// After a failed request to the API server.
 pub const DATABASE_BACKOFF: Duration = Duration::from_secs(10);
 

@@ -3,11 +3,13 @@
 //! - `reconcile`: creation, placement and deletion
 //! - `ownership`: which of several resources manages a database
 //! - `layout`: whether the database can have the spec's shards and slots
+//! - `schema`: the declared schema and its migrations
 //! - `status`: the conditions
 
 mod layout;
 mod ownership;
 mod reconcile;
+mod schema;
 mod status;
 
 use std::sync::Arc;
@@ -31,6 +33,7 @@ const CONCURRENCY: u16 = 8;
 struct DatabaseContext {
     shared: Arc<Context>,
     cached: Store<PliantDatabase>,
+    attempts: schema::Attempts,
 }
 
 /// Runs the controller until `stop`. It starts once the CRD is installed.
@@ -60,7 +63,11 @@ pub async fn run(shared: Arc<Context>, stop: CancellationToken) {
         .run(
             reconcile::reconcile,
             |_, _, _| Action::requeue(intervals::DATABASE_BACKOFF),
-            Arc::new(DatabaseContext { shared, cached }),
+            Arc::new(DatabaseContext {
+                shared,
+                cached,
+                attempts: schema::Attempts::default(),
+            }),
         )
         .for_each(|result| {
             match result {

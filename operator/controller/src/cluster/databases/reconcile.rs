@@ -14,7 +14,7 @@ use pliantdb_core::admin::placement::{Explanation, Placement};
 use serde_json::json;
 
 use super::status::{Outcome, status};
-use super::{DatabaseContext, layout, ownership};
+use super::{DatabaseContext, layout, ownership, schema};
 use crate::cluster::context::Context;
 use crate::cluster::credentials::AdminCredentials;
 use crate::cluster::error::{Error, is_not_found};
@@ -28,10 +28,18 @@ const KIND: &str = "PliantDatabase";
 const FINALIZER: &str = "pliantdb.dev/delete-database";
 
 /// A node that accepts changes.
-struct Connection {
-    client: NodeClient,
-    node: Address,
-    status: Box<ClusterStatus>,
+pub(super) struct Connection {
+    pub(super) client: NodeClient,
+    pub(super) node: Address,
+    pub(super) status: Box<ClusterStatus>,
+}
+
+/// A database that this resource manages, in a reachable cluster. It may not exist yet.
+pub(super) struct Target {
+    pub(super) cluster: PliantCluster,
+    pub(super) connection: Connection,
+    pub(super) name: DatabaseName,
+    rule: Placement,
 }
 
 /// How a database compares with its spec.
@@ -53,19 +61,25 @@ pub(super) async fn reconcile(
     let Some(database) = database.map_err(Error::api(format!("read the {KIND} {name}")))? else {
         return Ok(Action::await_change());
     };
-    let outcome = if database.metadata.deletion_timestamp.is_some() {
+    let (outcome, schema) = if database.metadata.deletion_timestamp.is_some() {
         let Some(blocked) = delete(shared, &database).await? else {
             set_finalizer(shared, &database, false).await?;
             return Ok(Action::await_change());
         };
         let message = format!("{blocked}. To delete only this resource, set spec.deletionPolicy to Retain");
-        Outcome::NotReady("DeletionBlocked", message)
+        (Outcome::NotReady("DeletionBlocked", message), None)
     } else {
         let all = context.cached.state();
         let owner = ownership::other_owner(&database, all.iter().map(AsRef::as_ref));
-        apply(shared, &database, owner).await?
+        match prepare(shared, &database, owner).await? {
+            Ok(target) => (
+                apply(shared, &database, &target).await?,
+                schema::reconcile(&context, &database, &target).await,
+            ),
+            Err(blocked) => (blocked, None),
+        }
     };
-    let status = status(&database, &outcome, Timestamp::now());
+    let status = status(&database, &outcome, schema.as_ref(), Timestamp::now());
     if database.status.as_ref() != Some(&status) {
         let patch = json!({"apiVersion": PliantDatabase::api_version(&()), "kind": KIND, "status": status});
         let params = PatchParams::apply(names::FIELD_MANAGER).force();
@@ -73,14 +87,18 @@ pub(super) async fn reconcile(
         let written = api.patch_status(&name, &params, &Patch::Apply(patch)).await;
         written.map_err(Error::api(format!("write the status of the {KIND} {name}")))?;
     }
-    Ok(Action::requeue(outcome.requeue()))
+    let requeue = outcome.requeue();
+    Ok(Action::requeue(
+        schema.map_or(requeue, |schema| schema.requeue.min(requeue)),
+    ))
 }
 
-async fn apply(
+/// Validates the spec and connects to its cluster, or returns the outcome that prevents it.
+async fn prepare(
     context: &Context,
     database: &PliantDatabase,
     other_owner: Option<String>,
-) -> Result<Outcome, Error> {
+) -> Result<Result<Target, Outcome>, Error> {
     let deletes = other_owner.is_none() && database.spec.deletion_policy == DeletionPolicy::Delete;
     if !deletes {
         set_finalizer(context, database, false).await?;
@@ -89,26 +107,40 @@ async fn apply(
         let name = database.database_name();
         let message =
             format!("the older {KIND} {owner} manages the database {name}; delete one of the two resources");
-        return Ok(Outcome::NotReady("Conflict", message));
+        return Ok(Err(Outcome::NotReady("Conflict", message)));
     }
     let (name, rule) = match desired(database) {
         Ok(desired) => desired,
-        Err(message) => return Ok(Outcome::NotReady("InvalidSpec", message)),
+        Err(message) => return Ok(Err(Outcome::NotReady("InvalidSpec", message))),
     };
     let Some(cluster) = read_cluster(context, database).await? else {
         let message = format!(
             "spec.cluster: there is no PliantCluster {} in this namespace",
             database.spec.cluster
         );
-        return Ok(Outcome::NotReady("ClusterNotFound", message));
+        return Ok(Err(Outcome::NotReady("ClusterNotFound", message)));
     };
-    let connection = match connect(context, &cluster).await? {
-        Ok(connection) => connection,
-        Err((reason, message)) => return Ok(Outcome::NotReady(reason, message)),
-    };
+    Ok(match connect(context, &cluster).await? {
+        Ok(connection) => Ok(Target {
+            cluster,
+            connection,
+            name,
+            rule,
+        }),
+        Err((reason, message)) => Err(Outcome::NotReady(reason, message)),
+    })
+}
+
+async fn apply(context: &Context, database: &PliantDatabase, target: &Target) -> Result<Outcome, Error> {
+    let Target {
+        cluster,
+        connection,
+        name,
+        rule,
+    } = target;
     let (client, node) = (&connection.client, &connection.node);
     let (spec, mode) = (&database.spec, cluster.spec.mode);
-    let (current, layout) = match check(&connection, spec, mode, &name, &rule).await {
+    let (current, layout) = match check(connection, spec, mode, name, rule).await {
         Ok(Checked::Applied(current)) => (Some(current), Layout::default()),
         Ok(Checked::Applicable(layout)) => (None, layout),
         Ok(Checked::Blocked(refused)) => return Ok(refused),
@@ -116,16 +148,16 @@ async fn apply(
     };
     // Only an accepted resource may delete its database. The finalizer precedes the creation, so that deleting the
     // resource cannot leave the database behind.
-    if deletes {
+    if spec.deletion_policy == DeletionPolicy::Delete {
         set_finalizer(context, database, true).await?;
     }
     let applied = async {
         let explanation = match current {
             Some(current) => current,
-            None => client.set_placement(node, &name, &rule, layout, false).await?,
+            None => client.set_placement(node, name, rule, layout, false).await?,
         };
         if let Some(minimum) = layout::changed_minimum(spec, &explanation) {
-            client.set_minimum_shards(node, &name, minimum).await?;
+            client.set_minimum_shards(node, name, minimum).await?;
         }
         Ok(explanation)
     };
@@ -340,6 +372,7 @@ mod tests {
         let context = DatabaseContext {
             shared: samples::context(&api),
             cached: reflector::store().0,
+            attempts: schema::Attempts::default(),
         };
         let database = serde_json::from_value(database).expect("a PliantDatabase");
         reconcile(Arc::new(database), Arc::new(context))

@@ -7,7 +7,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use pliant_crds::{NodePlacement, PliantDatabase, PliantDatabaseStatus};
 use pliantdb_core::admin::placement::Explanation;
 
-use super::layout;
+use super::{layout, schema};
 use crate::cluster::intervals;
 
 /// The result of a reconciliation.
@@ -32,7 +32,12 @@ impl Outcome {
     }
 }
 
-pub(super) fn status(database: &PliantDatabase, outcome: &Outcome, now: Timestamp) -> PliantDatabaseStatus {
+pub(super) fn status(
+    database: &PliantDatabase,
+    outcome: &Outcome,
+    schema: Option<&schema::Report>,
+    now: Timestamp,
+) -> PliantDatabaseStatus {
     let unknown = (
         "Unknown",
         "NotApplied",
@@ -80,6 +85,16 @@ pub(super) fn status(database: &PliantDatabase, outcome: &Outcome, now: Timestam
             last_transition_time: unchanged.map_or(Time(now), |before| before.last_transition_time.clone()),
         }
     };
+    let mut conditions = vec![condition("Ready", ready), condition("Placed", placed)];
+    if database.spec.schema.is_some() {
+        let not_applied = (
+            "Unknown",
+            "NotApplied",
+            "the schema is not applied; see the Ready condition",
+        );
+        let schema_ready = schema.map_or(not_applied, schema::Report::condition);
+        conditions.push(condition("SchemaReady", schema_ready));
+    }
     let nodes = explanation.iter().flat_map(|explanation| &explanation.nodes);
     let nodes = nodes.map(|node| NodePlacement {
         name: node.name.clone(),
@@ -90,7 +105,7 @@ pub(super) fn status(database: &PliantDatabase, outcome: &Outcome, now: Timestam
     });
     PliantDatabaseStatus {
         observed_generation: database.metadata.generation,
-        conditions: vec![condition("Ready", ready), condition("Placed", placed)],
+        conditions,
         shards: match outcome {
             Outcome::Applied(explanation) => Some(layout::shard_count(explanation)),
             Outcome::Refused(explanation) => explanation.shards.map(i32::from),
@@ -99,6 +114,7 @@ pub(super) fn status(database: &PliantDatabase, outcome: &Outcome, now: Timestam
         },
         replication_factor: explanation.map(|explanation| explanation.replication_factor.into()),
         nodes: nodes.collect(),
+        schema: schema.and_then(|schema| schema.status.clone()),
     }
 }
 
@@ -125,15 +141,28 @@ mod tests {
         };
 
         let applied = Outcome::Applied(explanation.clone());
-        let moving = status(&database, &applied, Timestamp::UNIX_EPOCH);
+        let moving = status(&database, &applied, None, Timestamp::UNIX_EPOCH);
         assert_eq!(reasons(&moving), ["True Applied", "False MovesPending"]);
         assert_eq!(moving.shards, Some(1), "older nodes report no count");
         database.status = Some(moving.clone());
-        assert_eq!(status(&database, &applied, Timestamp::MAX), moving);
+        assert_eq!(status(&database, &applied, None, Timestamp::MAX), moving);
 
         explanation.refusal = Some("too few nodes".into());
-        let refused = status(&database, &Outcome::Refused(explanation), Timestamp::MAX);
+        let refused = status(&database, &Outcome::Refused(explanation), None, Timestamp::MAX);
         assert_eq!(reasons(&refused), ["False Refused", "Unknown NotApplied"]);
         assert_eq!(refused.nodes[0].excluded.as_deref(), Some("filter is false"));
+    }
+
+    #[test]
+    fn schema_condition_of_an_earlier_generation_is_not_carried_over() {
+        let ready = json!({"type": "SchemaReady", "status": "True", "reason": "Applied", "message": "", "observedGeneration": 1, "lastTransitionTime": "2026-12-18T00:00:00Z"});
+        let database = json!({"metadata": {"generation": 2}, "spec": {"cluster": "shop", "schema": {}}, "status": {"conditions": [ready]}});
+        let database = serde_json::from_value(database).expect("a PliantDatabase");
+        let outcome = Outcome::NotReady("ClusterUnavailable", String::new());
+        let condition = &status(&database, &outcome, None, Timestamp::MAX).conditions[2];
+        assert_eq!(
+            (condition.status.as_str(), condition.observed_generation),
+            ("Unknown", Some(2))
+        );
     }
 }

@@ -1,0 +1,104 @@
+//! Applies `spec.schema` and drives its migrations.
+//!
+//! - `planner`: the next schema change
+//! - `permit`: when stored documents may be converted
+//! - `report`: the `SchemaReady` condition and `status.schema`
+//! - `attempts`: the last change of each resource
+
+mod attempts;
+mod permit;
+mod planner;
+mod report;
+
+use jiff::Timestamp;
+use pliant_crds::{PliantDatabase, RawObject};
+use pliantdb_query::admin::Command;
+
+pub(super) use self::attempts::Attempts;
+use self::planner::{Attempt, Desired, Observed};
+pub(super) use self::report::Report;
+use super::DatabaseContext;
+use super::reconcile::{Connection, Target};
+use crate::cluster::fingerprint::fingerprint;
+use crate::nodes::NodeError;
+
+/// The apply version that introduced declared schemas.
+const APPLY_VERSION: u16 = 4;
+
+/// The longest sequences are a rollback and an apply, or an apply that opens a migration and one that confirms it.
+const MAX_CHANGES: usize = 2;
+
+/// Returns `None` if the spec has no schema, or the database does not exist.
+pub(super) async fn reconcile(
+    context: &DatabaseContext,
+    database: &PliantDatabase,
+    target: &Target,
+) -> Option<Report> {
+    let schema = database.spec.schema.as_ref()?;
+    let Connection { client, node, status } = &target.connection;
+    if status.apply_version < APPLY_VERSION {
+        return Some(Report::upgrade_required(&database.spec.cluster));
+    }
+    let result = match client.placement(node, &target.name).await {
+        Ok(None) => return None,
+        Ok(Some(_)) => converge(context, database, schema, target).await,
+        Err(error) => Err(error),
+    };
+    Some(result.unwrap_or_else(|error| Report::retrying(&error)))
+}
+
+async fn converge(
+    context: &DatabaseContext,
+    database: &PliantDatabase,
+    schema: &RawObject,
+    target: &Target,
+) -> Result<Report, NodeError> {
+    let (Connection { client, node, .. }, name) = (&target.connection, &target.name);
+    let desired = Desired::of(schema);
+    let mut last = context.attempts.get(database);
+    let mut observed = observe(database, target).await?;
+    for _ in 0..MAX_CHANGES {
+        let now = Timestamp::now();
+        let Some(command) = planner::next(&desired, &observed, last.as_ref(), now) else {
+            break;
+        };
+        let state = observed.status.state;
+        let errors = client.change_schema(node, name, &command).await?;
+        observed = observe(database, target).await?;
+        // After a rollback, the spec still has to be applied.
+        if command != Command::Rollback || !errors.is_empty() {
+            let attempt = Attempt {
+                fingerprint: observed.fingerprint.clone(),
+                state,
+                at: now,
+                errors,
+            };
+            context
+                .attempts
+                .record(database, attempt.clone(), &context.cached);
+            last = Some(attempt);
+        }
+    }
+    let last = last.filter(|last| last.fingerprint == observed.fingerprint);
+    let errors = last.map(|last| last.errors).unwrap_or_default();
+
+    // The conversion belongs to the schema that is served, so an invalid spec does not hold it up.
+    let (status, now) = (&observed.status, Timestamp::now());
+    let maintenance = target.cluster.spec.maintenance.as_ref();
+    let permit = permit::decide(desired.maintenance_window, status, maintenance, now);
+    if let Some(command) = permit.command(status, now) {
+        // The nodes refuse this only if the conversion has just finished.
+        client.change_schema(node, name, &command).await?;
+    }
+    Ok(Report::new(&desired, status, &errors, permit, now))
+}
+
+async fn observe(database: &PliantDatabase, target: &Target) -> Result<Observed, NodeError> {
+    let Connection { client, node, .. } = &target.connection;
+    let stored = client.stored_schema(node, &target.name).await?;
+    let metadata = &database.metadata;
+    Ok(Observed {
+        fingerprint: fingerprint(&(&metadata.uid, metadata.generation, stored)),
+        status: client.schema_status(node, &target.name).await?,
+    })
+}
