@@ -26,6 +26,7 @@ mod restarts;
 mod retention;
 mod rolling_updates;
 mod scaling;
+mod schemas;
 mod secrets;
 mod shards;
 mod snapshots;

@@ -16,7 +16,7 @@ fn format_time(from_now: &str, format: &str) -> String {
 }
 
 /// The time at the offset `from_now`, in the status's format.
-fn time(from_now: &str) -> String {
+pub fn time(from_now: &str) -> String {
     format_time(from_now, "+%Y-%m-%dT%H:%M:%SZ")
 }
 
