@@ -84,7 +84,7 @@ impl Dispatcher {
                     Ok(_) => return Err(Error::unexpected_response().into()),
                     // A shard can apply a schema change a moment after another.
                     Err(Error::Rejected(Rejection::SchemaMoved { .. })) if attempt > 0 => {
-                        tokio::time::sleep(BACKOFF).await
+                        tokio::time::sleep(BACKOFF).await;
                     }
                     Err(Error::Rejected(Rejection::SchemaMoved { .. })) => {}
                     Err(error) => return Err(error.into()),
