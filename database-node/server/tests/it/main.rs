@@ -11,6 +11,7 @@ mod cli;
 mod cluster;
 mod compatibility;
 mod databases;
+mod declared;
 mod documents;
 mod dual_stack;
 mod durability;

@@ -14,6 +14,7 @@ mod backup;
 mod check;
 mod crash;
 mod damaged_files;
+mod declared;
 mod determinism;
 mod dump;
 mod embedded;

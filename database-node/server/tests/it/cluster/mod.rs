@@ -5,6 +5,7 @@ mod backup;
 mod bootstrap;
 mod cli;
 mod consistency;
+mod declared;
 mod embedded;
 mod forwarding;
 mod guide;

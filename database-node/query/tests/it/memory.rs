@@ -1,0 +1,182 @@
+//! An in-memory database with any number of shards, whose indexes need not be built.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use pliantdb_core::{Body, CollectionName, Error, Order, Revision, Timestamp, ViewName};
+use pliantdb_query::{
+    Definition, Parameters, Partial, RawDocument, Read, Reader, Record, Scan, Schema, SchemaErrors, Store,
+    User,
+};
+use serde_json::{Value, json};
+
+pub(crate) fn compile(source: &str) -> Result<Schema, SchemaErrors> {
+    let version = json!({"definition": Definition::parse(source)?, "epochs": {}, "oldest": 1});
+    Schema::compile(
+        &serde_json::from_value::<Record>(json!({"current": version})).unwrap(),
+        1,
+    )
+}
+
+#[derive(Default)]
+struct Shard {
+    documents: BTreeMap<CollectionName, BTreeMap<String, String>>,
+    /// Entries and their ids. An index that is not built is missing.
+    views: BTreeMap<(CollectionName, ViewName), BTreeSet<(Vec<u8>, String)>>,
+}
+
+pub(crate) struct Memory<'a> {
+    schema: &'a Schema,
+    shards: Vec<Shard>,
+}
+
+fn raw<'a>(id: &'a str, body: &'a str) -> RawDocument<'a> {
+    RawDocument {
+        id,
+        revision: Revision::at(Timestamp::ZERO),
+        body,
+    }
+}
+
+impl<'a> Memory<'a> {
+    pub(crate) fn new(
+        schema: &'a Schema,
+        shards: usize,
+        has_indexes: bool,
+        documents: &[(&str, String, Value)],
+    ) -> Self {
+        let mut shards: Vec<_> = (0..shards).map(|_| Shard::default()).collect();
+        let views = if has_indexes { schema.views() } else { Vec::new() };
+        for shard in &mut shards {
+            shard.views.extend(
+                views
+                    .iter()
+                    .map(|view| ((view.collection.clone(), view.name.clone()), BTreeSet::new())),
+            );
+        }
+        for (position, (collection, id, body)) in documents.iter().enumerate() {
+            let (collection, body, count): (CollectionName, _, _) =
+                (collection.parse().unwrap(), body.to_string(), shards.len());
+            let shard = &mut shards[position % count];
+            for ((_, view), entries) in shard
+                .views
+                .iter_mut()
+                .filter(|((other, _), _)| *other == collection)
+            {
+                let keys = schema
+                    .entries(&collection, raw(id, &body), [view].into_iter())
+                    .remove(0);
+                entries.extend(
+                    keys.into_iter()
+                        .map(|entry| ([&entry.key, id.as_bytes()].concat(), id.clone())),
+                );
+            }
+            shard
+                .documents
+                .entry(collection)
+                .or_default()
+                .insert(id.clone(), body);
+        }
+        Self { schema, shards }
+    }
+
+    pub(crate) fn call(&self, endpoint: &str, parameters: &Value, user: &User) -> Result<Value, Error> {
+        let (endpoint, _) = self.schema.route(None, &[endpoint.to_owned()])?.unwrap();
+        let parameters = Parameters {
+            text: Vec::new(),
+            json: Some(Body::of(parameters).unwrap()),
+        };
+        let call = endpoint
+            .call(self.schema, &parameters, user, 0)
+            .map_err(Error::invalid)?;
+        Ok(self.schema.run_read(&call, self)?.read().unwrap())
+    }
+
+    /// The items of all pages.
+    pub(crate) fn all(&self, endpoint: &str, parameters: &Value) -> Vec<Value> {
+        let (mut parameters, mut items) = (parameters.clone(), Vec::new());
+        loop {
+            let page = self.call(endpoint, &parameters, &User::default()).unwrap();
+            items.extend(page["items"].as_array().unwrap().iter().cloned());
+            if page["next"].is_null() {
+                return items;
+            }
+            parameters["after"] = page["next"].clone();
+        }
+    }
+}
+
+impl Reader for Memory<'_> {
+    fn read(&self, read: &Read) -> Result<Vec<Partial>, Error> {
+        // As between nodes.
+        let read = postcard::from_bytes(&postcard::to_stdvec(read).unwrap()).unwrap();
+        let partial = |shard| {
+            Ok(
+                postcard::from_bytes(&postcard::to_stdvec(&self.schema.read(&read, shard)?).unwrap())
+                    .unwrap(),
+            )
+        };
+        self.shards
+            .iter()
+            .map(|shard| partial(shard as &dyn Store))
+            .collect()
+    }
+}
+
+impl Store for Shard {
+    fn is_ready(&self, collection: &CollectionName, view: &ViewName) -> bool {
+        self.views.contains_key(&(collection.clone(), view.clone()))
+    }
+
+    fn scan(
+        &self,
+        collection: &CollectionName,
+        scan: Scan<'_>,
+        visit: &mut dyn FnMut(RawDocument<'_>) -> Result<bool, Error>,
+    ) -> Result<(), Error> {
+        let Some(documents) = self.documents.get(collection) else {
+            return Ok(());
+        };
+        let entries = |view: &ViewName, test: &dyn Fn(&[u8]) -> bool| {
+            self.views[&(collection.clone(), view.clone())]
+                .iter()
+                .filter(|(entry, _)| test(entry))
+                .map(|(_, id)| id.as_str())
+                .collect()
+        };
+        let (mut ids, order): (Vec<&str>, _) = match scan {
+            Scan::Id(id) => (vec![id.as_str()], None),
+            Scan::All { order, after } => {
+                let follows = |id: &&str| {
+                    order.zip(after).is_none_or(|(order, after)| {
+                        if order == Order::Ascending {
+                            *id > after
+                        } else {
+                            *id < after
+                        }
+                    })
+                };
+                (
+                    documents.keys().map(String::as_str).filter(follows).collect(),
+                    order,
+                )
+            }
+            Scan::Entries {
+                view,
+                start,
+                end,
+                order,
+            } => (entries(view, &|entry| start <= entry && entry < end), order),
+            Scan::Owner { view, key } => (entries(view, &|entry| entry.starts_with(key)), None),
+        };
+        // Also backwards if any order will do, so that no caller relies on one.
+        if order != Some(Order::Ascending) {
+            ids.reverse();
+        }
+        for (id, body) in ids.into_iter().filter_map(|id| documents.get_key_value(id)) {
+            if !visit(raw(id, body))? {
+                break;
+            }
+        }
+        Ok(())
+    }
+}

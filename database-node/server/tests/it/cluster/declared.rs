@@ -1,0 +1,159 @@
+//! Declared schemas in both modes and on shards.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use serde_json::{Value, json};
+
+use super::cli::text;
+use super::nodes::{TestCluster, is_settled, until};
+use crate::declared::{NEXT_SCHEMA, SCHEMA, apply, fill, ok, wait_for};
+use crate::node::Node;
+
+const READS: [&str; 5] = [
+    "get_user?country=Germany",
+    "get_user?country=United+States&limit=2",
+    "orders/1003",
+    "open_orders?since=2026-02-15",
+    "freight_by_customer",
+];
+
+fn reads(node: &Node) -> Vec<Value> {
+    READS
+        .iter()
+        .map(|path| ok(node.get(&format!("/api/shop/{path}"))))
+        .collect()
+}
+
+fn prepare(node: &Node, layout: &str) {
+    ok(node.put("/v1/shop", layout));
+    ok(apply(node, "shop", SCHEMA));
+    fill(node, "shop");
+}
+
+/// Every node responds like a standalone one, enforces references, and migrates under load.
+fn behaves_like_a_standalone_node(nodes: &[Node; 3], layout: &str) {
+    let data = tempfile::tempdir().unwrap();
+    let standalone = Node::start(data.path());
+    prepare(&standalone, "{}");
+    prepare(&nodes[1], layout);
+    assert_eq!(reads(&nodes[2]), reads(&standalone));
+    wait_for(&nodes[2], "shop", "Ready");
+    for node in nodes {
+        assert_eq!(reads(node), reads(&standalone));
+        node.send("DELETE", "/v1/shop/customers/alder", &[], "")
+            .problem(409, "still-referenced");
+        node.put(
+            "/v1/shop/lines/x",
+            r#"{"order": "7", "product": "1", "quantity": 1}"#,
+        )
+        .problem(422, "unfit-document");
+        let placed = ok(node.send(
+            "POST",
+            "/api/shop/place_order",
+            &[],
+            r#"{"customer": "heron", "product": "4"}"#,
+        ));
+        ok(node.send(
+            "DELETE",
+            &format!("/v1/shop/orders/{}", placed["items"][0]["id"].as_str().unwrap()),
+            &[],
+            "",
+        ));
+        node.get(&format!(
+            "/v1/shop/lines/{}",
+            placed["items"][1]["id"].as_str().unwrap()
+        ))
+        .problem(404, "unknown-document");
+    }
+    nodes[0]
+        .send(
+            "POST",
+            "/api/shop/place_order",
+            &[],
+            r#"{"customer": "heron", "product": "4"}"#,
+        )
+        .problem(409, "no-match");
+
+    let is_running = AtomicBool::new(true);
+    let written = std::thread::scope(|scope| {
+        let old_client = scope.spawn(|| {
+            let mut written = 0;
+            while written == 0 || is_running.load(Ordering::Relaxed) {
+                let node = &nodes[written % 3];
+                ok(node.put(
+                    &format!("/v1/shop/customers/c{written}"),
+                    r#"{"name": "C", "country": "Chile", "fax": "1"}"#,
+                ));
+                assert_eq!(
+                    ok(node.get("/api/shop/get_user?country=Norway"))["items"][0]["name"],
+                    "Fjord Sailmakers"
+                );
+                written += 1;
+            }
+            written
+        });
+        let migration = scope.spawn(|| {
+            ok(apply(&nodes[2], "shop", NEXT_SCHEMA));
+            wait_for(&nodes[0], "shop", "Migrating");
+        });
+        let migrated = migration.join();
+        is_running.store(false, Ordering::Relaxed);
+        migrated.unwrap();
+        old_client.join().unwrap()
+    });
+    assert_eq!(
+        ok(nodes[1].get("/api/shop/get_user?country=Norway&schemaVersion=2"))["items"][0]["company"],
+        "Fjord Sailmakers"
+    );
+    ok(nodes[0].send("POST", "/v1/shop/_schema/confirm", &[], ""));
+    for (number, node) in (0..written).zip(nodes.iter().cycle()) {
+        assert_eq!(
+            ok(node.get(&format!("/v1/shop/customers/c{number}"))),
+            json!({"company": "C", "country": "Chile"})
+        );
+    }
+    wait_for(&nodes[1], "shop", "Ready");
+    assert_eq!(
+        ok(nodes[2].get("/api/shop/get_user?country=Chile"))["items"]
+            .as_array()
+            .unwrap()
+            .len(),
+        written.min(50)
+    );
+}
+
+#[test]
+fn one_leader_mode_serves_declared_schemas() {
+    let cluster = TestCluster::new();
+    behaves_like_a_standalone_node(&cluster.three(), "{}");
+}
+
+#[test]
+fn shards_serve_declared_schemas() {
+    let cluster = TestCluster::new();
+    let nodes = cluster.three();
+    text(&nodes[0], &["switch", "quorum"]);
+    until(&nodes[0], is_settled);
+    behaves_like_a_standalone_node(&nodes, r#"{"shards": 4}"#);
+
+    // The merged shard has the schema and the indexes of all four.
+    let before = reads(&nodes[0]);
+    text(&nodes[0], &["switch", "one-leader"]);
+    until(&nodes[0], is_settled);
+    assert_eq!(ok(nodes[1].get("/v1/shop"))["shards"], 1);
+    assert_eq!(reads(&nodes[1]), before);
+}
+
+#[test]
+fn held_back_cluster_refuses_declared_schemas() {
+    let cluster = TestCluster::with_env(&[("PLIANT_MAX_APPLY_VERSION", "3")]);
+    let nodes = cluster.three();
+    let refused = apply(&nodes[1], "default", SCHEMA).problem(422, "unfit-request");
+    assert!(
+        refused["detail"]
+            .as_str()
+            .unwrap()
+            .contains("PLIANT_MAX_APPLY_VERSION")
+    );
+    nodes[1].get("/get_user").problem(404, "unknown-route");
+}

@@ -1,0 +1,185 @@
+//! Roles, row rules, rate limits and CORS.
+
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpStream;
+
+use pliantdb_client::{Client, Connection, Error, Options, Secret, StorageConnection};
+use pliantdb_core::protocol::Credentials;
+use serde_json::{Value, json};
+
+use super::ok;
+use crate::accounts::{api_key_with, start};
+use crate::node::{HttpResponse, Node};
+
+const NOTES: &str = "
+version: 1
+cors: {origins: ['https://app.example.com']}
+collections:
+  notes:
+    fields: {owner: {type: string}}
+    indexes: [{fields: [owner]}]
+endpoints:
+  plain: {from: notes}
+  public: {from: notes, select: [id], access: {anonymous: true}, rateLimit: {requests: 2, per: 1h}, cache: 30s}
+  staff: {from: notes, access: {roles: [staff]}}
+  mine: {from: notes, access: {rule: doc.owner == user.id}}
+  add:
+    parameters: {owner: {type: string}}
+    write: [{insert: notes, set: {owner: params.owner}}]
+    access: {rule: doc.owner == user.id}
+";
+
+fn send(node: &Node, credentials: &str, method: &str, path: &str, body: &str) -> HttpResponse {
+    node.send(method, path, &[("Authorization", credentials)], body)
+}
+
+#[test]
+fn every_protocol_enforces_roles_and_rules() {
+    let data = tempfile::tempdir().unwrap();
+    let (node, root) = start(data.path());
+    let [staff, guest] =
+        ["staff", "guest"].map(|name| api_key_with(&node, &root, name, &["subscribe on topic other/x"]));
+    let definer = api_key_with(&node, &root, "definer", &["define,call on database default"]);
+    send(&node, &definer, "POST", "/v1/default/_schema/apply", NOTES).problem(403, "denied");
+    send(
+        &node,
+        &definer,
+        "POST",
+        "/api/default/pliantdb.schema",
+        &json!({"apply": {"source": NOTES, "dryRun": false}}).to_string(),
+    )
+    .problem(403, "denied");
+    ok(send(&node, &root, "POST", "/v1/default/_schema/apply", NOTES));
+
+    for (credentials, owner) in [(&staff, "key:staff"), (&guest, "key:guest")] {
+        ok(send(
+            &node,
+            credentials,
+            "POST",
+            "/add",
+            &json!({"owner": owner}).to_string(),
+        ));
+    }
+    send(&node, &guest, "POST", "/add", r#"{"owner": "key:staff"}"#).problem(403, "denied");
+    let mine = ok(send(&node, &guest, "GET", "/mine", ""));
+    assert_eq!(
+        (
+            mine["items"].as_array().unwrap().len(),
+            &mine["items"][0]["owner"]
+        ),
+        (1, &json!("key:guest"))
+    );
+    for (credentials, endpoint, status) in [
+        (&staff, "staff", 200),
+        (&root, "staff", 200),
+        (&guest, "staff", 403),
+        (&definer, "staff", 403),
+        (&guest, "plain", 403),
+        (&definer, "plain", 200),
+    ] {
+        assert_eq!(
+            send(&node, credentials, "GET", &format!("/{endpoint}"), "").status,
+            status,
+            "{endpoint}"
+        );
+    }
+    for path in ["/plain", "/staff", "/mine", "/unknown", "/api/nowhere/plain"] {
+        node.get(path).problem(401, "unauthorized");
+    }
+    send(&node, &guest, "GET", "/v1/default/notes", "").problem(403, "denied");
+    assert_eq!(
+        ok(send(&node, &guest, "GET", "/openapi.json", ""))["paths"]["/api/default/plain"],
+        Value::Null
+    );
+
+    // The permission to call APIs does not replace the role.
+    let credentials = Some(Credentials::Token(Secret::new(
+        definer.trim_start_matches("Bearer "),
+    )));
+    let client = Client::connect(
+        &node.quic_url(),
+        Options {
+            credentials,
+            ..Options::default()
+        },
+    )
+    .unwrap();
+    let database = client.database::<()>("default").unwrap();
+    assert!(matches!(
+        database.endpoint::<Value>("staff", &()),
+        Err(Error::Denied(_))
+    ));
+    assert_eq!(
+        database.endpoint::<Value>("mine", &()).unwrap().items,
+        [] as [Value; 0]
+    );
+
+    assert_eq!(node.get("/public").header("cache-control"), "private, max-age=30");
+    ok(node.get("/public"));
+    let limited = node.get("/public");
+    limited.problem(429, "rate-limited");
+    assert!(limited.header("retry-after").parse::<u32>().unwrap() <= 1800);
+    ok(send(&node, &guest, "GET", "/public", ""));
+
+    // The node's copy of the schema must not outlive a revocation.
+    ok(send(
+        &node,
+        &root,
+        "POST",
+        "/v1/default/_schema/apply",
+        &NOTES.replace("roles: [staff]", "roles: [other]"),
+    ));
+    send(&node, &staff, "GET", "/staff", "").problem(403, "denied");
+}
+
+#[test]
+fn declared_origins_reach_endpoints_and_streams() {
+    let data = tempfile::tempdir().unwrap();
+    let (node, root) = start(data.path());
+    ok(send(&node, &root, "POST", "/v1/default/_schema/apply", NOTES));
+    let preflight = |path, origin| {
+        node.send(
+            "OPTIONS",
+            path,
+            &[
+                ("Origin", origin),
+                ("Access-Control-Request-Method", "POST"),
+                ("Access-Control-Request-Headers", "authorization"),
+            ],
+            "",
+        )
+    };
+    let allowed = preflight("/api/default/add", "https://app.example.com");
+    assert_eq!(
+        (
+            allowed.status,
+            allowed.header("access-control-allow-origin"),
+            allowed.header("access-control-allow-headers")
+        ),
+        (204, "https://app.example.com", "authorization")
+    );
+    for (path, origin) in [
+        ("/api/default/add", "https://other.example.com"),
+        ("/v1/default/notes", "https://app.example.com"),
+    ] {
+        assert_eq!(preflight(path, origin).header("access-control-allow-origin"), "");
+    }
+
+    let token = root.trim_start_matches("Bearer ");
+    let mut stream = TcpStream::connect(node.address).unwrap();
+    write!(stream, "GET /v1/default/_changes?access_token={token}&from=now HTTP/1.1\r\nHost: localhost\r\nAccept: text/event-stream\r\nOrigin: https://app.example.com\r\n\r\n").unwrap();
+    let head: Vec<_> = BufReader::new(stream)
+        .lines()
+        .map(Result::unwrap)
+        .take_while(|line| !line.is_empty())
+        .collect();
+    assert!(
+        head[0].contains("200")
+            && head.contains(&"access-control-allow-origin: https://app.example.com".to_owned()),
+        "{head:?}"
+    );
+    node.get("/v1/default/_changes?access_token=wrong")
+        .problem(401, "unauthorized");
+    node.get(&format!("/v1/default/notes?access_token={token}"))
+        .problem(401, "unauthorized");
+}
