@@ -120,3 +120,49 @@ fn schema_is_served_survives_an_invalid_edit_and_converts_in_a_window() {
     assert_eq!(status(), Value::Null);
     await_customer(&cluster, "company");
 }
+
+#[test]
+fn queries_guide_works_as_written() {
+    const GUIDE: &str = include_str!("../../../../docs/guide/queries.md");
+    const KUBECTL: &str = r#"e2e/kubectl "$@""#;
+
+    let _shared = TESTBED_LOCK.read();
+    let namespace = Namespace::new("queries-guide");
+    Database::create(
+        &namespace,
+        "quickstart",
+        &json!({"nodes": 3, "storage": {"size": "1Gi"}}),
+    );
+    let parts = Vec::from_iter(GUIDE.split("```sh\n"));
+    let blocks = parts
+        .windows(2)
+        .filter(|pair| !pair[0].ends_with("<!-- run: standalone -->\n"));
+    let commands: String = blocks.filter_map(|pair| pair[1].split("```").next()).collect();
+    assert!(commands.contains(KUBECTL), "the guide no longer defines kubectl");
+    let in_namespace = format!(r#"e2e/kubectl "$1" --namespace {} "${{@:2}}""#, namespace.name());
+    // The trap stops the old client if a command fails.
+    let script = format!(
+        "trap 'rm -rf \"${{WORK:-}}\"' EXIT\n{}",
+        commands.replace(KUBECTL, &in_namespace)
+    );
+    let mut bash = Command::new("timeout");
+    bash.args(["330", "bash", "-euc", &script])
+        .current_dir(e2e::Testbed::root());
+    let output = run(&mut bash).ok();
+    println!("{output}");
+
+    let customers = "Alder & Ash Joinery (2), Brine Works (2), Ember Roasters (2)\n";
+    assert_eq!(
+        output.matches(customers).count(),
+        3,
+        "from the old client, the new one, and the old one under load"
+    );
+    assert!(!output.contains("FAILED"));
+    for expected in [
+        r#""company":"Fjord Sailmakers""#,
+        "problems/no-match",
+        "problems/unknown-schema-version",
+    ] {
+        assert!(output.contains(expected), "{expected}");
+    }
+}

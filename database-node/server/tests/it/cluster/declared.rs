@@ -40,6 +40,8 @@ fn behaves_like_a_standalone_node(nodes: &[Node; 3], layout: &str) {
     wait_for(&nodes[2], "shop", "Ready");
     for node in nodes {
         assert_eq!(reads(node), reads(&standalone));
+    }
+    for node in nodes {
         node.send("DELETE", "/v1/shop/customers/alder", &[], "")
             .problem(409, "still-referenced");
         node.put(
