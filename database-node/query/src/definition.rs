@@ -47,8 +47,12 @@ impl Definition {
         }
         let options = serde_saphyr::options! { with_snippet: false, strict_booleans: true };
         let value: Value =
-            serde_saphyr::from_str_with_options(source.trim_start_matches('\u{feff}'), options)
-                .map_err(|error| SchemaError::new("schema", format!("invalid YAML: {error}")))?;
+            serde_saphyr::from_str_with_options(source.trim_start_matches('\u{feff}'), options).map_err(
+                |error| {
+                    let advice = ", set DuplicateKeyPolicy in Options if acceptable";
+                    SchemaError::new("schema", format!("invalid YAML: {error}").replace(advice, ""))
+                },
+            )?;
         if !value.is_object() {
             return Err(SchemaError::new(
                 "schema",

@@ -54,7 +54,7 @@ pub use explain::Explanation;
 pub use infer::Inference;
 pub use json::parse_timestamp;
 pub use model::Model;
-pub use rewrite::{Additions, Conclusion};
+pub use rewrite::{Additions, Conclusion, VERSION_MEMBER};
 pub use schema::{Record, Schema};
 pub use select::{Partial, RawDocument, Read, Reader, Scan, Store};
 pub use views::{CONVERSION_VIEW, RESERVED_PREFIX, is_guard_collection, is_reserved};

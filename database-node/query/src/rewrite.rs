@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use pliantdb_core::{
     Body, Change, ChangeAction, CollectionName, Document, DocumentId, Error, Precondition, Rejection,
-    Response,
+    Response, Revision,
 };
 
 use crate::collection::not_an_object;
@@ -15,9 +15,10 @@ use crate::migration::NEXT_MEMBER;
 use crate::schema::Schema;
 use crate::select::{Read, ReadKind, Reader};
 use crate::validation::fill_defaults;
+use crate::views::is_guard_collection;
 
 /// A member of a written body that names the version of its shape. It is not stored.
-pub(crate) const VERSION_MEMBER: &str = "$schemaVersion";
+pub const VERSION_MEMBER: &str = "$schemaVersion";
 
 pub(crate) type Address = (CollectionName, DocumentId);
 
@@ -30,6 +31,7 @@ pub struct Additions {
     own: Vec<(DocumentId, Precondition)>,
     added: Vec<(DocumentId, Precondition)>,
     is_verified: bool,
+    is_preliminary: bool,
 }
 
 #[derive(Debug)]
@@ -40,10 +42,19 @@ pub enum Conclusion {
 }
 
 impl Additions {
+    /// Whether the changes only prepare for the client's, which follow in the next attempt. They must not take the request's id.
+    #[must_use]
+    pub fn is_preliminary(&self) -> bool {
+        self.is_preliminary
+    }
+
     /// Hides the added changes from the client.
     #[must_use]
     pub fn conclude(&self, result: Result<Response, Error>) -> Conclusion {
         Conclusion::Done(match result {
+            Ok(_) | Err(Error::Rejected(Rejection::PreconditionFailed { .. })) if self.is_preliminary => {
+                return Conclusion::Conflict;
+            }
             Ok(Response::Transacted(mut outcomes)) => {
                 outcomes.truncate(self.own_count.unwrap_or(usize::MAX));
                 Ok(Response::Transacted(outcomes))
@@ -84,8 +95,55 @@ impl Schema {
     pub fn needs_reader(&self, changes: &[Change]) -> bool {
         changes.iter().any(|change| match change.action {
             ChangeAction::Delete { .. } => self.referrers(&change.collection).next().is_some(),
-            ChangeAction::Put { .. } => self.open_migration(&change.collection).is_some(),
+            ChangeAction::Put { .. } => self.replaced(change).is_some(),
             ChangeAction::Insert { .. } | ChangeAction::Check { .. } => false,
+        })
+    }
+
+    /// The document that a put replaces, if a migration makes it necessary to read it.
+    fn replaced(&self, change: &Change) -> Option<Address> {
+        let ChangeAction::Put { id, .. } = &change.action else {
+            return None;
+        };
+        (self.open_migration(&change.collection).is_some() || self.ambiguous_revision(change).is_some())
+            .then(|| (change.collection.clone(), id.clone()))
+    }
+
+    /// The revision that a put requires, if the client may have read it in the old version, before the confirmation.
+    fn ambiguous_revision(&self, change: &Change) -> Option<Revision> {
+        let ChangeAction::Put {
+            precondition: Precondition::Revision(revision),
+            body,
+            ..
+        } = &change.action
+        else {
+            return None;
+        };
+        let names_version =
+            || Object::parse(body.as_str()).is_some_and(|fields| fields.get(VERSION_MEMBER).is_some());
+        (self.is_migrating(&change.collection)
+            && self
+                .unconverted(*revision)
+                .is_some_and(|conversion| conversion.is_confirmed)
+            && !names_version())
+        .then_some(*revision)
+    }
+
+    /// Converts a document whose revision stands for two shapes. That fails the put's precondition, so the client reads again.
+    /// Otherwise a body in the old shape would be stored as converted.
+    fn conversion_before(&self, change: &Change, stored: &BTreeMap<Address, Document>) -> Option<Change> {
+        let revision = self.ambiguous_revision(change)?;
+        let mut document = stored
+            .get(&self.replaced(change)?)
+            .filter(|document| document.revision == revision)?
+            .clone();
+        self.settle(&change.collection, &mut document).then(|| Change {
+            collection: change.collection.clone(),
+            action: ChangeAction::Put {
+                id: document.id,
+                body: document.body,
+                precondition: Precondition::Revision(revision),
+            },
         })
     }
 
@@ -113,14 +171,31 @@ impl Schema {
             written: BTreeMap::new(),
             added: Vec::new(),
         };
-        let replaced = changes.iter().filter_map(|change| match &change.action {
-            ChangeAction::Put { id, .. } => self
-                .open_migration(&change.collection)
-                .map(|_| (change.collection.clone(), id.clone())),
-            _ => None,
-        });
-        let stored = rewrite.stored(replaced.collect())?;
+        let stored = rewrite.stored(
+            changes
+                .iter()
+                .filter_map(|change| self.replaced(change))
+                .collect(),
+        )?;
+        if let Some(conversion) = changes
+            .iter()
+            .find_map(|change| self.conversion_before(change, &stored))
+        {
+            return Ok((
+                vec![conversion],
+                Additions {
+                    is_preliminary: true,
+                    ..Additions::default()
+                },
+            ));
+        }
         for (position, mut change) in (0..).zip(changes) {
+            if is_guard_collection(&change.collection) {
+                return Err(Error::Invalid(format!(
+                    "the collection {} is reserved for references; write to another",
+                    change.collection
+                )));
+            }
             if self.owner(&change.collection).is_some() {
                 rewrite.change(&mut change, &stored, || new_id(position))?;
             }
@@ -134,6 +209,7 @@ impl Schema {
                 own,
                 added: rewrite.added,
                 is_verified: reader.is_some(),
+                is_preliminary: false,
             },
         ))
     }
@@ -181,9 +257,15 @@ impl Schema {
         let previous = previous.map(Body::as_str);
         let stored = match self.open_migration(collection) {
             Some(migration) if model.version() != self.current().version() => {
-                Some(migration.store_new(&doc, previous))
+                Some(migration.store_new(&doc, previous).map_err(invalid)?)
             }
-            Some(migration) => migration.store_old(&doc, previous),
+            Some(migration) => {
+                let stored = migration.store_old(&doc, previous);
+                migration
+                    .refuse_new_loss(&doc, stored.as_deref(), previous)
+                    .map_err(invalid)?;
+                stored
+            }
             None => None,
         };
         match stored.or_else(|| is_changed.then(|| doc.fields.to_json())) {

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use pliantdb_core::{ApiName, Body, CollectionName, Document, Error, Rejection};
+use pliantdb_core::{ApiName, Body, CollectionName, Document, Error, Rejection, Revision};
 use serde::{Deserialize, Serialize};
 
 use crate::call::Call;
@@ -231,6 +231,14 @@ impl Schema {
         self.next.as_ref().and(self.migrations.get(collection))
     }
 
+    /// The conversion, if a document with this revision was stored before it began.
+    pub(crate) fn unconverted(&self, revision: Revision) -> Option<&Conversion> {
+        self.record
+            .conversion
+            .as_ref()
+            .filter(|conversion| revision.timestamp().bits() < conversion.since.unwrap_or(self.generation))
+    }
+
     /// A stored document's body as clients of a version see it.
     pub(crate) fn body_in<'a>(
         &self,
@@ -241,14 +249,10 @@ impl Schema {
         let Some(migration) = self.migrations.get(collection) else {
             return stored.body.into();
         };
-        let is_new = match (&self.next, &self.record.conversion) {
+        let is_new = match (&self.next, self.unconverted(stored.revision)) {
             (Some(next), _) => version == next.version(),
-            (None, Some(conversion))
-                if stored.revision.timestamp().bits() < conversion.since.unwrap_or(self.generation) =>
-            {
-                conversion.is_confirmed
-            }
-            (None, _) => return stored.body.into(),
+            (None, Some(conversion)) => conversion.is_confirmed,
+            (None, None) => return stored.body.into(),
         };
         if is_new {
             migration.upgrade(stored.id, stored.body)

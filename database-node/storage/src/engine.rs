@@ -523,7 +523,13 @@ impl<S: OrderedStore> Engine<S> {
         request: Request,
         id: Option<RequestId>,
     ) -> Result<Operation, Error> {
-        Ok(self.prepare(name, request, id, None, false)?.0)
+        let (operation, additions) = self.prepare(name, request, id, None, false)?;
+        if additions.is_preliminary() {
+            return Err(Error::invalid(
+                "this write replaces a document that a migration has not converted yet, so it cannot be prepared in advance; execute it as a request",
+            ));
+        }
+        Ok(operation)
     }
 }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use super::{Status, ViewState};
+use crate::error::SchemaError;
 use crate::model::Model;
 use crate::schema::Schema;
 
@@ -63,6 +64,30 @@ fn parts(model: &Model) -> BTreeMap<String, String> {
         parts.extend(definition.strict.then(|| (format!("{at}.strict"), String::new())));
     }
     parts
+}
+
+/// Warns if an open migration changes who may do what, because callers can still choose the old version.
+pub(super) fn access_warning(schema: &Schema) -> Option<SchemaError> {
+    let (old, new) = (&schema.current().definition, &schema.newest().definition);
+    let endpoint = old.endpoints.iter().find(|(name, old)| {
+        new.endpoints
+            .get(*name)
+            .is_some_and(|new| new.access != old.access)
+    });
+    let collection = old
+        .collections
+        .iter()
+        .find(|(name, old)| new.collections.get(*name).is_some_and(|new| new.rule != old.rule));
+    let at = endpoint
+        .map(|(name, _)| format!("endpoints.{name}.access"))
+        .or(collection.map(|(name, _)| format!("collections.{name}.rule")))?;
+    Some(SchemaError::new(
+        at,
+        format!(
+            "version {0} keeps its own access rules until the confirmation; to restrict access now, change version {0} before the migration",
+            old.version
+        ),
+    ))
 }
 
 /// Empty if the new schema need not be installed.

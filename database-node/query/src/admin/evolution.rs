@@ -67,7 +67,10 @@ pub(super) fn apply(
                 .iter()
                 .flat_map(|(name, migration)| migration.targets().map(move |target| (name, target)));
             targets
-                .map(|(name, target)| Some(definition.collections.get(name)?.fields.get(target)?.kind))
+                .map(|(name, target)| {
+                    let field = definition.collections.get(name)?.fields.get(target)?;
+                    Some((field.kind, field.default.clone()))
+                })
                 .collect::<Vec<_>>()
         };
         let is_same =
@@ -75,7 +78,7 @@ pub(super) fn apply(
         ensure(
             is_same,
             "migration.steps",
-            "the steps of an open migration and the types of their fields cannot change; roll it back first",
+            "the steps of an open migration, and the types and defaults of its new fields, cannot change; roll it back first",
         )?;
         let is_confirmed = definition
             .migration
@@ -169,13 +172,8 @@ fn not_open() -> SchemaError {
     )
 }
 
-/// `None` if the migration had no steps.
 fn conversion(old: &Version, new: &Version, is_confirmed: bool) -> Option<Conversion> {
-    let migration = new
-        .definition
-        .migration
-        .as_ref()
-        .filter(|migration| migration.steps.values().any(|steps| !steps.is_empty()))?;
+    let migration = new.definition.migration.as_ref()?;
     let fields_only = |version: &Version| Definition {
         endpoints: BTreeMap::new(),
         ..version.definition.clone()

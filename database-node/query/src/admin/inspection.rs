@@ -36,7 +36,12 @@ pub(super) fn run(
             .unwrap_or_default(),
         new.views(),
     );
-    for (_, collection) in new.owned_collections() {
+    // A listing lacks the values that only an open migration's new version has. The builds check those collections.
+    let is_listed_whole = |name| old.is_none_or(|old| old.open_migration(name).is_none());
+    for (_, collection) in new
+        .owned_collections()
+        .filter(|(_, collection)| is_listed_whole(&collection.name))
+    {
         let of_collection = || after.iter().filter(|view| view.collection == collection.name);
         let unique: Vec<_> = of_collection()
             .filter(|view| view.policy == ViewPolicy::Unique && !before.contains(view))

@@ -179,6 +179,9 @@ fn try_change(host: &dyn Host, command: &Command) -> Result<Report, Failure> {
         warnings: new.newest().warnings.clone(),
         ..Report::default()
     };
+    report
+        .warnings
+        .extend(diff::access_warning(&new).map(|warning| warning.to_string()));
     if matches!(command, Command::Apply { .. }) {
         inspection::run(host, (old, &status), &new, &mut report)?;
     }

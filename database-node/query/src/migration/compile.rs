@@ -79,6 +79,25 @@ pub(crate) fn compile(old: &Definition, new: &Definition) -> Result<Migrations, 
         }
         migrations.insert(name.clone(), Migration(steps));
     }
+    for (name, collection) in &new.collections {
+        let Some(old) = old.collections.get(name) else {
+            continue;
+        };
+        // An old client's write must keep the optional fields that only the new version has, so each needs a step.
+        for (field, _) in collection
+            .fields
+            .iter()
+            .filter(|(name, field)| !field.required && !old.fields.contains_key(*name))
+        {
+            let Migration(steps) = migrations.entry(name.clone()).or_insert(Migration(Vec::new()));
+            if steps.iter().all(|step| step.target() != Some(field)) {
+                steps.push(Step::Add {
+                    field: field.clone(),
+                    default: None,
+                });
+            }
+        }
+    }
     Ok(migrations)
 }
 

@@ -215,6 +215,33 @@ impl Migration {
         losses
     }
 
+    /// Refuses a write in the old version that adds a loss, because it could commit between the confirmation's check and the
+    /// confirmation. `stored` is the result of [`Migration::store_old`].
+    pub(crate) fn refuse_new_loss(
+        &self,
+        old: &Doc<'_>,
+        stored: Option<&str>,
+        previous: Option<&str>,
+    ) -> Result<(), Violation> {
+        let losses = self.losses(
+            old.id,
+            &stored.map_or_else(|| old.fields.to_json(), str::to_owned),
+        );
+        let known = previous
+            .filter(|_| !losses.is_empty())
+            .map(|previous| self.losses(old.id, previous))
+            .unwrap_or_default();
+        let new = losses
+            .into_iter()
+            .find(|loss| known.iter().all(|known| known.field != loss.field));
+        new.map_or(Ok(()), |loss| {
+            Err(Violation::new(
+                loss.field,
+                format!("does not fit the open migration, where it {}", loss.message),
+            ))
+        })
+    }
+
     /// The stored body for a write in the old version, or `None` if it is the same. A value that a new client wrote is kept
     /// unless this write changes what the value would be computed from.
     pub(crate) fn store_old(&self, old: &Doc<'_>, previous: Option<&str>) -> Option<String> {
@@ -233,7 +260,7 @@ impl Migration {
     }
 
     /// The stored body for a write in the new version. It keeps the dropped fields of the body that it replaces.
-    pub(crate) fn store_new(&self, new: &Doc<'_>, previous: Option<&str>) -> String {
+    pub(crate) fn store_new(&self, new: &Doc<'_>, previous: Option<&str>) -> Result<String, Violation> {
         let before = previous
             .map(|previous| split(new.id, previous))
             .map(|(old, next)| (self.with_next(&old, &next), old));
@@ -262,7 +289,28 @@ impl Migration {
                     let down = |doc: &Doc<'_>| down.as_ref()?.json(&Arguments::default(), doc).ok();
                     restore(field, &down).or_else(|| default.clone().filter(|_| before.is_none()))
                 }
+                Step::ChangeType {
+                    field, down, lossy, ..
+                } if new.fields.get(field).is_some() && down.convert(field, new).is_none() => {
+                    let is_unchanged = before
+                        .as_ref()
+                        .is_some_and(|(before, _)| before.fields.get(field) == new.fields.get(field));
+                    if !lossy && !is_unchanged {
+                        return Err(Violation::new(
+                            field.as_str(),
+                            "cannot be converted back for the old version, which the open migration still serves; write another value, or confirm the migration",
+                        ));
+                    }
+                    stored(field)
+                }
                 Step::ChangeType { field, down, .. } => restore(field, &|doc| down.convert(field, doc)),
+                // Old clients already use it as an undeclared field, so both versions share it.
+                Step::Add { field, .. }
+                    if stored(field).is_some() && self.0.iter().all(|step| step.source() != Some(field)) =>
+                {
+                    assign(&mut old.fields, field, new.fields.get_with_null(field));
+                    continue;
+                }
                 Step::Add { .. } | Step::Compute { .. } => continue,
             };
             step.source()
@@ -270,12 +318,16 @@ impl Migration {
                 .for_each(|source| assign(&mut old.fields, source, value.as_deref()));
         }
         let ((computed, _), mut next) = (self.up(&old), Object::default());
-        for (name, _) in new.fields.iter().chain(computed.fields.iter()) {
+        for name in self
+            .0
+            .iter()
+            .flat_map(|step| step.source().into_iter().chain(step.target()))
+        {
             if new.fields.get(name) != computed.fields.get(name) {
                 next.set(name, new.fields.get(name).unwrap_or("null"));
             }
         }
-        join(old.fields, &next)
+        Ok(join(old.fields, &next))
     }
 }
 

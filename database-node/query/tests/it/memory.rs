@@ -9,6 +9,9 @@ use pliantdb_query::{
 };
 use serde_json::{Value, json};
 
+/// Keys and document ids.
+type Entries = BTreeSet<(Vec<u8>, String)>;
+
 pub(crate) fn compile(source: &str) -> Result<Schema, SchemaErrors> {
     let version = json!({"definition": Definition::parse(source)?, "epochs": {}, "oldest": 1});
     Schema::compile(
@@ -21,7 +24,7 @@ pub(crate) fn compile(source: &str) -> Result<Schema, SchemaErrors> {
 struct Shard {
     documents: BTreeMap<CollectionName, BTreeMap<String, String>>,
     /// Entries and their ids. An index that is not built is missing.
-    views: BTreeMap<(CollectionName, ViewName), BTreeSet<(Vec<u8>, String)>>,
+    views: BTreeMap<(CollectionName, ViewName), Entries>,
 }
 
 pub(crate) struct Memory<'a> {

@@ -8,7 +8,7 @@ use axum::Extension;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{FromRequestParts, Path};
 use axum::http::request::Parts;
-use axum::http::{Method, StatusCode};
+use axum::http::{HeaderName, Method, StatusCode};
 use pliantdb_cluster::meta::Layout;
 use pliantdb_core::protocol::{DatabaseHandle, Reply, ServerRequest};
 use pliantdb_core::{
@@ -59,7 +59,22 @@ impl FromRequestParts<Arc<App>> for Exchange {
         let Extension(caller) = caller.map_err(|_| Problem::from(Error::unexpected_response()))?;
         let segments = segments.into_iter().map(|(name, value)| (name.into(), value));
         let position = parts.extensions.get().cloned().unwrap_or_default();
-        Self::new(app, caller, segments.collect(), parts, position)
+        let exchange = Self::new(app, caller, segments.collect(), parts, position)?;
+        // Ignoring the header would take a body in one version for the other.
+        if let Some(version) = parts
+            .headers
+            .get(SCHEMA_VERSION)
+            .filter(|_| parts.uri.path().starts_with("/v1/"))
+            && Box::pin(exchange.schema_satisfies(|_| true)).await?
+        {
+            let detail = "only endpoints take this header; remove it, and to write in another version, add \"$schemaVersion\" to the body";
+            return Err(Problem::invalid(
+                "Schema-Version",
+                &String::from_utf8_lossy(version.as_bytes()),
+                detail,
+            ));
+        }
+        Ok(exchange)
     }
 }
 
@@ -90,6 +105,8 @@ impl Exchange {
         })
     }
 }
+
+pub(super) const SCHEMA_VERSION: HeaderName = HeaderName::from_static("schema-version");
 
 /// Parses a header that may appear at most once.
 pub(super) fn header<T: std::str::FromStr>(
@@ -139,6 +156,21 @@ impl Exchange {
         };
         let number = self.number;
         Ok(DatabaseHandle { name, number })
+    }
+
+    /// Whether the database has a declared schema with a property.
+    pub(super) async fn schema_satisfies(
+        &self,
+        test: impl Fn(&pliantdb_query::Schema) -> bool,
+    ) -> Result<bool, Problem> {
+        let (database, timeout) = (self.database()?, self.app.request_timeout);
+        let testing = self
+            .app
+            .dispatcher()
+            .schema_satisfies(&database, self.consistency, test);
+        Ok(tokio::time::timeout(timeout, testing)
+            .await
+            .map_err(|_| Problem::timed_out(timeout))??)
     }
 
     pub(super) fn database_name(&self) -> Result<DatabaseName, Problem> {

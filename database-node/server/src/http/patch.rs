@@ -1,9 +1,13 @@
 //! `PATCH /v1/{db}/{collection}/{id}`
 
+use std::collections::HashMap;
+
 use axum::extract::Request;
 use axum::http::{HeaderName, HeaderValue};
 use axum::response::{IntoResponse, Response};
 use pliantdb_core::{Body, Precondition};
+use pliantdb_query::VERSION_MEMBER;
+use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
 use super::exchange::Exchange;
@@ -32,6 +36,13 @@ pub(super) async fn patch(exchange: Exchange, request: Request) -> Result<Respon
         let reason = "the body looks like a JSON Patch (RFC 6902), which is not supported and would replace the document";
         return Err(unsupported(&media_type.unwrap_or_default(), reason));
     }
+    if let Some(version) = named_version(&body)
+        && Box::pin(exchange.schema_satisfies(|schema| schema.is_migrating(&collection))).await?
+    {
+        let detail =
+            "a patch applies to the default version; remove this member, or send the whole document with PUT";
+        return Err(Problem::invalid(VERSION_MEMBER, &version, detail));
+    }
     let patch = Patch {
         collection,
         id,
@@ -41,6 +52,12 @@ pub(super) async fn patch(exchange: Exchange, request: Request) -> Result<Respon
     };
     let (status, _, response) = documents::written(exchange.patch(database, patch, memory).await?)?;
     Ok((status, response).into_response())
+}
+
+fn named_version(body: &Body) -> Option<String> {
+    let members: HashMap<String, &RawValue> =
+        serde_json::from_str(Some(body.as_str()).filter(|json| json.contains(VERSION_MEMBER))?).ok()?;
+    members.get(VERSION_MEMBER).map(ToString::to_string)
 }
 
 fn looks_like_json_patch(body: &Body) -> bool {

@@ -9,7 +9,7 @@ use axum::http::Method;
 use axum::response::{IntoResponse, Response};
 
 use super::consistency::ResponsePosition;
-use super::exchange::{Exchange, Segments};
+use super::exchange::{Exchange, SCHEMA_VERSION, Segments};
 use super::observe::{self, Route};
 use super::{Problem, auth, documents, framing, key_values, unread_body};
 use crate::app::App;
@@ -21,14 +21,10 @@ const KEY: &str = "/v1/{db}/_kv/{namespace}/{key}";
 pub(crate) fn shortcut(app: Arc<App>) -> Shortcut {
     Arc::new(
         move |request, peer| match parse(request.method(), request.uri().path()) {
-            Some((route, segments)) => ControlFlow::Break(Box::pin(respond(
-                Arc::clone(&app),
-                peer,
-                route,
-                segments,
-                request,
-            ))),
-            None => ControlFlow::Continue(request),
+            Some((route, segments)) if !request.headers().contains_key(SCHEMA_VERSION) => ControlFlow::Break(
+                Box::pin(respond(Arc::clone(&app), peer, route, segments, request)),
+            ),
+            _ => ControlFlow::Continue(request),
         },
     )
 }

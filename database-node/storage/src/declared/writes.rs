@@ -60,6 +60,7 @@ impl<S: OrderedStore> Engine<S> {
             }
             (request, _) => (request, Additions::default()),
         };
+        let id = id.filter(|_| !additions.is_preliminary());
         Ok((
             engine::operation(name, &state, (&schematic, declared.as_deref()), request, id)?,
             additions,

@@ -174,3 +174,20 @@ fn readme_example_works() {
     ));
     assert!(readme.contains(&node.get("/get_user?country=United%20States").body));
 }
+
+#[test]
+fn document_routes_refuse_a_version_that_they_would_ignore() {
+    let data = tempfile::tempdir().unwrap();
+    let node = Node::start(data.path());
+    ok(apply(&node, "default", SCHEMA));
+    ok(apply(&node, "default", NEXT_SCHEMA));
+    let path = "/v1/default/customers/x";
+    for (method, headers, body, field) in [
+        ("PATCH", &[][..], r#"{"$schemaVersion": 2}"#, "$schemaVersion"),
+        ("PUT", &[("Schema-Version", "2")][..], "{}", "Schema-Version"),
+    ] {
+        let response = node.send(method, path, headers, body);
+        assert_eq!(response.status, 400, "{}", response.body);
+        assert!(response.body.contains(field), "{}", response.body);
+    }
+}

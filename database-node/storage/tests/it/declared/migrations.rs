@@ -3,7 +3,7 @@
 use pliantdb_storage::dump::{dump, load};
 use pliantdb_storage::query::Refusal;
 use pliantdb_storage::query::admin::{Command, State};
-use pliantdb_storage::{Database, Listing, TakeSnapshot};
+use pliantdb_storage::{Body, Database, Error, Listing, Precondition, Rejection, TakeSnapshot};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -243,12 +243,24 @@ fn silent_loss_of_data_is_refused() {
     put(&database, "people", "a", &ada()).unwrap();
     database.apply_schema(NEW).unwrap();
     wait_for(&database, State::Migrating);
-    // An old client may still write such a value, which then blocks the confirmation.
-    put(&database, "people", "a", &json!({"name": "A", "zip": "BS1"})).unwrap();
-    assert!(refusal(database.change_schema(&Command::Confirm)).contains("zip cannot be converted"));
+    let error = put(&database, "people", "a", &json!({"name": "A", "zip": "BS1"})).unwrap_err();
+    assert!(
+        error.to_string().contains("zip: does not fit the open migration"),
+        "{error}"
+    );
+    // The check before the migration opens can miss a document, which then blocks the confirmation.
+    let (_other, copy) = open();
+    load(
+        &copy.storage().unwrap(),
+        dumped(&database).replace("\"10\"", "\"BS1\"").as_bytes(),
+    )
+    .unwrap();
+    wait_for(&copy, State::Migrating);
+    assert!(refusal(copy.change_schema(&Command::Confirm)).contains("zip cannot be converted"));
 
     database.change_schema(&Command::Rollback).unwrap();
     finish(&database);
+    put(&database, "people", "a", &json!({"name": "A", "zip": "BS1"})).unwrap();
     database
         .apply_schema(&NEW.replace("changeType: zip", "changeType: zip, lossy: true"))
         .unwrap();
@@ -258,4 +270,120 @@ fn silent_loss_of_data_is_refused() {
         get(&database, "people", "a"),
         json!({"title": "A", "plan": "free", "length": 1})
     );
+}
+
+#[test]
+fn conditional_write_fails_if_its_read_preceded_the_confirmation() {
+    let (_directory, database) = migrating();
+    let (people, id) = ("people".parse().unwrap(), "bo".parse().unwrap());
+    let replace = |revision, body: Value| {
+        database.put(
+            &people,
+            &id,
+            Body::of(&body).unwrap(),
+            Precondition::Revision(revision),
+        )
+    };
+    let revision = || database.get(&people, &id).unwrap().unwrap().revision;
+    let before = revision();
+    database.change_schema(&Command::Confirm).unwrap();
+
+    let result = replace(before, json!({"title": "Stale", "plan": "free", "name": "Bo"}));
+    assert!(
+        matches!(result, Err(Error::Rejected(Rejection::PreconditionFailed { .. }))),
+        "{result:?}"
+    );
+    assert_eq!(get(&database, "people", "bo")["title"], "Bo");
+    replace(revision(), json!({"title": "Bob", "plan": "free"})).unwrap();
+}
+
+#[test]
+fn old_clients_keep_a_new_optional_field_that_has_no_step() {
+    let (_directory, database) = open();
+    database.apply_schema(OLD).unwrap();
+    put(
+        &database,
+        "people",
+        "bo",
+        &json!({"name": "Bo", "zip": "20", "email": "undeclared"}),
+    )
+    .unwrap();
+    let new = OLD
+        .replace("version: 1", "version: 2\nmigration: {}")
+        .replace("      fax:", "      email: {type: string}\n      fax:");
+    database.apply_schema(&new).unwrap();
+    for id in ["ada", "bo"] {
+        put(
+            &database,
+            "people",
+            id,
+            &json!({"$schemaVersion": 2, "name": id, "email": "new"}),
+        )
+        .unwrap();
+    }
+    put(&database, "people", "ada", &ada()).unwrap();
+    assert_eq!(get(&database, "people", "bo")["email"], "new");
+
+    wait_for(&database, State::Migrating);
+    database.change_schema(&Command::Confirm).unwrap();
+    wait_for(&database, State::Ready);
+    assert_eq!(
+        ["ada", "bo"].map(|id| get(&database, "people", id)["email"].clone()),
+        ["new", "new"]
+    );
+}
+
+#[test]
+fn value_that_the_old_version_cannot_hold_is_refused() {
+    let (_directory, database) = open();
+    let schema = |head: &str, kind: &str| {
+        format!("{head}\ncollections: {{people: {{fields: {{zip: {{type: {kind}}}}}}}}}")
+    };
+    database.apply_schema(&schema("version: 1", "integer")).unwrap();
+    put(&database, "people", "a", &json!({"zip": 10})).unwrap();
+    database
+        .apply_schema(&schema(
+            "version: 2\nmigration: {steps: {people: [{changeType: zip}]}}",
+            "string",
+        ))
+        .unwrap();
+    let error = put(
+        &database,
+        "people",
+        "a",
+        &json!({"$schemaVersion": 2, "zip": "BS1"}),
+    )
+    .unwrap_err();
+    assert!(
+        error.to_string().contains("zip: cannot be converted back"),
+        "{error}"
+    );
+    assert_eq!(get(&database, "people", "a"), json!({"zip": 10}));
+}
+
+#[test]
+fn changes_to_an_open_migration_are_checked() {
+    let (_directory, database) = migrating();
+    let other_default = NEW.replace("plan: {type: string,", "plan: {default: paid, type: string,");
+    assert!(refusal(database.apply_schema(&other_default)).contains("types and defaults"));
+
+    let restricted = NEW.replace("find: {", "find: {access: {roles: [staff]}, ");
+    let warnings = database.apply_schema(&restricted).unwrap().warnings;
+    assert!(
+        warnings
+            .iter()
+            .any(|warning| warning.contains("endpoints.find.access")),
+        "{warnings:?}"
+    );
+
+    // Ada's computed length would not fit, but a new client has replaced it.
+    let short = NEW.replace("length: {type: integer}", "length: {type: integer, maximum: 2}");
+    put(
+        &database,
+        "people",
+        "ada",
+        &json!({"$schemaVersion": 2, "title": "Ada", "plan": "paid", "length": 1}),
+    )
+    .unwrap();
+    assert!(database.apply_schema(&short).unwrap().invalid.is_empty());
 }
