@@ -121,7 +121,8 @@ def configuration($keys):
 def errors:
   {BAD_REQUEST: 400, UNAUTHORIZED: 401, FORBIDDEN: 403, not_found: 404, METHOD_NOT_ALLOWED: 405, REQUEST_TIMEOUT: 408,
    CONFLICT: 409, conflict: 409, GONE: 410, PRECONDITION_FAILED: 412, PAYLOAD_TOO_LARGE: 413, UNSUPPORTED_MEDIA_TYPE: 415,
-   unprocessable: 422, INTERNAL_SERVER_ERROR: 500, internal: 500, NOT_IMPLEMENTED: 501, SERVICE_UNAVAILABLE: 503,
+   unprocessable: 422, TOO_MANY_REQUESTS: 429,
+   INTERNAL_SERVER_ERROR: 500, internal: 500, NOT_IMPLEMENTED: 501, SERVICE_UNAVAILABLE: 503,
    GATEWAY_TIMEOUT: 504, INSUFFICIENT_STORAGE: 507} as $statuses
   | [splits("\n *(?=(pub\\S* )?(async )?fn )") | select(test("^[^{]*title: &") | not)
      | scan("(?:Problem|Self)::(?:new\\(\\s*StatusCode::(\\w+),|(not_found|conflict|unprocessable|internal)\\()\\s*([^,]+),\\s*(\"[^\"]*\"|\\w+)")

@@ -214,6 +214,7 @@ spec:
                           - ModeSwitch
                           - Upgrade
                           - CertificateRotation
+                          - Migration
                           description: The kinds of operation that may run in this window. Defaults to all.
                           items:
                             description: A kind of operation that can wait for a maintenance window.
@@ -224,8 +225,9 @@ spec:
                             - ModeSwitch
                             - Upgrade
                             - CertificateRotation
+                            - Migration
                             type: string
-                          maxItems: 6
+                          maxItems: 7
                           minItems: 1
                           type: array
                         duration:
@@ -2361,6 +2363,7 @@ spec:
                       - ModeSwitch
                       - Upgrade
                       - CertificateRotation
+                      - Migration
                       type: string
                     message:
                       description: The state of a rebalancing plan, if nextWindow does not explain it.

@@ -40,6 +40,10 @@ spec:
       jsonPath: .status.conditions[?(@.type=="Placed")].status
       name: Placed
       type: string
+    - description: The reason of the SchemaReady condition
+      jsonPath: .status.conditions[?(@.type=="SchemaReady")].reason
+      name: Schema
+      type: string
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
@@ -48,7 +52,7 @@ spec:
       openAPIV3Schema:
         description: >-
           One database in a PliantCluster. The operator creates it if it is missing, and
-          sets its replication factor and placement rule.
+          sets its replication factor, placement rule and schema.
         properties:
           spec:
             description: The desired state of the database.
@@ -110,6 +114,11 @@ spec:
                 x-kubernetes-validations:
                 - message: replicationFactor must be 3, 5 or 7
                   rule: self in [3, 5, 7]
+              schema:
+                description: "The declared schema: version, collections, endpoints and migration, as in the file for `pliant-node schema apply`. The nodes validate it, and the SchemaReady condition reports errors. If omitted, the database keeps its schema."
+                nullable: true
+                type: object
+                x-kubernetes-preserve-unknown-fields: true
               shards:
                 description: >-
                   The initial and minimum number of shards. In OneLeader mode, a database has one
@@ -150,7 +159,9 @@ spec:
             nullable: true
             properties:
               conditions:
-                description: Ready and Placed. docs/conditions.md lists their reasons.
+                description: >-
+                  Ready, Placed and, with spec.schema, SchemaReady. docs/conditions.md lists
+                  their reasons.
                 items:
                   description: >-
                     Condition contains details for one aspect of the current state of this API
@@ -240,6 +251,74 @@ spec:
                 format: int32
                 nullable: true
                 type: integer
+              schema:
+                description: The schema that the database serves. Present only with spec.schema.
+                nullable: true
+                properties:
+                  indexes:
+                    description: The declared indexes.
+                    items:
+                      description: The build progress of an index.
+                      properties:
+                        collection:
+                          description: The indexed collection.
+                          type: string
+                        name:
+                          description: The kind and the fields of the index.
+                          type: string
+                        percent:
+                          description: The estimated progress, from 0 to 100.
+                          format: int32
+                          type: integer
+                        state:
+                          description: Building, Ready or Failed.
+                          type: string
+                      required:
+                      - collection
+                      - name
+                      - percent
+                      - state
+                      type: object
+                    type: array
+                  invalidDocuments:
+                    description: The collections with stored documents that do not fit the newest version.
+                    items:
+                      description: >-
+                        The stored documents of a collection that do not fit the schema. They stay
+                        readable.
+                      properties:
+                        collection:
+                          description: The collection.
+                          type: string
+                        complete:
+                          description: If false, count is a lower bound.
+                          type: boolean
+                        count:
+                          description: The number of documents.
+                          format: int64
+                          type: integer
+                      required:
+                      - collection
+                      - complete
+                      - count
+                      type: object
+                    type: array
+                  nextVersion:
+                    description: The version of the open migration, which is also served.
+                    format: int64
+                    nullable: true
+                    type: integer
+                  state:
+                    description: Undeclared, Failed, Building, Migrating, Converting or Ready.
+                    type: string
+                  version:
+                    description: The version served to clients that request none.
+                    format: int64
+                    nullable: true
+                    type: integer
+                required:
+                - state
+                type: object
               shards:
                 description: The number of shards that the database has.
                 format: int32
