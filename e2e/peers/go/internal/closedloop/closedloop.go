@@ -15,7 +15,8 @@ import (
 // The warm-up lasts for the measurement duration divided by this value.
 const warmUpDivisor = 5
 
-type result struct {
+// Result has the latencies in microseconds.
+type Result struct {
 	Operations    int     `json:"operations"`
 	AllOperations int     `json:"all_operations"`
 	PerSecond     float64 `json:"per_second"`
@@ -51,14 +52,15 @@ func Fill(clients, items int, write func(client, item int) error) error {
 
 // Run warms up, measures for the duration, and prints one JSON object in the format of the Rust crate "load".
 func Run(clients int, duration time.Duration, request func(client int) error) error {
-	stats, err := measure(clients, duration, request)
+	stats, err := Measure(clients, duration, request)
 	if err != nil {
 		return err
 	}
 	return json.NewEncoder(os.Stdout).Encode(stats)
 }
 
-func measure(clients int, duration time.Duration, request func(client int) error) (result, error) {
+// Measure is like Run, but returns the result.
+func Measure(clients int, duration time.Duration, request func(client int) error) (Result, error) {
 	var group errgroup.Group
 	from := time.Now().Add(duration / warmUpDivisor)
 	end := from.Add(duration)
@@ -83,7 +85,7 @@ func measure(clients int, duration time.Duration, request func(client int) error
 		})
 	}
 	if err := group.Wait(); err != nil {
-		return result{}, err
+		return Result{}, err
 	}
 	total := 0
 	for _, count := range all {
@@ -91,13 +93,13 @@ func measure(clients int, duration time.Duration, request func(client int) error
 	}
 	sorted := slices.Concat(latencies...)
 	if len(sorted) == 0 {
-		return result{}, fmt.Errorf("no request completed within %v", duration)
+		return Result{}, fmt.Errorf("no request completed within %v", duration)
 	}
 	slices.Sort(sorted)
 	quantile := func(part float64) float64 {
 		return float64(sorted[int(float64(len(sorted)-1)*part)].Nanoseconds()) / 1000
 	}
-	return result{
+	return Result{
 		Operations:    len(sorted),
 		AllOperations: total,
 		PerSecond:     float64(len(sorted)) / duration.Seconds(),

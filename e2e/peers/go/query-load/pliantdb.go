@@ -1,0 +1,150 @@
+package main
+
+import (
+	"bufio"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strconv"
+	"time"
+)
+
+const schema = `
+version: 1
+collections:
+  customers: {fields: {name: {type: string}}}
+  orders:
+    fields:
+      number: {type: integer}
+      code: {type: string}
+      customer: {type: string}
+      status: {type: string}
+      total: {type: number}
+      placed: {type: integer}
+    indexes: [{fields: [number]}, {fields: [code], unique: true}%s]
+    relations: {buyer: {collection: customers, field: customer}}
+endpoints:
+  by_number: {parameters: {n: {type: integer}}, from: orders, where: doc.number == params.n}
+  by_code: {parameters: {c: {type: string}}, from: orders, where: doc.code == params.c}
+  from_number: {parameters: {n: {type: integer}}, from: orders, where: doc.number >= params.n, sort: [number], limit: 50, include: [buyer]}
+  scan:
+    parameters: {total: {type: number}}
+    from: orders
+    where: doc.status == 'open' && doc.total > params.total
+    aggregate: {number: count()}
+    fallback: {scan: {maxDocuments: 100000000}}
+`
+
+// Like the PostgreSQL driver, each client owns one connection and uses it from its own goroutine.
+type pliantDB struct {
+	address     string
+	connections []*connection
+}
+
+type connection struct {
+	socket   net.Conn
+	reader   *bufio.Reader
+	lastUsed time.Time
+}
+
+func connectPliantDB(address string) (*pliantDB, error) {
+	db := &pliantDB{address, make([]*connection, max(*clients, 4))}
+	return db, db.setPlacedIndex(false)
+}
+
+func (db *pliantDB) send(client int, method, path string, body []byte, result any) error {
+	// The node closes idle connections.
+	if old := db.connections[client]; old == nil || time.Since(old.lastUsed) > 2*time.Second {
+		socket, err := net.Dial("tcp", db.address)
+		if err != nil {
+			return err
+		}
+		if old != nil {
+			old.socket.Close()
+		}
+		db.connections[client] = &connection{socket: socket, reader: bufio.NewReaderSize(socket, 32<<10)}
+	}
+	link := db.connections[client]
+	link.lastUsed = time.Now()
+	if _, err := fmt.Fprintf(link.socket, "%s %s HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n%s", method, path, len(body), body); err != nil {
+		return err
+	}
+	response, err := http.ReadResponse(link.reader, nil)
+	if err != nil {
+		return err
+	}
+	text := make([]byte, max(response.ContentLength, 0))
+	if _, err := io.ReadFull(response.Body, text); err != nil {
+		return err
+	}
+	if response.StatusCode != http.StatusOK {
+		return fmt.Errorf("%s %s: %s: %s", method, path, response.Status, text)
+	}
+	return json.Unmarshal(text, result)
+}
+
+func (db *pliantDB) insert(client int, customers []customer, orders []order) error {
+	var changes []any
+	add := func(collection, id string, body any) {
+		changes = append(changes, map[string]any{"insert": map[string]any{"collection": collection, "id": id, "body": body}})
+	}
+	for _, doc := range customers {
+		add("customers", doc.ID, customer{Name: doc.Name})
+	}
+	for _, doc := range orders {
+		id := doc.ID
+		doc.ID = ""
+		add("orders", id, doc)
+	}
+	body, err := json.Marshal(changes)
+	if err != nil {
+		return err
+	}
+	return db.send(client, "POST", "/v1/default/_transaction", body, &struct{}{})
+}
+
+func (db *pliantDB) prepare() error { return nil }
+
+func (db *pliantDB) call(client int, endpoint string) ([]order, error) {
+	var page struct{ Items []order }
+	err := db.send(client, "GET", "/api/default/"+endpoint, nil, &page)
+	return page.Items, err
+}
+
+func (db *pliantDB) byNumber(client, number int) ([]order, error) {
+	return db.call(client, "by_number?n="+strconv.Itoa(number))
+}
+
+func (db *pliantDB) byCode(client int, code string) ([]order, error) {
+	return db.call(client, "by_code?c="+code)
+}
+
+func (db *pliantDB) fromNumber(client, number int) ([]order, error) {
+	return db.call(client, "from_number?n="+strconv.Itoa(number))
+}
+
+func (db *pliantDB) scan() (int, error) {
+	groups, err := db.call(0, fmt.Sprint("scan?total=", scanTotal))
+	if err != nil {
+		return 0, err
+	}
+	return groups[0].Number, nil
+}
+
+func (db *pliantDB) setPlacedIndex(exists bool) error {
+	index := ""
+	if exists {
+		index = ", {fields: [placed]}"
+	}
+	var status struct{ State string }
+	err := db.send(0, "POST", "/v1/default/_schema/apply", fmt.Appendf(nil, schema, index), &status)
+	for err == nil && status.State != "Ready" {
+		time.Sleep(20 * time.Millisecond)
+		if err = db.send(0, "GET", "/v1/default/_schema/status", nil, &status); status.State == "Failed" {
+			return fmt.Errorf("an index build failed")
+		}
+	}
+	return err
+}
