@@ -87,7 +87,7 @@ impl Dispatcher {
                         tokio::time::sleep(BACKOFF).await;
                     }
                     Err(Error::Rejected(Rejection::SchemaMoved { .. })) => {}
-                    Err(error) => return Err(error.into()),
+                    Err(error) => return Err(conceal(caller, &database.name, error).into()),
                 },
                 // The copy may be outdated.
                 Err(_) if attempt == 0 => {}
@@ -242,6 +242,22 @@ fn authorize(
     } else {
         caller.check_need(&call)
     }
+}
+
+/// Removes the id of a unique key's owner, unless the caller may read that document.
+fn conceal(caller: &Caller, database: &DatabaseName, mut error: Error) -> Error {
+    if let Error::Rejected(Rejection::NotUnique {
+        collection, existing, ..
+    }) = &mut error
+        && !caller.may(&Need::Action(
+            Action::Read,
+            Resource::Collection(database, collection),
+        ))
+        && let Ok(hidden) = "(hidden)".parse()
+    {
+        *existing = hidden;
+    }
+    error
 }
 
 /// Audits the refusal.

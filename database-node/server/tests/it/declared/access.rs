@@ -183,3 +183,29 @@ fn declared_origins_reach_endpoints_and_streams() {
     node.get(&format!("/v1/default/notes?access_token={token}"))
         .problem(401, "unauthorized");
 }
+
+#[test]
+fn unique_conflict_names_the_other_document_only_to_readers() {
+    let data = tempfile::tempdir().unwrap();
+    let (node, root) = start(data.path());
+    let guest = api_key_with(&node, &root, "guest", &["subscribe on topic other/x"]);
+    let unique = NOTES
+        .replace("{fields: [owner]}", "{fields: [owner], unique: true}")
+        .replace(
+            "access: {rule: doc.owner == user.id}\n",
+            "access: {anonymous: true}\n",
+        );
+    ok(send(&node, &root, "POST", "/v1/default/_schema/apply", &unique));
+    ok(send(
+        &node,
+        &root,
+        "PUT",
+        "/v1/default/notes/secret",
+        r#"{"owner": "ada"}"#,
+    ));
+    for (credentials, existing) in [(&root, "secret"), (&guest, "(hidden)")] {
+        let response = send(&node, credentials, "POST", "/add", r#"{"owner": "ada"}"#);
+        assert_eq!(response.problem(409, "not-unique")["existing"], existing);
+        assert_eq!(response.body.contains("secret"), existing == "secret");
+    }
+}
