@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use pliantdb_core::Error;
+use pliantdb_core::{CollectionName, Error};
 
 use super::{Failure, State, Status, ViewState};
-use crate::definition::Definition;
+use crate::definition::{Definition, MigrationStep};
 use crate::error::{SchemaError, SchemaErrors, ensure};
 use crate::expression::syntax::with_large_stack;
 use crate::migration;
@@ -25,6 +25,10 @@ fn successor(schema: &Schema, status: &Status) -> Record {
         }),
         ..schema.record.clone()
     }
+}
+
+fn steps(definition: &Definition) -> Option<&BTreeMap<CollectionName, Vec<MigrationStep>>> {
+    definition.migration.as_ref().map(|migration| &migration.steps)
 }
 
 pub(super) fn apply(
@@ -55,12 +59,7 @@ pub(super) fn apply(
                 "it is {version}, but the migration from {current} to {open} is open; confirm it or roll it back first"
             ),
         )?;
-        let steps = |definition: &Definition| {
-            definition
-                .migration
-                .as_ref()
-                .map(|migration| migration.steps.clone())
-        };
+
         let kinds = |definition: &Definition| {
             let targets = old
                 .migrations
@@ -107,15 +106,8 @@ pub(super) fn apply(
             "collections",
             "a collection cannot be removed while its documents are being converted; wait for the state Ready",
         )?;
-        let steps = |definition: &Definition| {
-            definition
-                .migration
-                .as_ref()
-                .map(|migration| migration.steps.clone())
-                .unwrap_or_default()
-        };
-        let is_new =
-            !steps(&definition).is_empty() && steps(&definition) != steps(&record.current.definition);
+        let is_new = steps(&definition)
+            .is_some_and(|new| !new.is_empty() && Some(new) != steps(&record.current.definition));
         ensure(
             !is_new,
             "version",
