@@ -86,6 +86,13 @@ pub fn text_prefix(prefix: &str) -> (Vec<u8>, Vec<u8>) {
     (start, end)
 }
 
+/// Appends the key of a string, as [`Key::encode`] does for an owned one.
+pub fn encode_str(text: &str, to: &mut Vec<u8>) {
+    to.push(STRING);
+    escape(text.as_bytes(), to);
+    to.extend([END, TERMINATOR]);
+}
+
 /// The exclusive upper bound of all byte strings that start with `key`, or `None` if there is none.
 #[must_use]
 pub fn prefix_end(mut key: Vec<u8>) -> Option<Vec<u8>> {
@@ -276,9 +283,7 @@ impl Key for f64 {
 
 impl Key for String {
     fn encode(&self, to: &mut Vec<u8>) {
-        to.push(STRING);
-        escape(self.as_bytes(), to);
-        to.extend([END, TERMINATOR]);
+        encode_str(self, to);
     }
 
     fn decode(from: &mut &[u8]) -> Result<Self, InvalidKey> {
@@ -288,9 +293,7 @@ impl Key for String {
 
 impl Key for DocumentId {
     fn encode(&self, to: &mut Vec<u8>) {
-        to.push(STRING);
-        escape(self.as_str().as_bytes(), to);
-        to.extend([END, TERMINATOR]);
+        encode_str(self.as_str(), to);
     }
 
     fn decode(from: &mut &[u8]) -> Result<Self, InvalidKey> {

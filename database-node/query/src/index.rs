@@ -15,7 +15,7 @@ use crate::path::{FieldPath, Shape};
 use crate::views::RESERVED_PREFIX;
 
 pub(crate) const TUPLE_START: u8 = 0x40;
-const TUPLE_END: u8 = 0x00;
+pub(crate) const TUPLE_END: u8 = 0x00;
 
 /// For each field that a migration has written: the version of that migration.
 pub(crate) type Epochs = BTreeMap<String, u32>;

@@ -5,7 +5,7 @@
 
 use chrono::{DateTime, Utc};
 use pliantdb_core::Key as _;
-use pliantdb_core::key::{prefix_end, text_prefix};
+use pliantdb_core::key::{encode_str, prefix_end, text_prefix};
 
 use crate::json::{Value, parse_timestamp};
 
@@ -31,7 +31,7 @@ pub(crate) fn encode(value: &Value<'_>, is_timestamp: bool, to: &mut Key) {
         }
         Value::String(text) => match is_timestamp.then(|| parse_timestamp(text)).flatten() {
             Some(time) => encode_timestamp(time, to),
-            None => text.clone().into_owned().encode(to),
+            None => encode_str(text, to),
         },
         Value::Array(json) | Value::Object(json) => json.as_bytes().to_vec().encode(to),
     }

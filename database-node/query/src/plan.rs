@@ -187,6 +187,12 @@ impl<'c, 'a> Constraints<'c, 'a> {
         Some(index.key(&parts, ""))
     }
 
+    /// Whether each of the [`Constraints::ranges`] holds one key. A unique index appends the id to a key with a null.
+    pub(crate) fn has_single_keys(self, index: &Index, used: usize) -> bool {
+        let is_listed = |path| self.selectivity(path) <= Selectivity::Points;
+        !index.unique && used == index.paths.len() && index.paths.iter().all(is_listed)
+    }
+
     fn fixed_key(self, path: &FieldPath) -> Option<Key> {
         self.is_fixed(path)
             .then(|| self.keys(path).0.pop())?

@@ -19,6 +19,8 @@ use crate::schema::Schema;
 use crate::select::{Partial, Read, ReadKind, Reader, Row, Selection, too_large};
 use crate::sort::Cursor;
 
+const SHORT_CALL_DOCUMENTS: usize = 128;
+
 /// The reads of one call, all from one snapshot.
 pub(crate) struct Session<'a> {
     pub(crate) schema: &'a Schema,
@@ -275,6 +277,17 @@ impl Schema {
             items,
             last.map(|cursor| cursor.encode(endpoint.cursor_tag(arguments))),
         )
+    }
+
+    /// Whether a call usually reads so few documents that a thread switch would be a large part of its cost.
+    #[must_use]
+    pub fn is_short(&self, call: &Call) -> bool {
+        let Ok(Operation::Documents(node)) = self.called(call).map(|endpoint| &endpoint.operation) else {
+            return false;
+        };
+        let queries = node.queries();
+        queries.iter().all(|query| query.budget.is_none())
+            && call.limit * queries.len() <= SHORT_CALL_DOCUMENTS
     }
 
     /// The only documents that a call reads, if its parameters name them. Other shards then need not take part.

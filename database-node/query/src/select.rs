@@ -9,6 +9,7 @@ use crate::aggregate::Groups;
 use crate::call::Arguments;
 use crate::error::Refusal;
 use crate::filter::{Constraint, Filter};
+use crate::index::TUPLE_END;
 use crate::json::Doc;
 use crate::key::{Key, KeySet};
 use crate::limits::{DEFAULT_BUDGET, MAX_RESULT_BYTES};
@@ -51,6 +52,8 @@ pub enum Scan<'a> {
         view: &'a ViewName,
         start: &'a [u8],
         end: &'a [u8],
+        /// The key of all these entries, if they can have only one.
+        key: Option<&'a [u8]>,
         order: Option<Order>,
     },
     /// The document that has a key of a unique view.
@@ -281,7 +284,9 @@ impl Run<'_> {
                 if order == Some(Order::Descending) {
                     ranges.reverse();
                 }
+                let has_single_keys = constraints.has_single_keys(index, used);
                 for (start, end) in &ranges {
+                    let key = has_single_keys.then(|| [start, &[TUPLE_END][..]].concat());
                     let (start, end) = match (&at, order) {
                         (Some(at), Some(Order::Descending)) => (start, end.min(at)),
                         (Some(at), _) => (start.max(at), end),
@@ -293,6 +298,7 @@ impl Run<'_> {
                                 view,
                                 start,
                                 end,
+                                key: key.as_deref(),
                                 order,
                             },
                             plan,

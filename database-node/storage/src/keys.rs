@@ -326,6 +326,17 @@ pub(crate) fn split_entry(entry: &[u8]) -> Option<(&[u8], &[u8])> {
     ))
 }
 
+/// The part of an entry's full key that precedes the document id. `None` for keys of other spaces.
+///
+/// Table files have bloom filters of these prefixes, so a change needs a new `ENTRY_PREFIXES` name in the RocksDB options.
+pub(crate) fn entry_prefix(key: &[u8]) -> Option<&[u8]> {
+    let ([_, _, _, _, _, _, space, _, _, _, _], entry) = key.split_first_chunk()?;
+    if *space != Space::Entries as u8 {
+        return None;
+    }
+    key.get(..key.len() - entry.len() + pliantdb_core::key::encoded_length(entry)?)
+}
+
 pub(crate) fn slot_of_owner(database: DatabaseEntry, view_id: ViewId, key: &[u8]) -> Slot {
     database
         .slots

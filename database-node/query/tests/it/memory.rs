@@ -167,8 +167,13 @@ impl Store for Shard {
                 view,
                 start,
                 end,
+                key,
                 order,
-            } => (entries(view, &|entry| start <= entry && entry < end), order),
+            } => {
+                let is_within = |entry: &[u8]| start <= entry && entry < end;
+                let has_key = |entry: &[u8]| entry.starts_with(key.unwrap_or_default());
+                (entries(view, &|entry| is_within(entry) && has_key(entry)), order)
+            }
             Scan::Owner { view, key } => (entries(view, &|entry| entry.starts_with(key)), None),
         };
         // Also backwards if any order will do, so that no caller relies on one.

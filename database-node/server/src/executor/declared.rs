@@ -51,7 +51,10 @@ pub(super) async fn run(
     let permits = match &work {
         DeclaredWork::Fetch { .. } => return execute(database.blocking(), work),
         DeclaredWork::Call(call) if call.is_write() => &permits.writes,
-        DeclaredWork::Call(_) => &permits.reads,
+        DeclaredWork::Call(call) => match database.blocking().try_run_endpoint(call) {
+            Some(body) => return Ok(Response::Called(Ok(body))),
+            None => &permits.reads,
+        },
         DeclaredWork::Command { .. } => &permits.commands,
     };
     let permit = acquire(permits).await?;

@@ -13,6 +13,7 @@ use pliantdb_query::admin::{self, Command, Failure, Host, Report, SCHEMA_API, St
 use pliantdb_query::{Call, Parameters, Reader, Schema, User};
 
 use super::record;
+use super::store::LocalReader;
 use crate::database::Database;
 use crate::storage::generate_document_id;
 
@@ -117,6 +118,19 @@ impl Database {
                 }
             )
         })
+    }
+
+    /// Runs a short read without blocking, if its data is in memory. After `None`, call [`Database::run_endpoint`], which
+    /// also reports any error.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn try_run_endpoint(&self, call: &Call) -> Option<Body> {
+        let schema = self.declared_schema().ok()??;
+        if !schema.is_short(call) || !self.engine.extent(self.name()).ok()?.is_whole() {
+            return None;
+        }
+        let reader = LocalReader::inline(&self.engine, self.name()).ok()?;
+        schema.run_read(call, &reader).ok()
     }
 
     fn reader(

@@ -1,11 +1,12 @@
 //! Declared schemas in storage. `pliantdb_query` has their logic, and docs/decisions/0013-declared-schemas.md the design.
 //!
 //! - `record`: where a schema is stored, and how it is replaced
-//! - `store`: reads for queries
+//! - `store`: reads for queries, which `limit` bounds
 //! - `writes`: prepares transactions
 //! - `interface`: the methods of [`crate::Database`]
 
 mod interface;
+mod limit;
 pub(crate) mod record;
 mod store;
 mod writes;

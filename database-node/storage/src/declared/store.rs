@@ -1,10 +1,9 @@
 //! Reads documents from a snapshot for declared queries.
 
-use std::time::{Duration, Instant};
-
 use pliantdb_core::{CollectionName, DatabaseName, DocumentId, Error, Order, ViewId, ViewName};
 use pliantdb_query::{Partial, RawDocument, Read, Reader, Scan, Schema, Store};
 
+use super::limit::Limit;
 use crate::catalog::ViewState;
 use crate::engine::Engine;
 use crate::error::StorageError;
@@ -12,10 +11,7 @@ use crate::keys::{self, Space};
 use crate::merge::MergedScan;
 use crate::point_in_time::PointInTime;
 use crate::records::{self, corrupt};
-use crate::store::{KeyRange, OrderedStore, Snapshot, StoreError};
-
-/// How long one shard works on one query. A budget in documents does not bound the cost of large documents.
-const TIME_LIMIT: Duration = Duration::from_secs(30);
+use crate::store::{Cursor, KeyRange, OrderedStore, Snapshot, StoreError};
 
 type Visit<'v> = &'v mut dyn FnMut(RawDocument<'_>) -> Result<bool, Error>;
 
@@ -24,19 +20,23 @@ fn failed(error: StoreError) -> Error {
 }
 
 fn text(bytes: &[u8]) -> Result<&str, Error> {
-    str::from_utf8(bytes).map_err(|error| failed(corrupt("document", error)))
+    simdutf8::basic::from_utf8(bytes).map_err(|error| failed(corrupt("document", error)))
 }
 
 impl PointInTime {
     /// Executes this shard's part of a read. `snapshot` must be the one that this was created from.
     pub(crate) fn read_declared(&self, snapshot: &impl Snapshot, read: &Read) -> Result<Partial, Error> {
+        self.read_within(snapshot, read, &Limit::blocking())
+    }
+
+    fn read_within(&self, snapshot: &impl Snapshot, read: &Read, limit: &Limit) -> Result<Partial, Error> {
         let schema = self.declared.as_ref().ok_or_else(Schema::moved)?;
         schema.read(
             read,
             &SnapshotStore {
                 snapshot,
                 point: self,
-                started: Instant::now(),
+                limit,
             },
         )
     }
@@ -46,29 +46,49 @@ impl PointInTime {
 pub(super) struct LocalReader<'e, S: OrderedStore> {
     snapshot: S::Snapshot<'e>,
     point: PointInTime,
+    /// The limit that all reads share, if the thread must not block.
+    inline_limit: Option<Limit>,
 }
 
 impl<'e, S: OrderedStore> LocalReader<'e, S> {
     pub(super) fn new(engine: &'e Engine<S>, name: &DatabaseName) -> Result<Self, Error> {
+        Self::with(engine, name, S::snapshot, None)
+    }
+
+    /// A reader that fails rather than read from the disk or work for long.
+    pub(super) fn inline(engine: &'e Engine<S>, name: &DatabaseName) -> Result<Self, Error> {
+        Self::with(engine, name, S::snapshot_cached, Some(Limit::inline()))
+    }
+
+    fn with(
+        engine: &'e Engine<S>,
+        name: &DatabaseName,
+        take: fn(&'e S) -> S::Snapshot<'e>,
+        inline_limit: Option<Limit>,
+    ) -> Result<Self, Error> {
         let database = engine.entry(name)?.id;
-        let (snapshot, captured) = engine.take_snapshot(database, || engine.store.snapshot())?;
+        let (snapshot, captured) = engine.take_snapshot(database, || take(&engine.store))?;
         Ok(Self {
             point: PointInTime::new(&snapshot, name, database, captured)?,
             snapshot,
+            inline_limit,
         })
     }
 }
 
 impl<S: OrderedStore> Reader for LocalReader<'_, S> {
     fn read(&self, read: &Read) -> Result<Vec<Partial>, Error> {
-        Ok(vec![self.point.read_declared(&self.snapshot, read)?])
+        Ok(vec![match &self.inline_limit {
+            Some(limit) => self.point.read_within(&self.snapshot, read, limit)?,
+            None => self.point.read_declared(&self.snapshot, read)?,
+        }])
     }
 }
 
 struct SnapshotStore<'a, S> {
     snapshot: &'a S,
     point: &'a PointInTime,
-    started: Instant,
+    limit: &'a Limit,
 }
 
 impl<S: Snapshot> SnapshotStore<'_, S> {
@@ -82,11 +102,7 @@ impl<S: Snapshot> SnapshotStore<'_, S> {
     }
 
     fn visit(&self, id: &str, value: &[u8], visit: Visit<'_>) -> Result<bool, Error> {
-        if self.started.elapsed() > TIME_LIMIT {
-            return Err(Error::Invalid(format!(
-                "the query was stopped after {TIME_LIMIT:?}; add an index, or simplify its conditions"
-            )));
-        }
+        self.limit.charge(value.len())?;
         let (revision, body) = records::split_document(value).map_err(failed)?;
         visit(RawDocument {
             id,
@@ -119,22 +135,33 @@ impl<S: Snapshot> SnapshotStore<'_, S> {
         after: Option<&str>,
         visit: Visit<'_>,
     ) -> Result<(), Error> {
-        let (extent, direction) = (self.point.extent, order.unwrap_or_default());
-        let bases: Vec<_> = extent
+        let extent = self.point.extent;
+        let bases = extent
             .slots()
-            .map(|slot| keys::collection(extent.database.id, slot, collection, 0))
-            .collect();
-        // Without an order, one slot after another is faster than a merge.
-        for bases in bases.chunks(if order.is_some() { usize::MAX } else { 1 }) {
-            let range = |base: &[u8]| KeyRange::listed(base, "", order.and(after), direction);
-            let mut scan =
-                MergedScan::scan(self.snapshot, bases.iter().cloned(), range, direction).map_err(failed)?;
-            while let Some((id, value)) = scan.entry().map_err(failed)? {
-                if !self.visit(text(id)?, value, visit)? {
-                    return Ok(());
+            .map(|slot| keys::collection(extent.database.id, slot, collection, 0));
+        let Some(order) = order else {
+            // One slot after another is faster than a merge.
+            for base in bases {
+                let mut cursor = self
+                    .snapshot
+                    .scan(KeyRange::prefixed(&base), Order::Ascending)
+                    .map_err(failed)?;
+                while let Some((key, value)) = cursor.entry() {
+                    if !self.visit(text(key.get(base.len()..).unwrap_or_default())?, value, visit)? {
+                        return Ok(());
+                    }
+                    cursor.advance().map_err(failed)?;
                 }
-                scan.advance().map_err(failed)?;
             }
+            return Ok(());
+        };
+        let range = |base: &[u8]| KeyRange::listed(base, "", after, order);
+        let mut scan = MergedScan::scan(self.snapshot, bases, range, order).map_err(failed)?;
+        while let Some((id, value)) = scan.entry().map_err(failed)? {
+            if !self.visit(text(id)?, value, visit)? {
+                break;
+            }
+            scan.advance().map_err(failed)?;
         }
         Ok(())
     }
@@ -143,14 +170,25 @@ impl<S: Snapshot> SnapshotStore<'_, S> {
         &self,
         collection: &CollectionName,
         view: ViewId,
-        range: KeyRange,
+        (range, key): (KeyRange, Option<&[u8]>),
         order: Order,
         visit: Visit<'_>,
     ) -> Result<(), Error> {
         let extent = self.point.extent;
-        let bases = extent
-            .slots()
-            .map(|slot| keys::view(extent.database.id, slot, Space::Entries, view, 0));
+        let suffix = key.unwrap_or_default();
+        let prefix = |slot| {
+            let mut prefix = keys::view(extent.database.id, slot, Space::Entries, view, suffix.len());
+            prefix.extend_from_slice(suffix);
+            prefix
+        };
+        let mut prefixes: Vec<_> = extent.slots().map(prefix).collect();
+        if key.is_some() {
+            self.snapshot.discard_unused(&mut prefixes).map_err(failed)?;
+        }
+        let bases = prefixes.into_iter().map(|mut prefix| {
+            prefix.truncate(prefix.len() - suffix.len());
+            prefix
+        });
         let within = |base: &[u8]| KeyRange {
             start: [base, &range.start].concat(),
             end: range.end.as_ref().map(|end| [base, end].concat()),
@@ -177,6 +215,7 @@ impl<S: Snapshot> Store for SnapshotStore<'_, S> {
     }
 
     fn scan(&self, collection: &CollectionName, scan: Scan<'_>, visit: Visit<'_>) -> Result<(), Error> {
+        self.limit.charge(0)?;
         let id_of = |view| self.view(collection, view).ok_or_else(Schema::moved);
         match scan {
             Scan::Id(id) => self.document(collection, id, visit).map(drop),
@@ -185,19 +224,26 @@ impl<S: Snapshot> Store for SnapshotStore<'_, S> {
                 view,
                 start,
                 end,
+                key,
                 order,
             } => {
                 let range = KeyRange {
                     start: start.to_vec(),
                     end: Some(end.to_vec()),
                 };
-                self.entries(collection, id_of(view)?, range, order.unwrap_or_default(), visit)
+                self.entries(
+                    collection,
+                    id_of(view)?,
+                    (range, key),
+                    order.unwrap_or_default(),
+                    visit,
+                )
             }
             // The record of a key's owner is in the key's slot, which may be in another shard than the document.
             Scan::Owner { view, key } if !self.point.extent.is_whole() => self.entries(
                 collection,
                 id_of(view)?,
-                KeyRange::prefixed(key),
+                (KeyRange::prefixed(key), Some(key)),
                 Order::Ascending,
                 visit,
             ),

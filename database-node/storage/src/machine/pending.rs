@@ -56,6 +56,16 @@ impl<'a, S: PointReader> Pending<'a, S> {
         }
     }
 
+    /// The store without the batch's changes.
+    pub(super) fn store(&self) -> &'a S {
+        self.store
+    }
+
+    /// Whether the batch has changed a key that commands read.
+    pub(super) fn has_changed(&self, key: &[u8]) -> bool {
+        self.latest(key).is_some()
+    }
+
     /// Sets the value of a key that commands read.
     pub(crate) fn put(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) {
         self.batch.put(key, value);

@@ -13,7 +13,7 @@ use crate::error::StorageError;
 use crate::extent::Extent;
 use crate::keys::{self, Space};
 use crate::records;
-use crate::store::{OrderedStore, PointReader};
+use crate::store::{OrderedStore, PointReader, SequentialReader};
 
 /// Replaces a document's entries in a view. `existed` says whether the document can have had entries. `stale_at` is the
 /// timestamp for marking entries that partials do not include yet, or `None` if there are no partials. Returns the
@@ -27,13 +27,9 @@ pub(crate) fn replace<S: PointReader>(
     entries: &[ViewEntry],
     stale_at: Option<Timestamp>,
 ) -> Result<Vec<Vec<u8>>, StorageError> {
-    let database = extent.database;
-    let slot = match view.definition.policy {
-        ViewPolicy::Lazy => extent.local_slot(),
-        ViewPolicy::Eager | ViewPolicy::Unique => keys::slot_of(database, id),
-    };
-    let base = |space, extra_capacity| keys::view(database.id, slot, space, view.id, extra_capacity);
-    let emitted_key = concat(base(Space::Emitted, id.as_str().len()), id.as_str().as_bytes());
+    let slot = entry_slot(extent, view, id);
+    let base = |space, extra_capacity| keys::view(extent.database.id, slot, space, view.id, extra_capacity);
+    let emitted_key = emitted_key(extent, view, id);
     let before = if existed {
         pending
             .get(&emitted_key, records::decode_emitted)?
@@ -64,6 +60,21 @@ pub(crate) fn replace<S: PointReader>(
         pending.delete(emitted_key);
     }
     Ok(before)
+}
+
+fn entry_slot(extent: Extent, view: &ViewRecord, id: &DocumentId) -> Slot {
+    match view.definition.policy {
+        ViewPolicy::Lazy => extent.local_slot(),
+        ViewPolicy::Eager | ViewPolicy::Unique => keys::slot_of(extent.database, id),
+    }
+}
+
+fn emitted_key(extent: Extent, view: &ViewRecord, id: &DocumentId) -> Vec<u8> {
+    let (slot, id) = (entry_slot(extent, view, id), id.as_str().as_bytes());
+    concat(
+        keys::view(extent.database.id, slot, Space::Emitted, view.id, id.len()),
+        id,
+    )
 }
 
 /// Releases the unique keys that a document no longer has, and claims those of its entries.
@@ -169,23 +180,39 @@ impl<S: OrderedStore> Applier<'_, S> {
             // Lazy view entries are node-local, so a command cannot write them.
             extent.check_slot(Slot::LOCAL.get())?;
         }
+        // A build sends the documents in key order.
+        let snapshot = self.pending.store().snapshot();
+        let (mut stored, mut emitted) = (SequentialReader::new(&snapshot), SequentialReader::new(&snapshot));
         for document in documents {
+            let prefix_length = |key: &[u8]| key.len() - document.id.as_str().len();
             let key = keys::document(state.entry, &view.definition.collection, &document.id);
             extent.check(&key)?;
             let read = |value: &[u8]| records::split_document(value).map(|(revision, _)| revision);
-            let current: Option<Revision> = self.pending.get(&key, read)?;
+            let current: Option<Revision> = if self.pending.has_changed(&key) {
+                self.pending.get(&key, read)?
+            } else {
+                stored.get(&key, prefix_length(&key))?.map(read).transpose()?
+            };
             if current != Some(document.revision) {
                 continue;
             }
             let before = self.pending.savepoint();
             let (owner, entries) = (&document.id, document.entries.as_slice());
-            let indexed = replace(&mut self.pending, extent, view, owner, true, entries, Some(time))
-                .and_then(|old| match view.definition.policy {
-                    ViewPolicy::Unique => {
-                        update_owners(&mut self.pending, extent, view, owner, &old, entries)
-                    }
-                    ViewPolicy::Lazy | ViewPolicy::Eager => Ok(()),
-                });
+            let key = emitted_key(extent, view, owner);
+            let existed = self.pending.has_changed(&key) || emitted.get(&key, prefix_length(&key))?.is_some();
+            let indexed = replace(
+                &mut self.pending,
+                extent,
+                view,
+                owner,
+                existed,
+                entries,
+                Some(time),
+            )
+            .and_then(|old| match view.definition.policy {
+                ViewPolicy::Unique => update_owners(&mut self.pending, extent, view, owner, &old, entries),
+                ViewPolicy::Lazy | ViewPolicy::Eager => Ok(()),
+            });
             match indexed {
                 Err(StorageError::Rejected(rejection)) => {
                     self.pending.roll_back(&before);

@@ -484,6 +484,10 @@ impl<S: OrderedStore> Snapshot for KeptEncryptedSnapshot<S> {
     fn scan(&self, range: KeyRange, order: Order) -> Result<Self::Cursor<'_>, StoreError> {
         EncryptedCursor::open(self.snapshot.scan(range, order)?, self.ring.as_deref())
     }
+
+    fn discard_unused(&self, prefixes: &mut Vec<Vec<u8>>) -> Result<(), StoreError> {
+        self.snapshot.discard_unused(prefixes)
+    }
 }
 
 /// A snapshot of an [`EncryptedStore`].
@@ -504,6 +508,10 @@ impl<'s, S: OrderedStore> Snapshot for EncryptedSnapshot<'s, S> {
 
     fn scan(&self, range: KeyRange, order: Order) -> Result<Self::Cursor<'_>, StoreError> {
         EncryptedCursor::open(self.snapshot.scan(range, order)?, self.ring.as_deref())
+    }
+
+    fn discard_unused(&self, prefixes: &mut Vec<Vec<u8>>) -> Result<(), StoreError> {
+        self.snapshot.discard_unused(prefixes)
     }
 }
 

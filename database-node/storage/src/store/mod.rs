@@ -5,6 +5,7 @@ mod encrypted;
 mod memory;
 mod overlaid;
 mod rocks;
+mod sequential;
 mod wal;
 
 use std::sync::Arc;
@@ -15,6 +16,7 @@ pub use memory::{Counters, Fault, MemorySnapshot, MemoryStore};
 pub(crate) use overlaid::{Overlaid, Overlay};
 use pliantdb_core::Order;
 pub use rocks::{KeptRocksSnapshot, RocksStats, RocksStore};
+pub(crate) use sequential::SequentialReader;
 pub use wal::TornLog;
 
 /// Why a store failed.
@@ -218,6 +220,14 @@ pub trait Snapshot {
     /// # Errors
     /// As [`OrderedStore::get`].
     fn scan(&self, range: KeyRange, order: Order) -> Result<Self::Cursor<'_>, StoreError>;
+
+    /// Removes prefixes that no key starts with, as far as the store can tell that faster than by a scan.
+    ///
+    /// # Errors
+    /// As [`OrderedStore::get`].
+    fn discard_unused(&self, _prefixes: &mut Vec<Vec<u8>>) -> Result<(), StoreError> {
+        Ok(())
+    }
 }
 
 /// Point reads from a store or a snapshot.

@@ -1,9 +1,11 @@
 //! Builds new and changed views from the existing documents.
 
 use std::sync::atomic::Ordering;
+use std::sync::mpsc::{Receiver, sync_channel};
 
 use pliantdb_core::{
-    DatabaseName, Document, DocumentId, Error, IndexedDocument, Operation, Order, Slot, Timestamp, ViewPolicy,
+    DatabaseName, Document, DocumentId, Error, IndexedDocument, Operation, Order, Outcome, Slot, Timestamp,
+    ViewPolicy,
 };
 
 use pliantdb_query::CONVERSION_VIEW;
@@ -20,7 +22,9 @@ use crate::store::{Cursor, KeyRange, OrderedStore, Snapshot, StoreError};
 use crate::{keys, records};
 
 /// Maximum number of documents that one command adds to a view.
-const DOCUMENTS_PER_COMMAND: usize = 512;
+const DOCUMENTS_PER_COMMAND: usize = 2048;
+/// The same for a unique view. Across shards, such a command locks its documents and keys.
+const UNIQUE_DOCUMENTS_PER_COMMAND: usize = 512;
 
 impl<S: OrderedStore> Engine<S> {
     /// Builds every unfinished view whose map function this process has. Stops when `keep_running` returns `false`.
@@ -188,6 +192,12 @@ impl<S: OrderedStore> Engine<S> {
         let snapshot = self.store.snapshot();
         let mut found = Vec::new();
         let mut bytes = 0;
+        let per_command = match view.record.definition.policy {
+            ViewPolicy::Unique => UNIQUE_DOCUMENTS_PER_COMMAND,
+            ViewPolicy::Eager | ViewPolicy::Lazy => DOCUMENTS_PER_COMMAND,
+        };
+        // The next documents are mapped while the previous ones are written.
+        let mut in_flight = None;
         for slot in view.extent.slots() {
             let mut documents = store_result(SlotDocuments::scan(&snapshot, view, slot))?;
             while let Some(document) = fail_if_corrupt(view, documents.next())? {
@@ -211,9 +221,10 @@ impl<S: OrderedStore> Engine<S> {
                     });
                 }
                 runtime.documents.fetch_add(1, Ordering::Relaxed);
-                if found.len() == DOCUMENTS_PER_COMMAND || bytes > BATCH_BYTES {
+                if found.len() == per_command || bytes > BATCH_BYTES {
                     bytes = 0;
-                    self.add_documents(name, view, std::mem::take(&mut found), false)?;
+                    in_flight.take().map_or(Ok(()), wait)?;
+                    in_flight = Some(self.submit_documents(name, view, std::mem::take(&mut found), false)?);
                 }
                 if !keep_running() {
                     return Err(Error::Closed);
@@ -222,6 +233,7 @@ impl<S: OrderedStore> Engine<S> {
             runtime.slots_done.fetch_add(1, Ordering::Relaxed);
         }
         drop(snapshot);
+        in_flight.map_or(Ok(()), wait)?;
         self.add_documents(name, view, found, false)?;
         self.rebuild_partials(view)
     }
@@ -233,17 +245,42 @@ impl<S: OrderedStore> Engine<S> {
         documents: Vec<IndexedDocument>,
         is_last: bool,
     ) -> Result<(), Error> {
+        wait(self.submit_documents(name, view, documents, is_last)?)
+    }
+
+    fn submit_documents(
+        &self,
+        name: &DatabaseName,
+        view: &ResolvedView,
+        documents: Vec<IndexedDocument>,
+        is_last: bool,
+    ) -> Result<Submitted, Error> {
         let operation = Operation::BuildView {
             database: name.clone(),
             view: view.id,
             documents,
             is_last,
         };
-        self.propose(operation).map(|_| ()).map_err(|error| match error {
-            // The build resumes once there is free space and writes are accepted again.
-            error @ StorageError::DiskFull { .. } => Error::Storage(error.to_string()),
-            error => error.into(),
-        })
+        let (done, outcome) = sync_channel(1);
+        self.submit(operation, Box::new(move |result| drop(done.send(result))))
+            .map_err(build_error)?;
+        Ok(outcome)
+    }
+}
+
+/// Receives the outcome of a command.
+type Submitted = Receiver<Result<Outcome, StorageError>>;
+
+fn wait(submitted: Submitted) -> Result<(), Error> {
+    let outcome = submitted.into_iter().next().unwrap_or(Err(StorageError::Closed));
+    outcome.map(drop).map_err(build_error)
+}
+
+fn build_error(error: StorageError) -> Error {
+    match error {
+        // The build resumes once there is free space and writes are accepted again.
+        StorageError::DiskFull { .. } => Error::Storage(error.to_string()),
+        error => error.into(),
     }
 }
 

@@ -635,3 +635,52 @@ fn cached_snapshot_reads_only_from_memory() {
     assert_eq!(everything(&store).len(), 1);
     assert_eq!(read(&store), found, "from the block cache");
 }
+
+/// The key of a view entry with a one-byte number as its view key.
+fn entry_key(slot: u8, number: u8, id: &str) -> Vec<u8> {
+    [&[0, 0, 0, 1, 0, slot, 4, 0, 0, 0, 1, 0x15, number], id.as_bytes()].concat()
+}
+
+/// The entries are in the memtable, in table files, and under both kinds of deletion.
+#[test]
+fn prefix_filters_discard_unused_prefixes_and_do_not_affect_scans() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = encrypted(rocks(directory.path()));
+    let mut model = BTreeMap::new();
+    for round in 0..6u8 {
+        let mut batch = Batch::default();
+        for number in (1..=200u8).filter(|number| number % 7 == round) {
+            let key = entry_key(number % 16, number, "id");
+            batch.put(&key, [round]);
+            model.insert(key, vec![round]);
+        }
+        let (single, slot) = (
+            entry_key(round + 7, round + 7, "id"),
+            &entry_key(round, 0, "")[..6],
+        );
+        batch.delete(&single);
+        batch.delete_range(KeyRange::prefixed(slot));
+        model.retain(|key, _| *key != single && !key.starts_with(slot));
+        store.write(&batch, Durability::Synced).unwrap();
+        if round % 2 == 0 {
+            store.make_room().unwrap();
+        }
+        let snapshot = store.snapshot();
+        for number in 1..=200 {
+            let all: Vec<_> = (0..16).map(|slot| entry_key(slot, number, "")).collect();
+            let mut kept = all.clone();
+            snapshot.discard_unused(&mut kept).unwrap();
+            let is_used = |prefix: &&Vec<u8>| model.keys().any(|key| key.starts_with(prefix));
+            assert_eq!(kept, all.iter().filter(is_used).cloned().collect::<Vec<_>>());
+
+            let start = entry_key(number % 16, number, "");
+            let expected = model
+                .range(start.clone()..)
+                .map(|(key, value)| (key.clone(), value.clone()));
+            assert_eq!(
+                entries(&snapshot, KeyRange { start, end: None }),
+                expected.collect::<Entries>()
+            );
+        }
+    }
+}

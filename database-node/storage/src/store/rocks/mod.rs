@@ -308,7 +308,9 @@ impl RocksStore {
     /// Returns a key greater than `start`, all stored keys and all keys in `batch`, because RocksDB has no unbounded
     /// range deletion. No other write may happen while it is in use.
     fn past_the_end(&self, batch: &Batch, start: &[u8]) -> Result<Vec<u8>, StoreError> {
-        let mut iterator = self.db.raw_iterator();
+        let mut options = ReadOptions::default();
+        options.set_total_order_seek(true);
+        let mut iterator = self.db.raw_iterator_opt(options);
         iterator.seek_to_last();
         iterator.status().map_err(store_error)?;
         let put = batch.changes().filter_map(|change| match change {

@@ -1,16 +1,19 @@
 //! RocksDB options for each kind of store.
 
 use rocksdb::{
-    BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, LogLevel, Options, WriteBufferManager,
+    BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, LogLevel, Options, SliceTransform,
+    WriteBufferManager,
 };
 
 use crate::memory::MemoryPlan;
-use crate::open_files;
+use crate::{keys, open_files};
 
 /// Maximum memtable size of a log store.
 pub(super) const LOG_BUFFER: usize = 8 << 20;
 /// Maximum number of range deletions in a log store's memtable.
 const MAX_LOG_RANGE_DELETIONS: usize = 1000;
+/// Recorded in each table file. RocksDB uses a file's prefix filter only if this name matches.
+const ENTRY_PREFIXES: &str = "pliantdb.EntryPrefix.1";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
@@ -105,6 +108,12 @@ pub(super) fn options(cache: &Cache, memory: MemoryPlan, kind: Kind) -> Result<O
     if !is_log {
         options.set_memtable_prefix_bloom_ratio(0.01);
         options.set_memtable_whole_key_filtering(true);
+        // The filters also tell which slots have entries with a view key. Any other iterator needs a total-order seek.
+        options.set_prefix_extractor(SliceTransform::create(
+            ENTRY_PREFIXES,
+            |key| keys::entry_prefix(key).unwrap_or(key),
+            Some(|key| keys::entry_prefix(key).is_some()),
+        ));
     }
     let write_buffer = match kind {
         Kind::Database | Kind::State => memory.write_buffer,

@@ -7,7 +7,11 @@ use rocksdb::{DBRawIterator, ReadOptions, ReadTier};
 use self_cell::self_cell;
 
 use super::{RocksStore, store_error};
+use crate::keys;
 use crate::store::{Cursor, Holds, KeyRange, OrderedStore, Snapshot, StoreError};
+
+/// After this many prefixes in use, the others probably are too. A hit costs a seek that the scan then repeats.
+const MAX_PREFIX_HITS: usize = 3;
 
 /// A snapshot of a [`RocksStore`].
 pub struct RocksSnapshot<'a> {
@@ -38,6 +42,7 @@ impl Snapshot for RocksSnapshot<'_> {
     fn scan(&self, range: KeyRange, order: Order) -> Result<RocksCursor<'_>, StoreError> {
         // If the upper bound is below the start, RocksDB returns an empty scan and no error.
         let mut options = self.options();
+        options.set_total_order_seek(true);
         if let Some(end) = range.end {
             options.set_iterate_upper_bound(end);
         }
@@ -52,6 +57,25 @@ impl Snapshot for RocksSnapshot<'_> {
         }
         iterator.status().map_err(store_error)?;
         Ok(RocksCursor { iterator, order })
+    }
+
+    fn discard_unused(&self, prefixes: &mut Vec<Vec<u8>>) -> Result<(), StoreError> {
+        let mut options = self.options();
+        options.set_prefix_same_as_start(true);
+        let mut iterator = self.snapshot.raw_iterator_opt(options);
+        let mut kept = Vec::new();
+        for prefix in prefixes.drain(..) {
+            if kept.len() < MAX_PREFIX_HITS && keys::entry_prefix(&prefix) == Some(&prefix) {
+                iterator.seek(&prefix);
+                if !iterator.valid() {
+                    iterator.status().map_err(store_error)?;
+                    continue;
+                }
+            }
+            kept.push(prefix);
+        }
+        *prefixes = kept;
+        Ok(())
     }
 }
 
@@ -81,6 +105,10 @@ impl Snapshot for KeptRocksSnapshot {
 
     fn scan(&self, range: KeyRange, order: Order) -> Result<RocksCursor<'_>, StoreError> {
         self.0.borrow_dependent().scan(range, order)
+    }
+
+    fn discard_unused(&self, prefixes: &mut Vec<Vec<u8>>) -> Result<(), StoreError> {
+        self.0.borrow_dependent().discard_unused(prefixes)
     }
 }
 

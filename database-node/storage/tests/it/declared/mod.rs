@@ -5,8 +5,9 @@ mod references;
 
 use std::time::{Duration, Instant};
 
+use pliantdb_core::{Change, ChangeAction, Request};
 use pliantdb_storage::query::admin::{Command, Failure, State, Status};
-use pliantdb_storage::query::{Refusal, Violations};
+use pliantdb_storage::query::{Parameters, Refusal, User, Violations};
 use pliantdb_storage::{
     Body, Collection, Connection, Database, DocumentId, Emit, Error, Map, Precondition, Rejection, Storage,
     StorageConnection, View,
@@ -102,6 +103,67 @@ fn invalid_fields(result: Result<(), Error>) -> Vec<String> {
 
 fn refusal_of(error: &Error) -> Option<Refusal> {
     Refusal::of(&error.to_string())
+}
+
+#[test]
+fn index_build_spans_several_commands_and_short_reads_run_inline() {
+    let (directory, database) = open();
+    let person = |number: u32| Change {
+        collection: "people".parse().unwrap(),
+        action: ChangeAction::Insert {
+            id: None,
+            body: Body::of(&json!({"name": "P", "age": number % 100})).unwrap(),
+        },
+    };
+    for first in (0..5000).step_by(1000) {
+        database
+            .execute(Request::Transact((first..first + 1000).map(person).collect()))
+            .unwrap();
+    }
+    put(
+        &database,
+        "people",
+        "large",
+        &json!({"name": "x".repeat(100_000), "age": 200}),
+    )
+    .unwrap();
+    database.apply_schema(PEOPLE).unwrap();
+    wait_for(&database, State::Ready);
+    for age in 0..100 {
+        assert_eq!(
+            call(&database, "by_age", &json!({"age": age}))
+                .as_array()
+                .unwrap()
+                .len(),
+            50
+        );
+    }
+
+    let by_age = |database: &Database, age: u32| {
+        let schema = database.declared_schema().unwrap().unwrap();
+        let (endpoint, _) = schema.route(None, &["by_age".to_owned()]).unwrap().unwrap();
+        let parameters = Parameters {
+            text: vec![("age".to_owned(), age.to_string())],
+            json: None,
+        };
+        endpoint.call(&schema, &parameters, &User::default(), 0).unwrap()
+    };
+    assert_eq!(
+        database.try_run_endpoint(&by_age(&database, 200)),
+        None,
+        "the document is too large"
+    );
+    // An empty result never reads the clock, so a slow machine cannot change the outcome.
+    let empty = by_age(&database, 300);
+    let expected = database.run_endpoint(&empty).unwrap();
+    assert_eq!(database.try_run_endpoint(&empty), Some(expected));
+    drop(database);
+    let database = Database::open::<()>(directory.path()).unwrap();
+    assert_eq!(
+        database.try_run_endpoint(&by_age(&database, 7)),
+        None,
+        "the documents are on the disk"
+    );
 }
 
 #[test]

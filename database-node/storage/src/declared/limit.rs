@@ -1,0 +1,53 @@
+//! Bounds the work of a query. A budget in documents does not bound the cost of large documents or of empty seeks.
+
+use std::cell::Cell;
+use std::time::{Duration, Instant};
+
+use pliantdb_core::Error;
+
+/// A seek, or a document apart from its size, costs as much as this many bytes.
+const STEP_BYTES: usize = 256;
+const BYTES_PER_CLOCK_READ: usize = 4 << 10;
+
+pub(super) struct Limit {
+    started: Instant,
+    time: Duration,
+    max_bytes: usize,
+    bytes: Cell<usize>,
+}
+
+impl Limit {
+    /// For one shard's part of a query.
+    pub(super) fn blocking() -> Self {
+        Self::new(Duration::from_secs(30), usize::MAX)
+    }
+
+    /// For a whole call on a thread that must not block.
+    pub(super) fn inline() -> Self {
+        Self::new(Duration::from_millis(5), 96 << 10)
+    }
+
+    fn new(time: Duration, max_bytes: usize) -> Self {
+        Self {
+            started: Instant::now(),
+            time,
+            max_bytes,
+            bytes: Cell::new(0),
+        }
+    }
+
+    /// Accounts for a seek or a document, before the work on it.
+    pub(super) fn charge(&self, bytes: usize) -> Result<(), Error> {
+        let before = self.bytes.get();
+        let after = before.saturating_add(STEP_BYTES + bytes);
+        self.bytes.set(after);
+        let reads_clock = before / BYTES_PER_CLOCK_READ != after / BYTES_PER_CLOCK_READ;
+        if after > self.max_bytes || (reads_clock && self.started.elapsed() > self.time) {
+            return Err(Error::Invalid(format!(
+                "the query was stopped after {:?}; add an index, or simplify its conditions",
+                self.time
+            )));
+        }
+        Ok(())
+    }
+}
