@@ -98,7 +98,12 @@ func load(target database, first, end int) error {
 	if err != nil {
 		return err
 	}
-	return target.prepare()
+	if err := target.prepare(); err != nil {
+		return err
+	}
+	// One untimed round of lookups is too short to fill a cache.
+	_, err = target.scan()
+	return err
 }
 
 func main() {
