@@ -258,6 +258,25 @@ impl Endpoint {
         !Filter::bind(&self.caller_rule, &call.arguments).is_impossible
     }
 
+    /// Identifies a read's result: calls with equal keys get the same items from the same documents, apart from `now`.
+    #[must_use]
+    pub fn cache_key(&self, call: &Call) -> Vec<u8> {
+        let Call {
+            generation,
+            version,
+            endpoint,
+            arguments: Arguments { params, user, now: _ },
+            after,
+            limit,
+            is_write: _,
+        } = call;
+        let mut conditions = self.queries().into_iter().flat_map(|query| &query.conditions);
+        let user = conditions
+            .any(|condition| condition.expression.reads_user())
+            .then_some(user);
+        postcard::to_stdvec(&(generation, version, endpoint, params, user, after, limit)).unwrap_or_default()
+    }
+
     /// Identifies the order of the items, so that a cursor into another order is refused.
     pub(crate) fn cursor_tag(&self, arguments: &Arguments) -> u32 {
         let sort = self

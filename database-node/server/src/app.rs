@@ -17,6 +17,7 @@ use crate::databases::Databases;
 use crate::dispatch::Dispatcher;
 use crate::metrics::Metrics;
 use crate::request_memory::{RequestMemory, Reserved};
+use crate::response_cache::ResponseCache;
 use crate::schemas::Schemas;
 
 /// The state that all protocols share.
@@ -110,6 +111,12 @@ impl App {
                 databases.clone(),
                 schemas,
                 settings.backup_places.clone(),
+                ResponseCache::new(
+                    databases.clone(),
+                    capacity.memory,
+                    metrics.cache.clone(),
+                    stopping.clone(),
+                ),
             )),
             cluster: databases.cluster_node().map(|node| Arc::clone(&node.cluster)),
             databases,

@@ -31,6 +31,7 @@ use crate::databases::{Databases, HeldSnapshot};
 use crate::detach::DetachOnDrop;
 use crate::idempotency;
 use crate::request_memory::Reserved;
+use crate::response_cache::ResponseCache;
 use crate::schemas::{self, Schemas};
 use crate::work::RequestOptions;
 pub(crate) use endpoints::{Called, EndpointRequest, NotCalled, rate_limited};
@@ -43,6 +44,7 @@ pub(crate) struct Dispatcher {
     backup_places: Vec<String>,
     declared: declared::SchemaCache,
     rate_limits: rate_limit::RateLimits,
+    responses: ResponseCache,
 }
 
 /// The result of a successful request.
@@ -61,13 +63,19 @@ impl From<Reply> for Outcome {
 }
 
 impl Dispatcher {
-    pub(crate) fn new(databases: Databases, schemas: Arc<Schemas>, backup_places: Vec<String>) -> Self {
+    pub(crate) fn new(
+        databases: Databases,
+        schemas: Arc<Schemas>,
+        backup_places: Vec<String>,
+        responses: ResponseCache,
+    ) -> Self {
         Self {
             databases,
             schemas,
             backup_places,
             declared: declared::SchemaCache::default(),
             rate_limits: rate_limit::RateLimits::default(),
+            responses,
         }
     }
 
@@ -176,6 +184,7 @@ impl Dispatcher {
         };
         idempotency::check_namespace(&request)?;
         let is_long_poll = matches!(request, Request::Changes { .. });
+        let _invalidation = self.invalidate_after(&database, &request);
         let (response, position) = self.databases.request(&database, request, options).await?;
         if is_long_poll {
             // The permission may have been revoked during the long poll.
@@ -199,7 +208,10 @@ impl Dispatcher {
                 self.databases.check(schema.as_ref())?;
                 self.databases.open(name, schema).await.map(Reply::Database)
             }
-            ServerRequest::DeleteDatabase { name } => self.databases.delete(name).await.map(|()| Reply::Done),
+            ServerRequest::DeleteDatabase { name } => {
+                let _invalidation = self.responses.invalidate_after(&name, || None);
+                self.databases.delete(name.clone()).await.map(|()| Reply::Done)
+            }
             ServerRequest::Request { .. } => Err(Error::unexpected_response()),
             ServerRequest::Backup { to } => self.back_up(to).await.map(Reply::Backup),
             ServerRequest::Nodes { database } => {

@@ -52,6 +52,7 @@ mod patch;
 mod quic;
 mod read_budget;
 mod request_memory;
+mod response_cache;
 mod router;
 mod schemas;
 mod secrets;

@@ -76,8 +76,43 @@ type OperationHistograms = Family<OperationLabels, Histogram, fn() -> Histogram>
 
 type Histograms = Family<RouteLabels, Histogram, fn() -> Histogram>;
 
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct CacheLabels {
+    result: &'static str,
+}
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct CacheMetrics {
+    requests: Family<CacheLabels, Counter>,
+    bytes: Gauge<u64, AtomicU64>,
+}
+
+impl CacheMetrics {
+    fn new(registry: &mut Registry) -> Self {
+        let metrics = Self::default();
+        // A series that starts at zero has a rate from its first call on.
+        for result in ["hit", "collapsed", "miss", "stale", "bypass"] {
+            metrics.requests.get_or_create(&CacheLabels { result }).inc_by(0);
+        }
+        let help = "Calls of endpoints that declare cache, by result: hit, collapsed, miss, stale or bypass";
+        registry.register("response_cache_requests", help, metrics.requests.clone());
+        let help = "Size of the cached responses, including those that can no longer be reused";
+        registry.register_with_unit("response_cache", help, Unit::Bytes, metrics.bytes.clone());
+        metrics
+    }
+
+    pub(crate) fn count(&self, result: &'static str) {
+        self.requests.get_or_create(&CacheLabels { result }).inc();
+    }
+
+    pub(crate) fn set_bytes(&self, bytes: u64) {
+        self.bytes.set(bytes);
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct Metrics {
+    pub(crate) cache: CacheMetrics,
     registry: Mutex<Registry>,
     requests: Family<RequestLabels, Counter>,
     request_seconds: Histograms,
@@ -166,6 +201,7 @@ impl Default for Metrics {
             Info::new(vec![("version", VERSION)]),
         );
         Self {
+            cache: CacheMetrics::new(&mut registry),
             registry: Mutex::new(registry),
             requests,
             request_seconds,

@@ -88,6 +88,10 @@ impl Expression {
         })
     }
 
+    pub(crate) fn reads_user(&self) -> bool {
+        self.inputs.iter().any(|(_, input)| matches!(input, Input::User))
+    }
+
     /// A context with an example of every declared input.
     fn examples(&self) -> Context<'static, 'static> {
         let mut context = Context::with_env(Arc::clone(&ENV));

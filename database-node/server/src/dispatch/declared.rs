@@ -124,6 +124,7 @@ impl Dispatcher {
                 )),
             };
         }
+        let _invalidation = audited.map(|_| self.responses.invalidate_after(&database.name, || None));
         let is_repeatable = !matches!(command, Command::Confirm | Command::Rollback);
         let work = DeclaredWork::Command {
             command: Body::of(command).map_err(Error::invalid)?,

@@ -1,6 +1,5 @@
 //! Authorizes and executes the calls of declared endpoints, for every protocol.
 
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use pliantdb_core::access::{Action, Need, Resource, administrator};
@@ -10,6 +9,7 @@ use pliantdb_query::{Call, Endpoint, Parameters, Schema, User, Violations};
 
 use super::{Dispatcher, Outcome};
 use crate::access::Caller;
+use crate::response_cache::{CacheReport, Cacheable, Fetched};
 use crate::work::DeclaredWork;
 
 /// How often a call is checked again because the schema changed, and the pause in between.
@@ -23,14 +23,16 @@ pub(crate) struct EndpointRequest {
     pub(crate) parameters: Parameters,
     /// Whether the request promises to change nothing.
     pub(crate) is_read_only: bool,
+    /// Whether the caller refuses a cached response. A consistency other than the default does too.
+    pub(crate) bypasses_cache: bool,
     pub(crate) consistency: Consistency,
 }
 
 pub(crate) struct Called {
     pub(crate) body: Body,
     pub(crate) position: Option<Position>,
-    /// How long the caller may reuse the response.
-    pub(crate) max_age: Option<Duration>,
+    /// Set if the endpoint declares `cache`.
+    pub(crate) cache: Option<CacheReport>,
 }
 
 /// Why a call was not executed.
@@ -68,20 +70,9 @@ impl Dispatcher {
         } = request;
         let (mut schema, mut is_counted) = (self.cached_schema(&database.name), false);
         for attempt in 0..MAX_ATTEMPTS {
-            match self.check_call(caller, request, schema.as_ref(), &mut is_counted) {
-                Ok((call, max_age)) => match self
-                    .databases
-                    .declared(database, DeclaredWork::Call(call), *consistency)
-                    .await
-                {
-                    Ok((Response::Called(Ok(body)), position)) => {
-                        return Ok(Called {
-                            body,
-                            position,
-                            max_age,
-                        });
-                    }
-                    Ok(_) => return Err(Error::unexpected_response().into()),
+            match self.check_call(caller, request, schema.as_deref(), &mut is_counted) {
+                Ok((schema, endpoint, call)) => match self.run_call(request, schema, endpoint, call).await {
+                    Ok(called) => return Ok(called),
                     // A shard can apply a schema change a moment after another.
                     Err(Error::Rejected(Rejection::SchemaMoved { .. })) if attempt > 0 => {
                         tokio::time::sleep(BACKOFF).await;
@@ -98,13 +89,68 @@ impl Dispatcher {
         Err(Error::Busy.into())
     }
 
-    fn check_call(
+    /// Runs an authorized call, or takes its response from the cache.
+    async fn run_call(
+        &self,
+        request: &EndpointRequest,
+        schema: &Schema,
+        endpoint: &Endpoint,
+        call: Call,
+    ) -> Result<Called, Error> {
+        let (database, consistency) = (&request.database, request.consistency);
+        let collections = |is_read: bool| {
+            let actions = endpoint.actions().into_iter();
+            actions
+                .filter(|(action, _)| (*action == Action::Read) == is_read)
+                .map(|(_, name)| name.clone())
+                .collect()
+        };
+        let run = |call| async move {
+            match self
+                .databases
+                .declared(database, DeclaredWork::Call(call), consistency)
+                .await?
+            {
+                (Response::Called(Ok(body)), position) => Ok(Fetched { body, position }),
+                _ => Err(Error::unexpected_response()),
+            }
+        };
+        let max_age = endpoint.definition().cache.map(|period| period.0);
+        let uses_cache = !request.bypasses_cache && consistency == Consistency::Linearizable;
+        let (Fetched { body, position }, cache) = if let Some(max_age) = max_age.filter(|_| uses_cache) {
+            let cacheable = Cacheable {
+                key: endpoint.cache_key(&call),
+                generation: schema.generation(),
+                collections: collections(true),
+                max_age,
+            };
+            // Boxed only on a miss, because the future is large.
+            let read = async { Box::pin(run(call)).await };
+            let (fetched, report) = self.responses.get(database, cacheable, read).await?;
+            (fetched, Some(report))
+        } else {
+            let _invalidation = endpoint.is_write().then(|| {
+                self.responses
+                    .invalidate_after(&database.name, || Some(collections(false)))
+            });
+            let fetched = run(call).await?;
+            let report = max_age.map(|max_age| self.responses.bypassed(&fetched.body, max_age));
+            (fetched, report)
+        };
+        Ok(Called {
+            body,
+            position,
+            cache,
+        })
+    }
+
+    fn check_call<'s>(
         &self,
         caller: &Caller,
         request: &EndpointRequest,
-        schema: Option<&Arc<Schema>>,
+        schema: Option<&'s Schema>,
         is_counted: &mut bool,
-    ) -> Result<(Call, Option<Duration>), NotCalled> {
+    ) -> Result<(&'s Schema, &'s Endpoint, Call), NotCalled> {
         let (schema, user, database) = (
             schema.ok_or(NotCalled::Unknown)?,
             caller.endpoint_user()?,
@@ -145,7 +191,7 @@ impl Dispatcher {
                 .map_err(NotCalled::RateLimited)?;
             *is_counted = true;
         }
-        Ok((call, endpoint.definition().cache.map(|period| period.0)))
+        Ok((schema, endpoint, call))
     }
 
     /// Serves a [`pliantdb_core::Request::Call`]. Returns `None` if the database has no such endpoint.
@@ -165,6 +211,7 @@ impl Dispatcher {
             path: vec![name.to_string()],
             parameters,
             is_read_only: false,
+            bypasses_cache: false,
             consistency,
         };
         match self.call_endpoint(caller, &request).await {

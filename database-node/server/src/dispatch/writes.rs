@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use pliantdb_core::access::{Action, Need, Resource};
 use pliantdb_core::protocol::{DatabaseHandle, Reply, ServerRequest};
-use pliantdb_core::{Error, RequestId};
+use pliantdb_core::{Error, Request, RequestId};
 
 use super::{Dispatcher, Outcome};
 use crate::access::Caller;
@@ -12,12 +12,13 @@ use crate::detach::DetachOnDrop;
 use crate::idempotency::{self, Claim, IdempotencyKey};
 use crate::patch::Patch;
 use crate::request_memory::Reserved;
+use crate::response_cache::Invalidation;
 use crate::work::RequestOptions;
 
 /// A write to one database.
 pub(crate) enum Write {
     /// A transaction or a change of a key.
-    Request(pliantdb_core::Request),
+    Request(Request),
     Patch(Patch),
 }
 
@@ -59,12 +60,37 @@ impl Dispatcher {
                 ..RequestOptions::default()
             };
             let (response, position) = match write {
-                Write::Request(request) => dispatcher.databases.request(&database, request, options).await?,
-                Write::Patch(patch) => dispatcher.databases.patch(&database, patch, id).await?,
+                Write::Request(request) => {
+                    let _invalidation = dispatcher.invalidate_after(&database, &request);
+                    dispatcher.databases.request(&database, request, options).await?
+                }
+                Write::Patch(patch) => {
+                    let _invalidation = dispatcher
+                        .responses
+                        .invalidate_after(&database.name, || Some(vec![patch.collection.clone()]));
+                    dispatcher.databases.patch(&database, patch, id).await?
+                }
             };
             let reply = Reply::Response(response);
             Ok(Outcome { reply, position })
         })
+    }
+
+    /// Invalidates the cached responses that a request is known to affect, when the guard is dropped.
+    pub(super) fn invalidate_after<'a>(
+        &'a self,
+        database: &'a DatabaseHandle,
+        request: &Request,
+    ) -> Option<Invalidation<'a>> {
+        let collections = || match request {
+            Request::Transact(changes) => {
+                Some(changes.iter().map(|change| change.collection.clone()).collect())
+            }
+            Request::DeleteMatching(query) => Some(vec![query.collection.clone()]),
+            _ => None,
+        };
+        matches!(request, Request::Transact(_) | Request::DeleteMatching(_))
+            .then(|| self.responses.invalidate_after(&database.name, collections))
     }
 
     async fn request_id(

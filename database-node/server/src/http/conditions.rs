@@ -66,14 +66,20 @@ pub(super) fn for_read(headers: &HeaderMap, current: Revision) -> Result<ReadCon
     {
         return Ok(ReadCondition::Failed);
     }
-    let matches = joined("If-None-Match", IF_NONE_MATCH, headers)?.is_some_and(|value| {
-        value == "*" || tags(&value).any(|tag| tag.strip_prefix("W/").unwrap_or(tag) == strong)
-    });
-    Ok(if matches {
+    Ok(if is_unmodified(headers, &strong)? {
         ReadCondition::NotModified
     } else {
         ReadCondition::Proceed
     })
+}
+
+/// Whether `If-None-Match` names the quoted tag `strong`.
+pub(super) fn is_unmodified(headers: &HeaderMap, strong: &str) -> Result<bool, Problem> {
+    Ok(
+        joined("If-None-Match", IF_NONE_MATCH, headers)?.is_some_and(|value| {
+            value == "*" || tags(&value).any(|tag| tag.strip_prefix("W/").unwrap_or(tag) == strong)
+        }),
+    )
 }
 
 /// Splits a list. A tag that contains a comma is split too, which is harmless because it cannot be a revision.

@@ -14,7 +14,7 @@ use super::Problem;
 use super::exchange::header;
 
 /// `linearizable`, `quorum` (confirmed by a majority) or `local` (the receiving node's replica).
-const CONSISTENCY: &str = "Consistency";
+pub(super) const CONSISTENCY: &str = "Consistency";
 /// The maximum staleness of a local read, in seconds.
 const MAX_STALENESS: &str = "Max-Staleness";
 /// The minimum log position that a read must reflect.

@@ -3,17 +3,18 @@
 use std::sync::Arc;
 
 use axum::extract::{MatchedPath, RawQuery, Request, State};
-use axum::http::header::{ALLOW, CACHE_CONTROL, CONTENT_TYPE, RETRY_AFTER, VARY};
-use axum::http::{HeaderValue, Method, StatusCode};
+use axum::http::header::{ALLOW, CONTENT_TYPE, RETRY_AFTER};
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
 use percent_encoding::percent_decode_str;
 use pliantdb_core::protocol::DatabaseHandle;
-use pliantdb_core::{Consistency, DatabaseName, Error};
+use pliantdb_core::{Body, Consistency, DatabaseName, Error};
 use pliantdb_query::{Parameters, Schema};
 
 use super::exchange::{Exchange, header};
-use super::{Problem, auth, body, parameters, problem};
+use super::{Problem, auth, body, caching, conditions, parameters, problem};
 use crate::app::App;
 use crate::dispatch::{Called, EndpointRequest, NotCalled, rate_limited};
 
@@ -97,10 +98,14 @@ async fn serve(app: Arc<App>, target: Target, request: Request) -> Result<Respon
     let mut text = parameters::decode_all(RawQuery(uri.query().map(str::to_owned)))?;
     let version: Option<u32> = header(&parts, "Schema-Version", "a version such as 1")?;
     text.extend(version.map(|version| ("schemaVersion".to_owned(), version.to_string())));
+    let (bypasses_cache, mut conditions) = (caching::bypasses_cache(&parts.headers), None);
     let (json, _memory) = match method {
-        Method::GET | Method::HEAD => (None, None),
+        Method::GET | Method::HEAD => {
+            conditions = Some(parts.headers);
+            (None, None)
+        }
         Method::POST => {
-            super::conditions::reject_on_post(&parts.headers)?;
+            conditions::reject_on_post(&parts.headers)?;
             body::optional_document(&app, Request::from_parts(parts, content))
                 .await?
                 .unzip()
@@ -116,10 +121,11 @@ async fn serve(app: Arc<App>, target: Target, request: Request) -> Result<Respon
         path: target.path,
         parameters: Parameters { text, json },
         is_read_only: method != Method::POST,
+        bypasses_cache,
         consistency: Consistency::default(),
     };
     match exchange.call_endpoint(request).await? {
-        Ok(called) => Ok(response(called)),
+        Ok(called) => response(called, conditions.as_ref()),
         Err(NotCalled::Unknown) => Err(problem::unknown_route(uri).await),
         Err(NotCalled::Writes) => Err(problem::method_not_allowed(method)
             .await
@@ -158,19 +164,29 @@ async fn serve(app: Arc<App>, target: Target, request: Request) -> Result<Respon
     }
 }
 
-fn response(called: Called) -> Response {
-    let mut response = ([(CONTENT_TYPE, "application/json")], called.body.into_bytes()).into_response();
-    if let Some(Ok(policy)) = called
-        .max_age
-        .map(|age| HeaderValue::try_from(format!("private, max-age={}", age.as_secs())))
-    {
-        response.headers_mut().extend([
-            (CACHE_CONTROL, policy),
-            (
-                VARY,
-                HeaderValue::from_static("Authorization, Schema-Version, Origin"),
-            ),
-        ]);
+/// `conditions` are the headers of a GET or HEAD.
+fn response(called: Called, conditions: Option<&HeaderMap>) -> Result<Response, Problem> {
+    let mut response = match called.cache.as_ref().zip(conditions) {
+        Some((report, headers)) if conditions::is_unmodified(headers, &report.etag)? => {
+            StatusCode::NOT_MODIFIED.into_response()
+        }
+        _ => (
+            [(CONTENT_TYPE, "application/json")],
+            Bytes::from_owner(SharedBody(called.body)),
+        )
+            .into_response(),
+    };
+    if let Some(report) = &called.cache {
+        caching::add_headers(report, response.headers_mut());
     }
-    response
+    Ok(response)
+}
+
+/// Lets a response share a cached body.
+struct SharedBody(Body);
+
+impl AsRef<[u8]> for SharedBody {
+    fn as_ref(&self) -> &[u8] {
+        self.0.as_str().as_bytes()
+    }
 }

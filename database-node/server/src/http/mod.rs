@@ -4,6 +4,7 @@ mod accounts;
 mod apis;
 mod auth;
 mod body;
+mod caching;
 mod cluster;
 mod conditions;
 mod consistency;

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::cli::text;
 use super::nodes::{TestCluster, is_settled, until};
-use crate::declared::{NEXT_SCHEMA, SCHEMA, apply, fill, ok, wait_for};
+use crate::declared::{NEXT_SCHEMA, SCHEMA, apply, cache, fill, ok, wait_for};
 use crate::node::Node;
 
 const READS: [&str; 5] = [
@@ -127,7 +127,9 @@ fn behaves_like_a_standalone_node(nodes: &[Node; 3], layout: &str) {
 #[test]
 fn one_leader_mode_serves_declared_schemas() {
     let cluster = TestCluster::new();
-    behaves_like_a_standalone_node(&cluster.three(), "{}");
+    let nodes = cluster.three();
+    behaves_like_a_standalone_node(&nodes, "{}");
+    cache::other_nodes_invalidate(&nodes[1], &nodes[2], "{}");
 }
 
 #[test]
@@ -137,6 +139,7 @@ fn shards_serve_declared_schemas() {
     text(&nodes[0], &["switch", "quorum"]);
     until(&nodes[0], is_settled);
     behaves_like_a_standalone_node(&nodes, r#"{"shards": 4}"#);
+    cache::other_nodes_invalidate(&nodes[1], &nodes[2], r#"{"shards": 4}"#);
 
     // The merged shard has the schema and the indexes of all four.
     let before = reads(&nodes[0]);

@@ -1,6 +1,7 @@
 //! Declared schemas over HTTP and the Rust client.
 
 mod access;
+pub(crate) mod cache;
 mod guide;
 
 use std::path::{Path, PathBuf};
