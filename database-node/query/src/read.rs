@@ -1,13 +1,15 @@
 //! Serves an endpoint that reads: merges the shards' results, fetches includes, and writes the response.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use pliantdb_core::{Body, CollectionName, Document, DocumentId, Error, Key as _};
 
 use crate::aggregate::Groups;
 use crate::call::{Arguments, Call};
-use crate::endpoint::{Include, Node, Operation};
-use crate::filter::Filter;
+use crate::endpoint::{Endpoint, Include, Node, Operation};
+use crate::filter::{Condition, Filter};
 use crate::json::{self, Doc};
 use crate::key::Key;
 use crate::limits::{MAX_ITEMS, MAX_RELATED, MAX_RESULT_BYTES};
@@ -20,6 +22,7 @@ use crate::select::{Partial, Read, ReadKind, Reader, Row, Selection, too_large};
 use crate::sort::Cursor;
 
 const SHORT_CALL_DOCUMENTS: usize = 128;
+const CALLS_AFTER_LONG: u32 = 32;
 
 /// The reads of one call, all from one snapshot.
 pub(crate) struct Session<'a> {
@@ -282,12 +285,33 @@ impl Schema {
     /// Whether a call usually reads so few documents that a thread switch would be a large part of its cost.
     #[must_use]
     pub fn is_short(&self, call: &Call) -> bool {
-        let Ok(Operation::Documents(node)) = self.called(call).map(|endpoint| &endpoint.operation) else {
+        let Ok(
+            endpoint @ Endpoint {
+                operation: Operation::Documents(node),
+                ..
+            },
+        ) = self.called(call)
+        else {
             return false;
         };
+        // CEL has no cost limit, so only a comparison is known to be quick.
+        let is_simple = |condition: &Condition| condition.comparison.is_some() || !condition.reads_document();
+        let is_bounded =
+            |query: &&Arc<Query>| query.budget.is_none() && query.conditions.iter().all(is_simple);
         let queries = node.queries();
-        queries.iter().all(|query| query.budget.is_none())
+        queries.iter().all(is_bounded)
             && call.limit * queries.len() <= SHORT_CALL_DOCUMENTS
+            && endpoint
+                .long_calls
+                .fetch_update(Relaxed, Relaxed, |calls| calls.checked_sub(1))
+                .is_err()
+    }
+
+    /// Reports that a short call read too many bytes. The endpoint's next calls then do not count as short.
+    pub fn report_long(&self, call: &Call) {
+        if let Ok(endpoint) = self.called(call) {
+            endpoint.long_calls.store(CALLS_AFTER_LONG, Relaxed);
+        }
     }
 
     /// The only documents that a call reads, if its parameters name them. Other shards then need not take part.

@@ -6,6 +6,7 @@ mod steps;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
 
 use pliantdb_core::access::Action;
 use pliantdb_core::{ApiName, CollectionName};
@@ -32,6 +33,8 @@ pub struct Endpoint {
     pub(crate) operation: Operation,
     /// The conditions of the row rule that do not read the document.
     pub(crate) caller_rule: Vec<Condition>,
+    /// How many further calls are expected to be long. See [`crate::Schema::is_short`].
+    pub(crate) long_calls: AtomicU32,
 }
 
 #[derive(Debug)]
@@ -177,6 +180,7 @@ impl Endpoint {
             route,
             operation,
             caller_rule: context.caller_rule()?,
+            long_calls: AtomicU32::new(0),
         })
     }
 

@@ -130,7 +130,11 @@ impl Database {
             return None;
         }
         let reader = LocalReader::inline(&self.engine, self.name()).ok()?;
-        schema.run_read(call, &reader).ok()
+        let body = schema.run_read(call, &reader).ok();
+        if reader.has_exceeded_bytes() {
+            schema.report_long(call);
+        }
+        body
     }
 
     fn reader(

@@ -36,13 +36,17 @@ impl Limit {
         }
     }
 
+    pub(super) fn has_exceeded_bytes(&self) -> bool {
+        self.bytes.get() > self.max_bytes
+    }
+
     /// Accounts for a seek or a document, before the work on it.
     pub(super) fn charge(&self, bytes: usize) -> Result<(), Error> {
         let before = self.bytes.get();
         let after = before.saturating_add(STEP_BYTES + bytes);
         self.bytes.set(after);
         let reads_clock = before / BYTES_PER_CLOCK_READ != after / BYTES_PER_CLOCK_READ;
-        if after > self.max_bytes || (reads_clock && self.started.elapsed() > self.time) {
+        if self.has_exceeded_bytes() || (reads_clock && self.started.elapsed() > self.time) {
             return Err(Error::Invalid(format!(
                 "the query was stopped after {:?}; add an index, or simplify its conditions",
                 self.time

@@ -60,6 +60,10 @@ impl<'e, S: OrderedStore> LocalReader<'e, S> {
         Self::with(engine, name, S::snapshot_cached, Some(Limit::inline()))
     }
 
+    pub(super) fn has_exceeded_bytes(&self) -> bool {
+        self.inline_limit.as_ref().is_some_and(Limit::has_exceeded_bytes)
+    }
+
     fn with(
         engine: &'e Engine<S>,
         name: &DatabaseName,

@@ -684,3 +684,21 @@ fn prefix_filters_discard_unused_prefixes_and_do_not_affect_scans() {
         }
     }
 }
+
+#[test]
+fn cached_snapshot_does_not_step_over_many_deletions() {
+    let directory = tempfile::tempdir().unwrap();
+    let (store, mut batch) = (rocks(directory.path()), Batch::default());
+    for number in 0..2000u32 {
+        batch.delete(number.to_be_bytes());
+    }
+    batch.put(b"last", b"1");
+    store.write(&batch, Durability::Synced).unwrap();
+    assert!(
+        store
+            .snapshot_cached()
+            .scan(KeyRange::prefixed(b""), Order::Ascending)
+            .is_err()
+    );
+    assert_eq!(everything(&store).len(), 1);
+}

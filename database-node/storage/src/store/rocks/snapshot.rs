@@ -12,6 +12,8 @@ use crate::store::{Cursor, Holds, KeyRange, OrderedStore, Snapshot, StoreError};
 
 /// After this many prefixes in use, the others probably are too. A hit costs a seek that the scan then repeats.
 const MAX_PREFIX_HITS: usize = 3;
+/// A cache-only read must be quick, so it fails rather than step over more deleted or overwritten keys.
+const MAX_CACHED_SKIPS: u64 = 1000;
 
 /// A snapshot of a [`RocksStore`].
 pub struct RocksSnapshot<'a> {
@@ -24,6 +26,9 @@ impl RocksSnapshot<'_> {
     fn options(&self) -> ReadOptions {
         let mut options = ReadOptions::default();
         options.set_read_tier(self.tier);
+        if self.tier == ReadTier::BlockCache {
+            options.set_max_skippable_internal_keys(MAX_CACHED_SKIPS);
+        }
         options
     }
 }

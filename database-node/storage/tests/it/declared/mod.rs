@@ -148,15 +148,19 @@ fn index_build_spans_several_commands_and_short_reads_run_inline() {
         };
         endpoint.call(&schema, &parameters, &User::default(), 0).unwrap()
     };
+    // An empty result never reads the clock, so a slow machine cannot change the outcome.
+    let empty = by_age(&database, 300);
+    let expected = database.run_endpoint(&empty).unwrap();
+    assert_eq!(database.try_run_endpoint(&empty), Some(expected));
     assert_eq!(
         database.try_run_endpoint(&by_age(&database, 200)),
         None,
         "the document is too large"
     );
-    // An empty result never reads the clock, so a slow machine cannot change the outcome.
-    let empty = by_age(&database, 300);
-    let expected = database.run_endpoint(&empty).unwrap();
-    assert_eq!(database.try_run_endpoint(&empty), Some(expected));
+    let skipped = std::iter::repeat_with(|| database.try_run_endpoint(&empty))
+        .take(100)
+        .position(|body| body.is_some());
+    assert_eq!(skipped, Some(32));
     drop(database);
     let database = Database::open::<()>(directory.path()).unwrap();
     assert_eq!(
