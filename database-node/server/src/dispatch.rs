@@ -208,10 +208,7 @@ impl Dispatcher {
                 self.databases.check(schema.as_ref())?;
                 self.databases.open(name, schema).await.map(Reply::Database)
             }
-            ServerRequest::DeleteDatabase { name } => {
-                let _invalidation = self.responses.invalidate_after(&name, || None);
-                self.databases.delete(name.clone()).await.map(|()| Reply::Done)
-            }
+            ServerRequest::DeleteDatabase { name } => self.delete_database(&name).await.map(|()| Reply::Done),
             ServerRequest::Request { .. } => Err(Error::unexpected_response()),
             ServerRequest::Backup { to } => self.back_up(to).await.map(Reply::Backup),
             ServerRequest::Nodes { database } => {
@@ -227,6 +224,12 @@ impl Dispatcher {
                 "subscriptions and snapshots require a QUIC or WebSocket connection",
             )),
         }
+    }
+
+    /// It does not authorize.
+    pub(crate) async fn delete_database(&self, name: &DatabaseName) -> Result<(), Error> {
+        let _invalidation = self.responses.invalidate_after(name, || None);
+        self.databases.delete(name.clone()).await
     }
 
     /// Reads one document unless its body exceeds `max_bytes`, so that the caller can reserve memory first.

@@ -126,7 +126,7 @@ impl Dispatcher {
             };
             // Boxed only on a miss, because the future is large.
             let read = async { Box::pin(run(call)).await };
-            let (fetched, report) = self.responses.get(database, cacheable, read).await?;
+            let (fetched, report) = self.responses.get(&database.name, cacheable, read).await?;
             (fetched, Some(report))
         } else {
             let _invalidation = endpoint.is_write().then(|| {
@@ -211,7 +211,8 @@ impl Dispatcher {
             path: vec![name.to_string()],
             parameters,
             is_read_only: false,
-            bypasses_cache: false,
+            // A client's default consistency promises to see every acknowledged write.
+            bypasses_cache: true,
             consistency,
         };
         match self.call_endpoint(caller, &request).await {

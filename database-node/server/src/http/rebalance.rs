@@ -204,7 +204,7 @@ async fn delete_database(
     require_admin(&caller)?;
     cluster(&app)?;
     let name = database_name(&name)?;
-    let result = app.databases.delete(name.clone()).await;
+    let result = app.dispatcher().delete_database(&name).await;
     caller.record(
         "delete database",
         Some(name.as_str()),

@@ -14,8 +14,8 @@ use super::{Fetched, etag};
 /// The memory of an entry, apart from the call's key and the body.
 const ENTRY_OVERHEAD: usize = 512;
 
-/// The database's name, its number if the caller has given one, and the call's key.
-pub(super) type Key = (DatabaseName, Option<u32>, Vec<u8>);
+/// The database and the call's key.
+pub(super) type Key = (DatabaseName, Vec<u8>);
 
 /// How the cache served a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,22 +40,20 @@ impl CacheStatus {
             Self::Bypass => "bypass",
         }
     }
-
-    pub(super) fn is_shared(self) -> bool {
-        matches!(self, Self::Hit | Self::Collapsed)
-    }
 }
 
 pub(super) struct Entry {
     /// The response reflects every write that was acknowledged before this.
     started: Instant,
+    /// The age counts from the call's arrival, which fixed its variable `now`.
+    arrived: Instant,
     /// The response and its entity tag.
     result: OnceCell<Result<(Fetched, Arc<str>), Error>>,
 }
 
 impl Entry {
-    pub(super) fn age(&self) -> Duration {
-        self.started.elapsed()
+    pub(super) fn age_at(&self, time: Instant) -> Duration {
+        time.saturating_duration_since(self.arrived)
     }
 }
 
@@ -64,7 +62,7 @@ impl Entry {
 struct BodyBytes;
 
 impl Weighter<Key, (Arc<Entry>, usize)> for BodyBytes {
-    fn weight(&self, (_, _, call): &Key, (_, body): &(Arc<Entry>, usize)) -> u64 {
+    fn weight(&self, (_, call): &Key, (_, body): &(Arc<Entry>, usize)) -> u64 {
         (ENTRY_OVERHEAD + call.len() + body) as u64
     }
 }
@@ -86,11 +84,16 @@ impl Entries {
         key: &Key,
         changed: Instant,
         max_age: Duration,
+        arrived: Instant,
         now: Instant,
     ) -> (Arc<Entry>, CacheStatus) {
         let mut cache = self.0.lock();
         let status = match cache.get(key) {
-            Some((entry, _)) if entry.started > changed && now.duration_since(entry.started) < max_age => {
+            // Every call that waited for it was cancelled.
+            Some((entry, _)) if !entry.result.initialized() && Arc::strong_count(entry) == 1 => {
+                CacheStatus::Miss
+            }
+            Some((entry, _)) if entry.started > changed && entry.age_at(now) < max_age => {
                 let status = if entry.result.initialized() {
                     CacheStatus::Hit
                 } else {
@@ -103,6 +106,7 @@ impl Entries {
         };
         let entry = Arc::new(Entry {
             started: now,
+            arrived,
             result: OnceCell::new(),
         });
         cache.insert(key.clone(), (Arc::clone(&entry), 0));
@@ -152,7 +156,7 @@ mod tests {
     const MINUTE: Duration = Duration::from_secs(60);
 
     fn key(number: u8) -> Key {
-        (DatabaseName::default_database(), None, vec![number])
+        (DatabaseName::default_database(), vec![number])
     }
 
     async fn respond(text: &str) -> Result<Fetched, Error> {
@@ -170,7 +174,7 @@ mod tests {
         text: &str,
     ) -> (CacheStatus, String) {
         let at = |seconds| start + Duration::from_secs(seconds);
-        let (entry, status) = entries.find(&key(number), at(changed), MINUTE, at(seconds));
+        let (entry, status) = entries.find(&key(number), at(changed), MINUTE, at(seconds), at(seconds));
         let (fetched, _) = entries
             .fill(&key(number), &entry, respond(text))
             .now_or_never()
@@ -214,7 +218,7 @@ mod tests {
     #[tokio::test]
     async fn concurrent_misses_share_one_read_and_its_error() {
         let (entries, key, changed) = (Entries::new(1 << 20), key(1), Instant::now());
-        let find = || entries.find(&key, changed, MINUTE, changed + MINUTE);
+        let find = || entries.find(&key, changed, MINUTE, changed + MINUTE, changed + MINUTE);
         let ((first, _), (second, status)) = (find(), find());
         assert_eq!(status, CacheStatus::Collapsed);
         let (finish, finished) = oneshot::channel();
@@ -232,8 +236,10 @@ mod tests {
     #[tokio::test]
     async fn a_waiting_call_takes_over_a_cancelled_read() {
         let (entries, key, changed) = (Entries::new(1 << 20), key(1), Instant::now());
-        let find = || entries.find(&key, changed, MINUTE, changed + MINUTE);
-        let (entry, _) = find();
+        let find = || entries.find(&key, changed, MINUTE, changed + MINUTE, changed + MINUTE);
+        drop(find());
+        let (entry, status) = find();
+        assert_eq!(status, CacheStatus::Miss, "an abandoned entry is replaced");
         let mut reading = Box::pin(entries.fill(&key, &entry, std::future::pending()));
         let mut waiting = Box::pin(entries.fill(&key, &entry, respond("second")));
         assert!(poll!(&mut reading).is_pending() && poll!(&mut waiting).is_pending());
@@ -245,7 +251,7 @@ mod tests {
     #[tokio::test]
     async fn a_slow_read_does_not_replace_a_later_one() {
         let (entries, start) = (Entries::new(1 << 20), Instant::now());
-        let (slow, _) = entries.find(&key(1), start, MINUTE, start + Duration::from_secs(1));
+        let (slow, _) = entries.find(&key(1), start, MINUTE, start, start + Duration::from_secs(1));
         assert_eq!(call(&entries, 1, (start, 2, 3), "new").0, CacheStatus::Stale);
         entries.fill(&key(1), &slow, respond("old")).await.unwrap();
         assert_eq!(

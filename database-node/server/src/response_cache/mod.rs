@@ -16,7 +16,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use base64::Engine as _;
-use pliantdb_core::protocol::DatabaseHandle;
 use pliantdb_core::sync::RwLock;
 use pliantdb_core::{Body, CollectionName, DatabaseName, Error, Position};
 use tokio_util::sync::CancellationToken;
@@ -50,7 +49,7 @@ pub(crate) struct CacheReport {
     pub(crate) status: CacheStatus,
     /// Depends only on the body, so all nodes agree on it.
     pub(crate) etag: Arc<str>,
-    /// The time from the start of the read to the arrival of this call.
+    /// How much earlier the call arrived that started the read.
     pub(crate) age: Duration,
     pub(crate) max_age: Duration,
 }
@@ -82,23 +81,24 @@ impl ResponseCache {
     /// Returns a stored response, or else that of `read`, which must be linearizable.
     pub(crate) async fn get(
         &self,
-        database: &DatabaseHandle,
+        database: &DatabaseName,
         call: Cacheable,
         read: impl Future<Output = Result<Fetched, Error>>,
     ) -> Result<(Fetched, CacheReport), Error> {
-        let changes = self.follow(&database.name, &call);
+        let (arrived, changes) = (Instant::now(), self.follow(database, &call));
         changes.subscribed().await;
         let changed = changes.last_change(&call.collections);
-        let key = (database.name.clone(), database.number, call.key);
-        let (entry, status) = self.entries.find(&key, changed, call.max_age, Instant::now());
+        let key = (database.clone(), call.key);
+        let (entry, status) = self
+            .entries
+            .find(&key, changed, call.max_age, arrived, Instant::now());
         self.metrics.count(status.label());
-        let age = entry.age();
         let result = self.entries.fill(&key, &entry, read).await;
         if status != CacheStatus::Hit {
             self.metrics.set_bytes(self.entries.bytes());
         }
         let (fetched, etag) = result?;
-        let age = if status.is_shared() { age } else { Duration::ZERO };
+        let age = entry.age_at(arrived);
         Ok((
             fetched,
             CacheReport {

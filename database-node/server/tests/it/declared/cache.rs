@@ -157,10 +157,6 @@ fn changes_through_the_same_node_invalidate_before_they_are_acknowledged() {
             _ => drop(database.endpoint::<Value>("rename", &body).unwrap()),
         }
         assert_eq!(author(&call(&node, "posts", &[])), name);
-        assert_eq!(
-            database.endpoint::<Value>("posts", &()).unwrap().items[0]["by"]["name"],
-            name
-        );
     }
 
     cached(&node, "posts");
@@ -233,8 +229,15 @@ pub(crate) fn other_nodes_invalidate(writer: &Node, reader: &Node, layout: &str)
     prepare(writer, layout);
     let etag = cached(reader, "posts").header("etag").to_owned();
     assert_eq!(cached(writer, "posts").header("etag"), etag);
+    let client = Client::connect(&reader.quic_url(), Options::default()).unwrap();
+    let database = client.database::<()>("blog").unwrap();
     for name in ["Lovelace", "Byron"] {
         ok(writer.put("/v1/blog/authors/ada", &json!({"name": name}).to_string()));
+        let page = database.endpoint::<Value>("posts", &()).unwrap();
+        assert_eq!(
+            page.items[0]["by"]["name"], name,
+            "the Rust client's reads stay linearizable"
+        );
         call_until(reader, "posts", |response| author(response) == name);
         cached(reader, "posts");
     }
