@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     ComputeResources, Failover, Maintenance, Mode, NodeGroup, PliantClusterStatus, PodTemplate, Promotion,
-    Rebalance, ServiceAccountTemplate, Services, Storage, Tls,
+    Rebalance, Roles, Servers, ServiceAccountTemplate, Services, Storage, Tls, Workers,
 };
 
 /// The maximum length of a cluster name. Object names and pod labels add up to 23 characters, and Kubernetes allows 63.
@@ -93,6 +93,18 @@ pub struct PliantClusterSpec {
     /// A one-time request to change the leader. Written by `kubectl pliant promote`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub promotion: Option<Promotion>,
+
+    /// Whether stateless servers and workers run beside the nodes. It can be changed at any time. A change restarts the nodes.
+    #[serde(default)]
+    pub roles: Roles,
+
+    /// The servers, if roles is ServerWorker. Defaults to two.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub servers: Option<Servers>,
+
+    /// The workers, if roles is ServerWorker. Defaults to one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub workers: Option<Workers>,
 
     /// The PliantDB version to run, such as 0.1.0. If version and image are both unset, the nodes run the version that
     /// was the operator's default when this spec last changed.

@@ -5,7 +5,7 @@ use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{RawObject, SchemaStatus};
+use crate::{Function, FunctionStatus, RawObject, SchemaStatus};
 
 /// The desired state of the database.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, CustomResource, KubeSchema)]
@@ -75,6 +75,12 @@ pub struct PliantDatabaseSpec {
     /// The nodes validate it, and the SchemaReady condition reports errors. If omitted, the database keeps its schema.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schema: Option<RawObject>,
+
+    /// The WebAssembly functions that back endpoints. The FunctionsReady condition reports errors. Removing an entry deletes
+    /// its function.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 100), extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"]))]
+    pub functions: Vec<Function>,
 
     /// What happens to the data when this resource is deleted.
     #[serde(default)]
@@ -149,6 +155,11 @@ pub struct PliantDatabaseStatus {
     /// The schema that the database serves. Present only with spec.schema.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schema: Option<SchemaStatus>,
+
+    /// The functions that this resource has deployed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"]))]
+    pub functions: Vec<FunctionStatus>,
 }
 
 /// How a placement rule applies to one node.

@@ -9,6 +9,7 @@
 mod cluster;
 mod database;
 mod duration;
+mod function;
 mod maintenance;
 mod mode;
 mod node_group;
@@ -17,6 +18,7 @@ mod quantity;
 mod raw_object;
 mod rebalance;
 mod resources;
+mod roles;
 mod schema;
 mod service_account;
 mod services;
@@ -30,6 +32,7 @@ pub use database::{
     DeletionPolicy, NodePlacement, Placement, PliantDatabase, PliantDatabaseSpec, PliantDatabaseStatus,
 };
 pub use duration::{Duration, InvalidDuration};
+pub use function::{Function, FunctionStatus};
 pub use maintenance::{
     Apply, ApplyPolicy, Decision, Exclusion, Maintenance, MaintenanceWindow, OperationKind,
 };
@@ -43,6 +46,7 @@ pub use rebalance::{
     Rebalance, RebalancePhase, RebalanceSummary,
 };
 pub use resources::ComputeResources;
+pub use roles::{Roles, RolesStatus, Servers, Workers};
 pub use schema::{IndexStatus, InvalidDocuments, SchemaStatus};
 pub use service_account::ServiceAccountTemplate;
 pub use services::{ExternalTrafficPolicy, Protocol, ServiceTemplate, ServiceType, Services};

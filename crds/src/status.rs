@@ -7,7 +7,7 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{Mode, OperationKind, Quantity, RebalanceSummary};
+use crate::{Mode, OperationKind, Quantity, RebalanceSummary, RolesStatus};
 
 /// The observed state of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
@@ -47,6 +47,10 @@ pub struct PliantClusterStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"]))]
     pub members: Vec<Member>,
+
+    /// The servers and workers, while there are any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub roles: Option<RolesStatus>,
 
     /// The progress or result of spec.promotion.
     #[serde(default, skip_serializing_if = "Option::is_none")]

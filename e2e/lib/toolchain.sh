@@ -21,7 +21,7 @@ export CC="ccache cc" CXX="ccache c++"
 
 # Cargo resolves features from the selected packages, so any other selection recompiles dependencies.
 WORKSPACE=(--manifest-path "$CLONE_LINK/Cargo.toml" --locked --workspace
-    --features "e2e/helm,e2e/testbed,pliantdb-server/test-hooks")
+    --features "e2e/helm,e2e/testbed,pliantdb-server/functions,pliantdb-server/test-hooks")
 
 # The directory that holds the kubectl plugin.
 PLUGINS=$CACHE/bin
@@ -78,6 +78,20 @@ need_cargo_tool() {
     mkdir -p "$directory/path"
     ln -sf "../bin/$1" "$directory/path/$1"
     PATH=$directory/path:$PATH
+}
+
+# need_rust_target TRIPLE
+need_rust_target() { [[ -d $(rustc --print sysroot)/lib/rustlib/$1 ]] || rustup target add "$1"; }
+
+# for_functions COMMAND OPTION...: runs cargo on each function's package, with the target directory that the tests use.
+FUNCTIONS=(examples/function database-node/server/tests/function)
+for_functions() {
+    local package
+    need_rust_target wasm32-wasip2
+    for package in "${FUNCTIONS[@]}"; do
+        (cd "$ROOT/$package" && RUSTFLAGS='' CARGO_TARGET_DIR=$CARGO_TARGET_DIR/tmp/functions \
+            cargo "$1" --quiet --release --locked --target wasm32-wasip2 "${@:2}") || return
+    done
 }
 
 need_nextest() { need_cargo_tool cargo-nextest 0.9.132; }

@@ -60,6 +60,26 @@ pub(crate) fn schema_command<T: DeserializeOwned>(
     }
 }
 
+/// Runs a command for tasks or functions. `T` is the response type that the command documents.
+pub(crate) fn queue_command<T: DeserializeOwned>(
+    database: &TargetDatabase,
+    command: &pliantdb_queue::Command,
+) -> Result<T, Failure> {
+    if let TargetDatabase::Embedded(_) = database {
+        return Err(Failure::usage(
+            "tasks and functions need a running node; start it, and omit --data",
+        ));
+    }
+    match call(database, pliantdb_queue::QUEUE_API, command) {
+        Ok(Ok(response) | Err(response)) => read(&response),
+        Err(Error::UnknownApi(_)) => Err(Failure::new(
+            Kind::Failed,
+            "the server runs an older version, which has no task queue; upgrade it",
+        )),
+        Err(error) => Err(error.into()),
+    }
+}
+
 /// The declared schema. `None` also if the server is too old to have one, or does not show it to the caller.
 pub(crate) fn schema_if_any(database: &TargetDatabase) -> Result<Option<Schema>, Failure> {
     let stored: Option<Stored> = match call(database, SCHEMA_API, &Command::Get) {

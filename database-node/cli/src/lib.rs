@@ -13,6 +13,7 @@ mod confirmation;
 mod directory;
 mod export;
 mod failure;
+mod function;
 mod import;
 pub mod manual;
 mod output;
@@ -21,6 +22,7 @@ mod password;
 mod schema;
 mod shell;
 mod target;
+mod tasks;
 
 pub use failure::{EXIT_CODES, Failure, Kind};
 pub use output::{Format, Output};
@@ -35,6 +37,12 @@ pub enum Command {
     /// Manage a database's declared schema, endpoints and migrations
     #[command(subcommand)]
     Schema(schema::SchemaCommand),
+    /// List, retry and cancel the calls of queued endpoints
+    #[command(subcommand)]
+    Tasks(tasks::TasksCommand),
+    /// Manage the WebAssembly functions that back endpoints
+    #[command(subcommand)]
+    Function(function::FunctionCommand),
     /// Import a CSV, TSV or JSON file into a collection
     Import(import::ImportArgs),
     /// Export a collection as JSON lines or CSV
@@ -71,6 +79,8 @@ impl Command {
         match self {
             Self::Shell(args) => shell::run(args, out),
             Self::Schema(command) => schema::run(&command, out),
+            Self::Tasks(command) => tasks::run(&command, out),
+            Self::Function(command) => function::run(&command, out),
             Self::Import(args) => import::run(&args, out),
             Self::Export(args) => export::run(&args, out),
             Self::Backup(args) => backup::backup(&args, out),

@@ -67,6 +67,18 @@ impl Call {
     pub fn is_write(&self) -> bool {
         self.is_write
     }
+
+    /// The parameters with their defaults, as a JSON object.
+    #[must_use]
+    pub fn parameters(&self) -> &str {
+        &self.arguments.params
+    }
+
+    /// The variable `user`, as JSON.
+    #[must_use]
+    pub fn user(&self) -> &str {
+        &self.arguments.user
+    }
 }
 
 impl Parameters {

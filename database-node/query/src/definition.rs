@@ -27,6 +27,8 @@ pub struct Definition {
     pub endpoints: BTreeMap<ApiName, Endpoint>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub cors: Option<Cors>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub queue: Queue,
     /// How documents get from the previous version to this one.
     #[serde(default, skip_serializing_if = "is_default")]
     pub migration: Option<Migration>,
@@ -66,6 +68,12 @@ impl Definition {
                 error.inner().to_string(),
             )
         })
+    }
+
+    /// Whether it has keys that need apply version 5.
+    #[must_use]
+    pub fn uses_queue(&self) -> bool {
+        !is_default(&self.queue) || self.endpoints.values().any(Endpoint::is_queued)
     }
 
     #[must_use]
@@ -302,6 +310,43 @@ pub struct Endpoint {
     pub rate_limit: Option<RateLimit>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub cache: Option<Period>,
+    /// Runs each call as a task on a worker. A function always does.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub queued: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub function: Option<ApiName>,
+    /// How long the function may run.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub timeout: Option<Period>,
+}
+
+impl Endpoint {
+    #[must_use]
+    pub fn is_queued(&self) -> bool {
+        self.queued || self.function.is_some()
+    }
+}
+
+/// The settings of a database's task queue.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
+pub struct Queue {
+    /// The limit on unfinished tasks.
+    pub max_length: u32,
+    pub max_attempts: u32,
+    pub keep_results: Period,
+    pub keep_dead_letters: Period,
+}
+
+impl Default for Queue {
+    fn default() -> Self {
+        Self {
+            max_length: 10_000,
+            max_attempts: 5,
+            keep_results: Period(Duration::from_hours(1)),
+            keep_dead_letters: Period(Duration::from_hours(7 * 24)),
+        }
+    }
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

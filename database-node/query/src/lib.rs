@@ -57,5 +57,8 @@ pub use model::Model;
 pub use rewrite::{Additions, Conclusion, VERSION_MEMBER};
 pub use schema::{Record, Schema};
 pub use select::{Partial, RawDocument, Read, Reader, Scan, Store};
-pub use views::{CONVERSION_VIEW, RESERVED_PREFIX, is_guard_collection, is_reserved};
+pub use views::{
+    CONVERSION_VIEW, RESERVED_PREFIX, is_guard_collection, is_queue_collection, is_reserved,
+    is_system_collection,
+};
 pub use write::Writes;

@@ -36,3 +36,9 @@ pub const MAX_STEPS: usize = 16;
 pub const MAX_VIOLATIONS: usize = 100;
 /// The documents per collection that an apply checks before it takes effect. The others are checked in the background.
 pub const MAX_CHECKED: u64 = 100_000;
+/// The unfinished tasks of a database.
+pub const MAX_QUEUE_LENGTH: u32 = 100_000;
+/// The attempts at one task.
+pub const MAX_ATTEMPTS: u32 = 100;
+/// How long a function may run, in seconds.
+pub const MAX_FUNCTION_SECONDS: u64 = 900;

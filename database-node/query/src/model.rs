@@ -12,6 +12,7 @@ use crate::error::{At, SchemaError, SchemaErrors, choices, ensure};
 use crate::expression::Variables;
 use crate::filter::Condition;
 use crate::index::Epochs;
+use crate::limits::{MAX_ATTEMPTS, MAX_QUEUE_LENGTH};
 use crate::path::{Shape, Warnings};
 use crate::query::Query;
 use crate::relation::Relation;
@@ -91,6 +92,16 @@ impl Model {
         epochs: &BTreeMap<CollectionName, Epochs>,
     ) -> Result<Self, SchemaErrors> {
         ensure(definition.version > 0, "version", "versions start at 1")?;
+        for (key, value, max) in [
+            ("maxLength", definition.queue.max_length, MAX_QUEUE_LENGTH),
+            ("maxAttempts", definition.queue.max_attempts, MAX_ATTEMPTS),
+        ] {
+            ensure(
+                (1..=max).contains(&value),
+                format_args!("queue.{key}"),
+                format_args!("it is {value}, but must be 1 to {max}"),
+            )?;
+        }
         for origin in definition.cors.iter().flat_map(|cors| &cors.origins) {
             let host = origin.strip_prefix("https://").or(origin.strip_prefix("http://"));
             let is_origin = host.is_some_and(|host| {

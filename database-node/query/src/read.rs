@@ -274,7 +274,7 @@ impl Schema {
                     }),
                 )
             }
-            Operation::Write(_) => return Err(Error::unexpected_response()),
+            Operation::Write(_) | Operation::Function => return Err(Error::unexpected_response()),
         };
         page(
             items,

@@ -22,13 +22,26 @@ pub const CONVERSION_VIEW: &str = "pliantdb.conversion";
 /// Its key is `false` if a migration would lose a value, and `true` otherwise. Its value is the [`Violations`].
 pub(crate) const INVALID_VIEW: &str = "pliantdb.invalid";
 const GUARD_PREFIX: &str = "pliantdb.guards.";
+const QUEUE_PREFIX: &str = "pliantdb.queue.";
 
 #[must_use]
 pub fn is_reserved(name: &str) -> bool {
     name.starts_with(RESERVED_PREFIX)
 }
 
-/// Whether a collection holds the guards of references, which listings, dumps and the change feed omit.
+/// Whether PliantDB keeps a collection for itself. Listings and the change feed omit those.
+#[must_use]
+pub fn is_system_collection(collection: &CollectionName) -> bool {
+    is_guard_collection(collection) || is_queue_collection(collection)
+}
+
+/// Whether a collection holds tasks or functions.
+#[must_use]
+pub fn is_queue_collection(collection: &CollectionName) -> bool {
+    collection.as_str().starts_with(QUEUE_PREFIX)
+}
+
+/// Whether a collection holds the guards of references, which dumps omit.
 #[must_use]
 pub fn is_guard_collection(collection: &CollectionName) -> bool {
     collection.as_str().starts_with(GUARD_PREFIX)

@@ -7,6 +7,8 @@ use pliantdb_core::{
     Body, Change, ChangeAction, CollectionName, Document, DocumentId, Error, Precondition, Revision,
 };
 
+use serde::{Deserialize, Serialize};
+
 use crate::call::{Arguments, Call};
 use crate::endpoint::{Operation, Step, StepKind};
 use crate::error::Refusal;
@@ -22,7 +24,7 @@ use crate::select::Reader;
 use crate::validation::fill_defaults;
 
 /// The transaction of a call, and the response to send once it has committed.
-#[derive(Debug)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Writes {
     pub changes: Vec<Change>,
     pub response: Body,
@@ -59,7 +61,10 @@ impl Schema {
         new_id: &dyn Fn() -> DocumentId,
     ) -> Result<Writes, Error> {
         let Operation::Write(steps) = &self.called(call)?.operation else {
-            return Err(Error::unexpected_response());
+            return Err(Error::Invalid(format!(
+                "the endpoint {} is a function, which only a worker can run; call it through a server",
+                call.endpoint
+            )));
         };
         let mut transaction = Transaction {
             schema: self,

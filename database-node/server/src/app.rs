@@ -117,6 +117,7 @@ impl App {
                     metrics.cache.clone(),
                     stopping.clone(),
                 ),
+                settings.request_timeout,
             )),
             cluster: databases.cluster_node().map(|node| Arc::clone(&node.cluster)),
             databases,

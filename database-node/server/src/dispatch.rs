@@ -1,14 +1,20 @@
 //! Authorizes and executes requests, for every protocol.
 
+mod attempt;
 mod collections;
 mod creation;
 mod declared;
 mod endpoints;
+#[cfg(feature = "functions")]
+mod function;
 mod rate_limit;
 mod shard_map;
+mod storage_api;
+mod tasks;
 mod writes;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::Either;
 use pliantdb_cluster::meta::Layout;
@@ -21,13 +27,14 @@ use pliantdb_core::{
     Request, Response, SchemaName, TopicPattern,
 };
 use pliantdb_query::admin::SCHEMA_API;
+use pliantdb_queue::QUEUE_API;
 use pliantdb_storage::Found;
 
 use crate::access::Caller;
 use crate::accounts;
 use crate::audit::AuditedAction;
 use crate::backup_place;
-use crate::databases::{Databases, HeldSnapshot};
+use crate::databases::{Databases, HeldSnapshot, STORAGE_API};
 use crate::detach::DetachOnDrop;
 use crate::idempotency;
 use crate::request_memory::Reserved;
@@ -35,6 +42,7 @@ use crate::response_cache::ResponseCache;
 use crate::schemas::{self, Schemas};
 use crate::work::RequestOptions;
 pub(crate) use endpoints::{Called, EndpointRequest, NotCalled, rate_limited};
+pub(crate) use tasks::QUEUE_FULL;
 pub(crate) use writes::Write;
 
 pub(crate) struct Dispatcher {
@@ -45,6 +53,8 @@ pub(crate) struct Dispatcher {
     declared: declared::SchemaCache,
     rate_limits: rate_limit::RateLimits,
     responses: ResponseCache,
+    /// How long a request waits for a task. It leaves time to respond before the request timeout.
+    max_task_wait: Duration,
 }
 
 /// The result of a successful request.
@@ -68,6 +78,7 @@ impl Dispatcher {
         schemas: Arc<Schemas>,
         backup_places: Vec<String>,
         responses: ResponseCache,
+        request_timeout: Duration,
     ) -> Self {
         Self {
             databases,
@@ -76,6 +87,7 @@ impl Dispatcher {
             declared: declared::SchemaCache::default(),
             rate_limits: rate_limit::RateLimits::default(),
             responses,
+            max_task_wait: request_timeout * 9 / 10,
         }
     }
 
@@ -115,6 +127,23 @@ impl Dispatcher {
                 })?;
                 let result = Box::pin(self.schema_command(caller, database, &command)).await?;
                 return Ok(Reply::Response(Response::Called(result)).into());
+            }
+            ServerRequest::Request {
+                database,
+                request: Request::Call { api, body },
+            } if api.as_str() == QUEUE_API => {
+                let command = body.read().map_err(|error| {
+                    Error::Invalid(format!("the request is not a queue command: {error}"))
+                })?;
+                let result = Box::pin(self.queue_command(caller, &database.name, &command)).await?;
+                return Ok(Reply::Response(Response::Called(Ok(result))).into());
+            }
+            ServerRequest::Request {
+                request: Request::Call { api, body },
+                ..
+            } if api.as_str() == STORAGE_API && caller.is_peer() => {
+                let result = Box::pin(self.serve_storage(caller, body)).await?;
+                return Ok(Reply::Response(Response::Called(Ok(result))).into());
             }
             ServerRequest::Request {
                 database,

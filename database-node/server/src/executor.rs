@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::metrics::Metrics;
 use crate::patch::{Patch, Patcher};
+use crate::queue::Broker;
 use crate::schemas::Schemas;
 use crate::work::{Output, Work};
 
@@ -25,6 +26,7 @@ pub(crate) struct Executor {
     writes: Arc<Semaphore>,
     /// Cancelled on shutdown, which ends long polls for changes.
     stopping: CancellationToken,
+    pub(crate) broker: Arc<Broker>,
     pub(crate) patcher: Patcher,
     pub(crate) permits: declared::Permits,
 }
@@ -32,6 +34,7 @@ pub(crate) struct Executor {
 impl Executor {
     pub(crate) fn new(metrics: Arc<Metrics>, schemas: Arc<Schemas>, stopping: CancellationToken) -> Self {
         Self {
+            broker: Arc::new(Broker::new(metrics.queue.clone())),
             metrics,
             schemas,
             writes: Arc::new(Semaphore::new(pliantdb_storage::QUEUE_CAPACITY)),
@@ -62,7 +65,7 @@ impl Executor {
                     .await?;
                 Output::Defined
             }
-            Work::Declared(work) => Output::Response(declared::run(&self.permits, database, work).await?),
+            Work::Declared(work) => declared::run(&self.permits, database, work).await?,
             Work::Schema => Output::Schema(database.blocking().schema()?),
             Work::Collections => {
                 Output::Collections(database.run(|database| Ok(database.collections()?)).await?)

@@ -12,7 +12,8 @@
 //! - `metrics`: counters that requests update; `collectors`: metrics that are sampled on each scrape
 //! - `admin`: the admin listener, which starts first and reports the `startup_progress`
 //! - `file_limit`: divides the file descriptors between storage and connections
-//! - `databases`: standalone or clustered databases; `executor`: executes a request on a local database
+//! - [`Role`]: what the process does; `queue`: tasks, their broker and their workers
+//! - `databases`: standalone, clustered or remote databases; `executor`: executes a request on a local database
 //! - `dispatch`: authorizes and executes every request; `detach`: finishes a write after its client cancels
 //! - `access`: authentication; `accounts`: users, roles and API keys; `audit`: the audit log; `schemas`: view code
 //! - `login_sessions`: the sessions of logged-in users; `secrets`: random tokens and their hashes
@@ -49,10 +50,12 @@ pub mod logging;
 mod login_sessions;
 mod metrics;
 mod patch;
+mod queue;
 mod quic;
 mod read_budget;
 mod request_memory;
 mod response_cache;
+mod role;
 mod router;
 mod schemas;
 mod secrets;
@@ -73,6 +76,7 @@ pub use cluster::{
 };
 pub use local::{Local, LocalDatabase, LocalSnapshot, LocalSubscription};
 pub use pliantdb_storage::*;
+pub use role::{Role, StorageNodes};
 pub use server::{Addresses, Builder, Embedded, Server, StartError};
 pub use token::TokenError;
 

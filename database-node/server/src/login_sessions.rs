@@ -118,7 +118,7 @@ impl Sessions {
             ended.retain(|_, at| at.elapsed() < LIFETIME);
         }
         if ended.len() < MAX_SESSIONS {
-            ended.insert(hash, Instant::now());
+            ended.entry(hash).or_insert_with(Instant::now);
         }
     }
 
@@ -187,9 +187,13 @@ impl Sessions {
         Some(session)
     }
 
-    pub(crate) fn end(&self, session: &Session) {
-        self.record_ended(session.hash);
-        end(&mut self.sessions(), session);
+    /// The sessions that were logged out in this period.
+    pub(crate) fn ended_within(&self, period: Duration) -> Vec<TokenHash> {
+        self.ended()
+            .iter()
+            .filter(|(_, at)| at.elapsed() <= period)
+            .map(|(hash, _)| *hash)
+            .collect()
     }
 
     fn sessions(&self) -> MutexGuard<'_, HashMap<TokenHash, Arc<Session>>> {
@@ -233,7 +237,7 @@ mod tests {
     async fn logout_invalidates_existing_handles() {
         let sessions = Sessions::default();
         let (session, token) = create(&sessions);
-        sessions.end(&session);
+        sessions.end_by_hash(session.hash());
         assert!(!session.touch() && sessions.find(&token).is_none());
     }
 }

@@ -18,6 +18,7 @@ use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::{Registry, Unit};
 
 use crate::VERSION;
+use crate::queue::QueueMetrics;
 
 /// The content type of [`Metrics::text`].
 pub(crate) const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -113,6 +114,7 @@ impl CacheMetrics {
 #[derive(Debug)]
 pub(crate) struct Metrics {
     pub(crate) cache: CacheMetrics,
+    pub(crate) queue: QueueMetrics,
     registry: Mutex<Registry>,
     requests: Family<RequestLabels, Counter>,
     request_seconds: Histograms,
@@ -202,6 +204,7 @@ impl Default for Metrics {
         );
         Self {
             cache: CacheMetrics::new(&mut registry),
+            queue: QueueMetrics::new(&mut registry),
             registry: Mutex::new(registry),
             requests,
             request_seconds,

@@ -181,7 +181,7 @@ async fn handshake(incoming: Incoming, peer: SocketAddr, app: Arc<App>) -> Resul
             return Err(error);
         }
     };
-    let (greeting, caller) = session::handshake(&app, peer, &hello).await;
+    let (greeting, caller) = session::handshake(&app, peer, session::Audience::Clients, &hello).await;
     let mut bytes = Vec::new();
     let framed = encode(&greeting).map(|greeting| framed(&greeting, &mut bytes));
     if let (Ok(Ok(())), Err(error)) = (framed, send.write_all(&bytes).await) {

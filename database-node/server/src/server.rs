@@ -32,7 +32,9 @@ use crate::connections::{self, Limits};
 use crate::encryption::KeyError;
 use crate::http;
 use crate::local::Local;
+use crate::queue::Worker;
 use crate::quic;
+use crate::role::Role;
 use crate::schemas::Schemas;
 use open::{BackgroundTask, Opened, Prepared, spawn_background};
 
@@ -83,9 +85,25 @@ pub struct Builder {
     member_options: MemberOptions,
     dual_stack: bool,
     transfer_on_shutdown: bool,
+    role: Role,
+    worker_concurrency: Option<usize>,
 }
 
 impl Builder {
+    /// Sets what the process does. A stateless role waits for a storage node before it starts.
+    #[must_use]
+    pub fn role(mut self, role: Role) -> Self {
+        self.role = role;
+        self
+    }
+
+    /// Sets how many tasks the process runs at once. The default depends on its memory limit.
+    #[must_use]
+    pub fn worker_concurrency(mut self, tasks: usize) -> Self {
+        self.worker_concurrency = Some(tasks);
+        self
+    }
+
     /// Registers a schema, so that the server can run its views. Schemas with the same name are versions of one schema.
     /// A database is opened with its current version if that is registered, and otherwise with the one added last.
     #[must_use]
@@ -160,22 +178,21 @@ impl Builder {
     /// # Errors
     /// [`StartError::Schema`] and [`StartError::Storage`].
     pub fn check(self) -> Result<(), StartError> {
+        self.role.check(&self.settings)?;
         self.schemas?;
         self.options.apis.check()?;
         Ok(())
     }
 
-    /// Opens the storage and serves QUIC, leaving HTTP to the embedding program. A cluster node also starts its admin
-    /// listener. Must be called within a Tokio runtime.
+    /// Opens the storage and serves QUIC, leaving HTTP to the embedding program. A cluster node or one with a
+    /// [`Role`] also starts its admin listener. Must be called within a Tokio runtime.
     ///
     /// # Errors
     /// [`StartError`], which names the setting or the file.
     pub async fn embed(self) -> Result<Embedded, StartError> {
         let prepared = Prepared::new(self)?;
-        let admin = match prepared.settings.clustering {
-            Some(_) => Some(prepared.serve_admin()?),
-            None => None,
-        };
+        let has_admin = prepared.settings.clustering.is_some() || prepared.role != Role::All;
+        let admin = has_admin.then(|| prepared.serve_admin()).transpose()?;
         let opened = prepared.open(None).await?;
         if let Some((admin, _)) = &admin {
             admin.set_routes(http::admin(Arc::clone(&opened.app)));
@@ -256,7 +273,15 @@ impl Opened {
             let publisher = Arc::clone(cluster).publish_fingerprint(self.certificate.clone());
             self.watchers.push(spawn_background(publisher));
         }
+        if let Some(broker) = self.app.databases.broker() {
+            self.watchers.push(spawn_background(
+                Arc::clone(broker).maintain(self.app.databases.clone()),
+            ));
+        }
         Running {
+            worker: self
+                .concurrency
+                .map(|concurrency| Worker::start(Arc::clone(&self.app), concurrency)),
             app: self.app,
             certificate: self.certificate,
             address: self.address,
@@ -280,6 +305,7 @@ struct Running {
     failed: oneshot::Receiver<StorageError>,
     stop: CancellationToken,
     quic: JoinHandle<()>,
+    worker: Option<Worker>,
     watchers: Vec<BackgroundTask>,
 }
 
@@ -313,6 +339,8 @@ impl Server {
             member_options: MemberOptions::default(),
             dual_stack: false,
             transfer_on_shutdown: false,
+            role: Role::All,
+            worker_concurrency: None,
             options: Options {
                 apis: Apis::default(),
                 ..Options::default()

@@ -30,6 +30,45 @@ use crate::work::RequestOptions;
 /// The limit on subscriptions plus snapshots per connection.
 const MAX_HANDLES: usize = 1000;
 
+/// Which clients a listener serves.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Audience {
+    Clients,
+    /// Stateless servers and workers. One connection carries the requests of all their clients, so its limits are higher.
+    Peers,
+}
+
+impl Audience {
+    fn of(caller: &Caller) -> Self {
+        if caller.is_peer() {
+            Self::Peers
+        } else {
+            Self::Clients
+        }
+    }
+
+    pub(crate) fn max_message(self, app: &App) -> usize {
+        match self {
+            Self::Clients => app.max_body_size,
+            Self::Peers => 2 * MAX_SERVER_MESSAGE,
+        }
+    }
+
+    fn max_in_flight(self, app: &App) -> usize {
+        match self {
+            Self::Clients => app.max_in_flight,
+            Self::Peers => 1 << 20,
+        }
+    }
+
+    fn max_handles(self) -> usize {
+        match self {
+            Self::Clients => MAX_HANDLES,
+            Self::Peers => 100 * MAX_HANDLES,
+        }
+    }
+}
+
 /// How many copies of a message are in memory while it is processed.
 const COPIES: usize = 3;
 
@@ -108,13 +147,14 @@ impl Operations {
     }
 
     /// Registers a subscription or snapshot that is being created, unless the connection is at its limit.
-    fn begin(&mut self, number: u64) -> Result<(), Error> {
-        if self.creating.len() + self.subscriptions.len() + self.snapshots.len() < MAX_HANDLES {
+    fn begin(&mut self, number: u64, audience: Audience) -> Result<(), Error> {
+        let limit = audience.max_handles();
+        if self.creating.len() + self.subscriptions.len() + self.snapshots.len() < limit {
             self.creating.insert(number);
             Ok(())
         } else {
             Err(Error::Invalid(format!(
-                "the connection has reached its limit of {MAX_HANDLES} subscriptions and snapshots; close some, \
+                "the connection has reached its limit of {limit} subscriptions and snapshots; close some, \
              or use another connection"
             )))
         }
@@ -134,8 +174,13 @@ impl Drop for Session {
 }
 
 /// Handles a client's first message. Returns the response, and the caller if the client is accepted.
-pub(crate) async fn handshake(app: &App, peer: SocketAddr, hello: &[u8]) -> (Greeting, Option<Caller>) {
-    match accept_hello(app, peer, hello).await {
+pub(crate) async fn handshake(
+    app: &App,
+    peer: SocketAddr,
+    audience: Audience,
+    hello: &[u8],
+) -> (Greeting, Option<Caller>) {
+    match accept_hello(app, peer, audience, hello).await {
         Ok((welcome, caller)) => (Greeting::Welcome(welcome), Some(caller)),
         Err(error) => {
             tracing::debug!(%peer, %error, "Rejected a client");
@@ -144,7 +189,12 @@ pub(crate) async fn handshake(app: &App, peer: SocketAddr, hello: &[u8]) -> (Gre
     }
 }
 
-async fn accept_hello(app: &App, peer: SocketAddr, hello: &[u8]) -> Result<(Welcome, Caller), Error> {
+async fn accept_hello(
+    app: &App,
+    peer: SocketAddr,
+    audience: Audience,
+    hello: &[u8],
+) -> Result<(Welcome, Caller), Error> {
     if hello.len() > MAX_HELLO {
         return Err(Error::Invalid(format!(
             "the handshake message has {} bytes; the limit is {MAX_HELLO}",
@@ -163,12 +213,16 @@ async fn accept_hello(app: &App, peer: SocketAddr, hello: &[u8]) -> Result<(Welc
         return Err(Error::Closed);
     }
     let (caller, session) = app.access().log_in(hello.credentials.as_ref(), peer).await?;
+    let caller = match audience {
+        Audience::Clients => caller,
+        Audience::Peers => caller.into_peer()?,
+    };
     tracing::debug!(%peer, caller = caller.name(), agent = %pliantdb_core::shorten(&hello.agent), "Client connected");
     let welcome = Welcome {
         version: PROTOCOL_VERSION,
         now_ms: app.now_ms(),
-        max_message: app.max_body_size as u64,
-        max_in_flight: u32::try_from(app.max_in_flight).unwrap_or(u32::MAX),
+        max_message: audience.max_message(app) as u64,
+        max_in_flight: u32::try_from(audience.max_in_flight(app)).unwrap_or(u32::MAX),
         session,
         agent: format!("pliantdb/{VERSION}"),
     };
@@ -178,7 +232,7 @@ async fn accept_hello(app: &App, peer: SocketAddr, hello: &[u8]) -> Result<(Welc
 impl Session {
     pub(crate) fn new(app: Arc<App>, caller: Caller, protocol: Protocol, out: Sender) -> Self {
         Self {
-            permits: Arc::new(Semaphore::new(app.max_in_flight)),
+            permits: Arc::new(Semaphore::new(Audience::of(&caller).max_in_flight(&app))),
             app,
             caller,
             protocol,
@@ -222,7 +276,7 @@ impl Session {
     /// Waits until all in-flight requests have completed.
     pub(crate) async fn drain(&self) {
         // All permits are available when no request is in flight.
-        let all = u32::try_from(self.app.max_in_flight).unwrap_or(u32::MAX);
+        let all = u32::try_from(Audience::of(&self.caller).max_in_flight(&self.app)).unwrap_or(u32::MAX);
         let _ = self.permits.acquire_many(all).await;
     }
 
@@ -305,7 +359,7 @@ impl Session {
             let execution = async {
                 match command {
                     ServerRequest::Subscribe { database, patterns } => {
-                        lock(&operations).begin(number)?;
+                        lock(&operations).begin(number, Audience::of(&caller))?;
                         let subscription = Arc::new(dispatcher.subscribe(&caller, database, patterns).await?);
                         let mut held = lock(&operations);
                         if held.creating.remove(&number) {
@@ -315,7 +369,7 @@ impl Session {
                         Ok(Reply::Done.into())
                     }
                     ServerRequest::Snapshot { database } => {
-                        lock(&operations).begin(number)?;
+                        lock(&operations).begin(number, Audience::of(&caller))?;
                         let snapshot = dispatcher
                             .snapshot(&caller, database.clone(), consistency)
                             .await?;

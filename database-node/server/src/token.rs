@@ -5,8 +5,9 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use pliantdb_core::protocol::Secret;
 use pliantdb_core::sync::RwLock;
 use subtle::ConstantTimeEq;
 
@@ -55,6 +56,7 @@ pub(crate) struct TokenFile {
     current: Arc<RwLock<Token>>,
     /// Incremented whenever the token changes.
     generation: Arc<AtomicU64>,
+    rotated_at: Arc<RwLock<Instant>>,
 }
 
 impl TokenFile {
@@ -64,6 +66,7 @@ impl TokenFile {
             path: path.to_owned(),
             current: Arc::new(RwLock::new(token)),
             generation: Arc::default(),
+            rotated_at: Arc::new(RwLock::new(Instant::now())),
         })
     }
 
@@ -77,6 +80,17 @@ impl TokenFile {
     /// An accepted token stays valid until the generation changes.
     pub(crate) fn generation(&self) -> u64 {
         self.generation.load(Ordering::Acquire)
+    }
+
+    /// Whether the open connection of a stateless process may still use this generation. Its pod may get a new Secret later.
+    pub(crate) fn is_recent(&self, generation: u64) -> bool {
+        const GRACE_PERIOD: Duration = Duration::from_secs(300);
+        generation == self.generation()
+            || (generation + 1 == self.generation() && self.rotated_at.read().elapsed() < GRACE_PERIOD)
+    }
+
+    pub(crate) fn secret(&self) -> Secret {
+        Secret::new(String::from_utf8_lossy(&self.current.read().0))
     }
 
     /// Reloads the file periodically and never returns. The last valid token stays in use while the file is missing or
@@ -94,6 +108,7 @@ impl TokenFile {
                     let mut current = self.current.write();
                     if current.0 != token.0 {
                         *current = token;
+                        *self.rotated_at.write() = Instant::now();
                         self.generation.fetch_add(1, Ordering::AcqRel);
                         tracing::info!("Reloaded the token file; the new token is active");
                     }

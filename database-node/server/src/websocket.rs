@@ -19,7 +19,7 @@ use crate::app::{App, OpenWebSocket};
 use crate::connections::Peer;
 use crate::metrics::Protocol;
 use crate::read_budget::ReadBudget;
-use crate::session::{self, Outgoing, Session};
+use crate::session::{self, Audience, Outgoing, Session};
 
 const PING_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -43,24 +43,35 @@ const HELLO_BYTES: usize = 4 * MAX_HELLO;
 pub(crate) fn accept(
     upgrade: WebSocketUpgrade,
     app: Arc<App>,
-    peer: Peer,
+    (peer, audience): (Peer, Audience),
     budget: ReadBudget,
     guard: OpenWebSocket,
 ) -> Response {
-    let max_message_size = app.max_body_size.max(MAX_HELLO);
+    let max_message_size = audience.max_message(&app).max(MAX_HELLO);
     upgrade
         .protocols([WEBSOCKET_PROTOCOL])
         .max_message_size(max_message_size)
-        .max_frame_size(max_message_size.min(MAX_FRAME))
+        // The Rust client does not fragment a message.
+        .max_frame_size(if audience == Audience::Peers {
+            max_message_size
+        } else {
+            max_message_size.min(MAX_FRAME)
+        })
         .read_buffer_size(READ_BUFFER)
         .on_failed_upgrade(|error| tracing::debug!(%error, "WebSocket upgrade failed"))
         .on_upgrade(move |socket| async move {
-            connection(socket, peer.0, &app, &budget).await;
+            connection(socket, peer.0, audience, &app, &budget).await;
             drop(guard);
         })
 }
 
-async fn connection(mut socket: WebSocket, peer: SocketAddr, app: &Arc<App>, budget: &ReadBudget) {
+async fn connection(
+    mut socket: WebSocket,
+    peer: SocketAddr,
+    audience: Audience,
+    app: &Arc<App>,
+    budget: &ReadBudget,
+) {
     // The socket's own size limit is too high for an unauthenticated client.
     budget.limit(HELLO_BYTES);
     let hello = match tokio::time::timeout(app.header_timeout, socket.recv()).await {
@@ -78,7 +89,7 @@ async fn connection(mut socket: WebSocket, peer: SocketAddr, app: &Arc<App>, bud
             .await;
         }
     };
-    let (greeting, caller) = session::handshake(app, peer, &hello).await;
+    let (greeting, caller) = session::handshake(app, peer, audience, &hello).await;
     let Ok(greeting) = encode(&greeting) else { return };
     if socket.send(Message::Binary(greeting.into())).await.is_err() {
         return;

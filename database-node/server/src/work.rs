@@ -9,7 +9,7 @@ use pliantdb_core::protocol::SchemaOffer;
 use pliantdb_core::{
     Body, CollectionName, Consistency, Document, Error, Position, Request, RequestId, Response,
 };
-use pliantdb_query::Call;
+use pliantdb_query::{Call, Writes};
 use serde::{Deserialize, Serialize};
 
 use crate::patch::Patch;
@@ -64,6 +64,8 @@ pub(crate) enum DeclaredWork {
         command: Body,
         is_repeatable: bool,
     },
+    /// Computes the transaction of a call that writes. Sent only from apply version 5 on.
+    Plan(Call),
 }
 
 impl Work {
@@ -75,7 +77,9 @@ impl Work {
             Self::Define(_) => Access::Idempotent,
             Self::Shard(_, work) => work.access(),
             Self::Declared(DeclaredWork::Call(call)) if call.is_write() => Access::NonIdempotent,
-            Self::Declared(DeclaredWork::Fetch { .. } | DeclaredWork::Call(_)) => Access::Read,
+            Self::Declared(DeclaredWork::Fetch { .. } | DeclaredWork::Call(_) | DeclaredWork::Plan(_)) => {
+                Access::Read
+            }
             // The leader also knows the progress of builds.
             Self::Declared(DeclaredWork::Command {
                 is_repeatable: true, ..
@@ -110,6 +114,7 @@ pub(crate) enum Output {
     Snapshot(NodeId, u64),
     Collections(Vec<CollectionName>),
     Shard(ShardOutput),
+    Planned(Writes),
 }
 
 /// An output, and the log position that it reflects if the database is replicated.

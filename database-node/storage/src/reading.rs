@@ -226,7 +226,7 @@ pub(crate) fn collections(
             names.insert(name.map_err(|error| corrupt("document", error))?);
         }
     }
-    names.retain(|name| !pliantdb_query::is_guard_collection(name));
+    names.retain(|name| !pliantdb_query::is_system_collection(name));
     Ok(names)
 }
 

@@ -70,6 +70,9 @@ enum Command {
     Cancel(decision::OperationArgs),
     /// Open the interactive database shell on a ready node
     Shell(shell::ShellArgs),
+    /// List, retry and cancel the calls of queued endpoints
+    #[command(subcommand)]
+    Tasks(shell::TasksCommand),
     /// Print the nodes' logs
     Logs(logs::LogsArgs),
     /// Collect diagnostics into a directory
@@ -85,7 +88,7 @@ pub(crate) fn main() -> ExitCode {
     let out = Output::new(cli.output);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let result = match runtime {
-        Ok(runtime) => runtime.block_on(run(cli.command, cli.access, out)),
+        Ok(runtime) => runtime.block_on(run(cli.command, cli.access, cli.output)),
         Err(error) => Err(Failure::failed(format!("cannot start: {error}"))),
     };
     match result {
@@ -97,8 +100,8 @@ pub(crate) fn main() -> ExitCode {
     }
 }
 
-async fn run(command: Command, access: AccessArgs, out: Output) -> Result<(), Failure> {
-    let access = access.open().await?;
+async fn run(command: Command, access: AccessArgs, format: Format) -> Result<(), Failure> {
+    let (access, out) = (access.open().await?, Output::new(format));
     match command {
         Command::Status(args) => status::run(&args, &access, out).await,
         Command::Promote(args) => promote::run(&args, &access, out).await,
@@ -112,6 +115,7 @@ async fn run(command: Command, access: AccessArgs, out: Output) -> Result<(), Fa
         Command::Defer(args) => decision::defer(&args, &access, out).await,
         Command::Cancel(args) => cancel::run(&args, &access, out).await,
         Command::Shell(args) => shell::run(&args, &access).await,
+        Command::Tasks(command) => shell::tasks(command, &access, format).await,
         Command::Logs(args) => logs::run(&args, &access, out).await,
         Command::Report(args) => report::run(&args, &access, out).await,
     }

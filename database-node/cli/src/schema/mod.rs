@@ -35,7 +35,10 @@ impl DatabaseArgs {
         result.and(target.close())
     }
 
-    fn with_database(&self, run: impl FnOnce(&TargetDatabase) -> Result<(), Failure>) -> Result<(), Failure> {
+    pub(crate) fn with_database(
+        &self,
+        run: impl FnOnce(&TargetDatabase) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
         self.with_target(|target| run(&target.open_database(self.database.as_str())?))
     }
 }

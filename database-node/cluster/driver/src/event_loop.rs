@@ -224,6 +224,8 @@ impl<L: OrderedStore, T: Transport> EventLoop<L, T> {
         let outputs = self.node.take_outputs(now);
         // Publish before sending any response or message.
         self.lease_states.publish(self.node.take_lease_states(now));
+        self.lease_states
+            .publish_meta_leader(self.node.leader(pliantdb_cluster::META));
         // Likewise, a caller must see its change in the metadata once it has the response.
         let applied = self.node.meta_applied();
         self.meta_view.send_if_modified(|view| {

@@ -111,6 +111,12 @@ impl<L: OrderedStore> Handle<L> {
         self.lease_states.get(group)?.leader()
     }
 
+    /// Returns the meta leader that this node knows, and a local number that changes whenever that knowledge does.
+    #[must_use]
+    pub fn meta_leader(&self) -> Option<(NodeId, u64)> {
+        self.lease_states.meta_leader()
+    }
+
     /// Whether the local replica is known to have reached a log position.
     #[must_use]
     pub fn has_position(&self, group: GroupId, position: LogPosition) -> bool {

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use pliantdb_cluster::NodeId;
 use pliantdb_cluster::node::LeaseState;
 use pliantdb_core::GroupId;
 use pliantdb_core::sync::RwLock;
@@ -13,6 +14,8 @@ pub(crate) struct LeaseStates {
     published: RwLock<HashMap<GroupId, Published>>,
     /// Whether any `is_read` flag is set.
     any_read: AtomicBool,
+    /// The meta group has no lease state. This is its leader, and how often that has changed.
+    meta_leader: RwLock<(Option<NodeId>, u64)>,
 }
 
 struct Published {
@@ -39,6 +42,18 @@ impl LeaseStates {
                 }
             }
         }
+    }
+
+    pub(crate) fn publish_meta_leader(&self, leader: Option<NodeId>) {
+        let (known, changes) = *self.meta_leader.read();
+        if known != leader {
+            *self.meta_leader.write() = (leader, changes + 1);
+        }
+    }
+
+    pub(crate) fn meta_leader(&self) -> Option<(NodeId, u64)> {
+        let (leader, changes) = *self.meta_leader.read();
+        Some((leader?, changes))
     }
 
     pub(crate) fn get(&self, group: GroupId) -> Option<LeaseState> {
@@ -76,5 +91,6 @@ impl LeaseStates {
     pub(crate) fn clear(&self) {
         let mut published = self.published.write();
         published.clear();
+        self.publish_meta_leader(None);
     }
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use super::{Status, ViewState};
+use crate::definition::Queue;
 use crate::error::SchemaError;
 use crate::model::Model;
 use crate::schema::Schema;
@@ -15,6 +16,9 @@ fn parts(model: &Model) -> BTreeMap<String, String> {
         serde_json::to_string(value).unwrap_or_default()
     }
     let (definition, mut parts) = (&model.definition, BTreeMap::new());
+    parts.extend(
+        (definition.queue != Queue::default()).then(|| ("queue".to_owned(), json(&definition.queue))),
+    );
     parts.extend(definition.cors.iter().map(|cors| ("cors".to_owned(), json(cors))));
     parts.extend(
         definition

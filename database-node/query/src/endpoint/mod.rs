@@ -1,5 +1,6 @@
 //! Compiled endpoints.
 
+mod function;
 mod reads;
 mod rules;
 mod steps;
@@ -42,6 +43,7 @@ pub(crate) enum Operation {
     Documents(Node),
     Aggregate(Arc<Query>),
     Write(Vec<Step>),
+    Function,
 }
 
 pub(crate) fn check_limit(limit: Option<usize>, at: &str) -> Result<(), SchemaError> {
@@ -68,6 +70,69 @@ pub(crate) fn refuse_keys<const N: usize>(
     })
 }
 
+/// Returns the operation and the caller's rule of an endpoint without a function.
+fn compile_queries(
+    compiler: &Compiler,
+    at: &str,
+    definition: &definition::Endpoint,
+) -> Result<(Operation, Vec<Condition>), SchemaError> {
+    refuse_keys(
+        at,
+        "an endpoint without a function",
+        [("timeout", definition.timeout.is_some())],
+    )?;
+    let write = &definition.write;
+    let first_written = write.first().and_then(|step| {
+        step.insert
+            .as_ref()
+            .or(step.update.as_ref())
+            .or(step.delete.as_ref())
+    });
+    let missing = || {
+        "set from to the collection to read, write to a list of steps that insert, update or delete, or function to a function's name"
+                .to_owned()
+    };
+    let root = definition
+        .from
+        .as_ref()
+        .or(first_written)
+        .ok_or_else(missing)
+        .at(at)?;
+    let root = compiler.collection(root).at(format_args!(
+        "{at}.{}",
+        if write.is_empty() { "from" } else { "write[0]" }
+    ))?;
+    let context = Context::new(compiler, at, definition, root)?;
+    let is_aggregate = !definition.group_by.is_empty() || !definition.aggregate.is_empty();
+    let (include, select) = (
+        ("include", !definition.include.is_empty()),
+        ("select", !definition.select.is_empty()),
+    );
+    let operation = if !write.is_empty() {
+        refuse_keys(
+            at,
+            "an endpoint that writes",
+            [
+                ("from", definition.from.is_some()),
+                ("where", definition.filter.is_some()),
+                ("sort", !definition.sort.is_empty()),
+                ("limit", definition.limit.is_some()),
+                ("aggregate", is_aggregate),
+                ("cache", definition.cache.is_some()),
+                include,
+                select,
+            ],
+        )?;
+        Operation::Write(steps::compile(&context, write)?)
+    } else if is_aggregate {
+        refuse_keys(at, "an aggregate", [include, select])?;
+        Operation::Aggregate(reads::aggregate(&context, definition)?)
+    } else {
+        Operation::Documents(reads::documents(&context, definition)?)
+    };
+    Ok((operation, context.caller_rule()?))
+}
+
 impl Endpoint {
     pub(crate) fn compile(
         compiler: &Compiler,
@@ -77,10 +142,7 @@ impl Endpoint {
     ) -> Result<Self, SchemaError> {
         let at = format!("endpoints.{name}");
         let definition::Endpoint {
-            parameters,
-            access,
-            write,
-            ..
+            parameters, access, ..
         } = definition;
         ensure(
             !crate::is_reserved(name.as_str()),
@@ -119,53 +181,9 @@ impl Endpoint {
         )?;
         check_limit(definition.limit, &at)?;
 
-        let first_written = write.first().and_then(|step| {
-            step.insert
-                .as_ref()
-                .or(step.update.as_ref())
-                .or(step.delete.as_ref())
-        });
-        let missing = || {
-            "set from to the collection to read, or write to a list of steps that insert, update or delete"
-                .to_owned()
-        };
-        let root = definition
-            .from
-            .as_ref()
-            .or(first_written)
-            .ok_or_else(missing)
-            .at(&at)?;
-        let root = compiler.collection(root).at(format_args!(
-            "{at}.{}",
-            if write.is_empty() { "from" } else { "write[0]" }
-        ))?;
-        let context = Context::new(compiler, &at, definition, root)?;
-        let is_aggregate = !definition.group_by.is_empty() || !definition.aggregate.is_empty();
-        let (include, select) = (
-            ("include", !definition.include.is_empty()),
-            ("select", !definition.select.is_empty()),
-        );
-        let operation = if !write.is_empty() {
-            refuse_keys(
-                &at,
-                "an endpoint that writes",
-                [
-                    ("from", definition.from.is_some()),
-                    ("where", definition.filter.is_some()),
-                    ("sort", !definition.sort.is_empty()),
-                    ("limit", definition.limit.is_some()),
-                    ("aggregate", is_aggregate),
-                    ("cache", definition.cache.is_some()),
-                    include,
-                    select,
-                ],
-            )?;
-            Operation::Write(steps::compile(&context, write)?)
-        } else if is_aggregate {
-            refuse_keys(&at, "an aggregate", [include, select])?;
-            Operation::Aggregate(reads::aggregate(&context, definition)?)
-        } else {
-            Operation::Documents(reads::documents(&context, definition)?)
+        let (operation, caller_rule) = match definition.function {
+            Some(_) => (Operation::Function, function::compile(&at, definition)?),
+            None => compile_queries(compiler, &at, definition)?,
         };
         let route = definition
             .path
@@ -179,7 +197,7 @@ impl Endpoint {
             definition: definition.clone(),
             route,
             operation,
-            caller_rule: context.caller_rule()?,
+            caller_rule,
             long_calls: AtomicU32::new(0),
         })
     }
@@ -202,7 +220,7 @@ impl Endpoint {
 
     #[must_use]
     pub fn is_write(&self) -> bool {
-        matches!(self.operation, Operation::Write(_))
+        matches!(self.operation, Operation::Write(_) | Operation::Function)
     }
 
     /// What a caller would need in order to do the same without the endpoint.
@@ -243,6 +261,7 @@ impl Endpoint {
             Operation::Documents(node) => node.queries(),
             Operation::Aggregate(query) => vec![query],
             Operation::Write(steps) => steps.iter().filter_map(Step::query).collect(),
+            Operation::Function => Vec::new(),
         }
     }
 }

@@ -53,6 +53,10 @@ fn path(database: &DatabaseName, endpoint: &Endpoint) -> (String, Value) {
                 .then(|| ("security".to_owned(), json!([]))),
         );
     }
+    if let Some(Value::Object(responses)) = operation.get_mut("responses").filter(|_| definition.is_queued())
+    {
+        responses.insert("202".to_owned(), json!({"description": "With `Prefer: respond-async`: the call is queued. `Location` is the URL of its task."}));
+    }
     let path = definition
         .path
         .clone()

@@ -3,7 +3,9 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use pliantdb_core::access::{KeyHash, KeyOwner, Need, Permission, Permissions, administrator, needed};
+use pliantdb_core::access::{
+    KeyHash, KeyOwner, Need, Permission, Permissions, Resource, administrator, needed,
+};
 use pliantdb_core::protocol::{Secret, ServerRequest, WhoAmI};
 use pliantdb_core::sync::RwLock;
 use pliantdb_core::{ApiKeyName, Error, UserName};
@@ -33,6 +35,8 @@ pub(super) enum VerifiedCredential {
     Anonymous,
     /// The token file's token, with its generation.
     Token(u64),
+    /// The same, from a stateless server or worker.
+    Peer(u64),
     /// A password, stored as its hash, or a session that was created with it.
     User {
         user: UserName,
@@ -52,6 +56,15 @@ pub(super) enum VerifiedCredential {
 struct CachedPermissions {
     version: u64,
     permissions: Result<Arc<Permissions>, Error>,
+}
+
+/// A stored task names the caller that it runs as, so no client may write one, or read another's.
+fn is_reserved(need: &Need<'_>) -> bool {
+    matches!(need, Need::Action(_, Resource::Collection(_, collection)) if pliantdb_query::is_queue_collection(collection))
+}
+
+fn allows(permissions: &Permissions, need: &Need<'_>) -> bool {
+    permissions.allow(need) && !is_reserved(need)
 }
 
 impl Caller {
@@ -78,7 +91,10 @@ impl Caller {
     /// or no longer valid.
     pub(crate) fn check(&self, command: &ServerRequest) -> Result<(), Error> {
         let permissions = self.permissions()?;
-        match needed(command).into_iter().find(|need| !permissions.allow(need)) {
+        match needed(command)
+            .into_iter()
+            .find(|need| !allows(&permissions, need))
+        {
             None => Ok(()),
             Some(missing) => Err(self.deny(&missing)),
         }
@@ -86,7 +102,7 @@ impl Caller {
 
     /// Like [`Caller::check`], for a single permission.
     pub(crate) fn check_need(&self, need: &Need<'_>) -> Result<(), Error> {
-        if self.permissions()?.allow(need) {
+        if allows(&*self.permissions()?, need) {
             Ok(())
         } else {
             Err(self.deny(need))
@@ -96,7 +112,7 @@ impl Caller {
     /// Like [`Caller::check_need`], but for filtering: a missing permission is not audited.
     pub(crate) fn may(&self, need: &Need<'_>) -> bool {
         self.permissions()
-            .is_ok_and(|permissions| permissions.allow(need))
+            .is_ok_and(|permissions| allows(&permissions, need))
     }
 
     /// Identifies the caller across sessions and nodes. Unlike [`Caller::name`], it never collides between kinds of
@@ -104,7 +120,7 @@ impl Caller {
     pub(crate) fn principal(&self) -> String {
         match &self.0.credential {
             VerifiedCredential::Open | VerifiedCredential::Anonymous => "anonymous".to_owned(),
-            VerifiedCredential::Token(_) => "token".to_owned(),
+            VerifiedCredential::Token(_) | VerifiedCredential::Peer(_) => "token".to_owned(),
             VerifiedCredential::User { user, .. } => format!("user:{user}"),
             VerifiedCredential::ApiKey { name, .. } => format!("key:{name}"),
             VerifiedCredential::Jwt { claims } => format!("jwt:{}", claims.sub),
@@ -112,7 +128,7 @@ impl Caller {
     }
 
     /// Checks that the credentials are still valid.
-    pub(super) fn check_authenticated(&self) -> Result<(), Error> {
+    pub(crate) fn check_authenticated(&self) -> Result<(), Error> {
         self.permissions().map(drop)
     }
 
@@ -154,6 +170,9 @@ impl Caller {
         });
         let who = &self.0.name;
         match self.0.credential {
+            _ if is_reserved(missing) => Error::Denied(format!(
+                "{permission} is not possible, because the collection is reserved for the task queue; use another"
+            )),
             VerifiedCredential::Anonymous => Error::Unauthenticated(format!(
                 "the permission {permission:?} is required, and anonymous callers do not have it: provide \
                  credentials"
@@ -162,6 +181,10 @@ impl Caller {
                 "{who} lacks the permission {permission:?}: none of their roles grants it"
             )),
         }
+    }
+
+    pub(super) fn credential(&self) -> &VerifiedCredential {
+        &self.0.credential
     }
 
     /// The display name, for logs.
@@ -188,6 +211,7 @@ impl Caller {
             VerifiedCredential::Open
             | VerifiedCredential::Anonymous
             | VerifiedCredential::Token(_)
+            | VerifiedCredential::Peer(_)
             | VerifiedCredential::Jwt { .. } => None,
         }
     }
@@ -216,7 +240,9 @@ impl Caller {
         let mut claims = serde_json::Map::new();
         let (id, roles) = match &self.0.credential {
             VerifiedCredential::Anonymous => (None, Vec::new()),
-            VerifiedCredential::Open | VerifiedCredential::Token(_) => (None, vec![administrator()]),
+            VerifiedCredential::Open | VerifiedCredential::Token(_) | VerifiedCredential::Peer(_) => {
+                (None, vec![administrator()])
+            }
             VerifiedCredential::User { user, .. } => of_user(user),
             VerifiedCredential::ApiKey { name, .. } => match accounts.key(name).map(|key| &key.owner) {
                 Some(KeyOwner::User(user)) => of_user(user),
@@ -253,7 +279,7 @@ impl Caller {
                 session: Some(session),
                 ..
             } => {
-                self.0.access.end_session(session).await;
+                self.0.access.end_session(session.hash()).await;
                 Ok(())
             }
             _ => Err(Error::invalid(

@@ -37,6 +37,19 @@ pub(super) struct Claims {
 }
 
 impl Claims {
+    pub(super) fn without_expiry(
+        sub: String,
+        roles: &[RoleName],
+        others: serde_json::Map<String, serde_json::Value>,
+    ) -> Self {
+        Self {
+            sub,
+            exp: f64::INFINITY,
+            roles: roles.iter().map(ToString::to_string).collect(),
+            others,
+        }
+    }
+
     /// Ignores names that are not valid role names, which may be meant for other services.
     pub(super) fn roles(&self) -> Vec<RoleName> {
         self.roles.iter().filter_map(|role| role.parse().ok()).collect()

@@ -1,9 +1,11 @@
 //! Authentication and authorization for every protocol.
 
 mod caller;
+mod delegation;
 mod jwks;
 mod jwt;
 mod passwords;
+mod sharing;
 mod throttle;
 
 use std::net::SocketAddr;
@@ -18,7 +20,7 @@ use pliantdb_storage::SharedAccounts;
 use crate::audit::{Audit, AuditError, Entry, Outcome};
 use crate::config::Settings;
 use crate::databases::Databases;
-use crate::login_sessions::{self, Session, Sessions};
+use crate::login_sessions::{self, Sessions};
 use crate::metrics::Metrics;
 use crate::secrets;
 use crate::token::{TokenError, TokenFile};
@@ -209,9 +211,7 @@ impl Access {
         };
         let (user, hash) = self.verify_password(user, password, peer).await?;
         let (session, token) = self.0.sessions.create(user.clone(), hash.clone())?;
-        if let Some(node) = self.databases()?.cluster_node() {
-            node.share_session(session.hash(), session.shared());
-        }
+        self.store_session(session.hash(), session.shared()).await?;
         let credential = VerifiedCredential::User {
             user: user.clone(),
             password: hash,
@@ -280,16 +280,16 @@ impl Access {
             sessions, throttle, ..
         } = self.0.as_ref();
         let hash = secrets::hash(token.expose().as_bytes());
-        let databases = self.databases().ok();
-        let remote = databases.and_then(Databases::cluster_node).filter(|_| {
-            token.expose().starts_with(login_sessions::PREFIX)
-                && sessions.find(token).is_none()
-                && !sessions.was_ended(hash)
-        });
+        let is_shared = matches!(
+            self.databases(),
+            Ok(Databases::Clustered(_) | Databases::Remote(_))
+        ) && token.expose().starts_with(login_sessions::PREFIX)
+            && sessions.find(token).is_none()
+            && !sessions.was_ended(hash);
         let mut lookup_attempt = None;
-        if let Some(node) = remote {
+        if is_shared {
             let (attempt, _permit) = throttle.session_lookup(hash, peer.ip()).await?;
-            if let Some(found) = node.session(hash).await {
+            if let Some(found) = Box::pin(self.find_shared_session(hash)).await {
                 sessions.adopt(hash, found);
             }
             lookup_attempt = Some(attempt);
@@ -444,16 +444,6 @@ impl Access {
             .map_or(0, |backend| backend.accounts.version())
     }
 
-    /// Ends a session on all reachable nodes.
-    async fn end_session(&self, session: &Session) {
-        self.0.sessions.end(session);
-        if let Ok(databases) = self.databases()
-            && let Some(node) = databases.cluster_node()
-        {
-            node.end_session(session.hash()).await;
-        }
-    }
-
     /// Checks that a credential has not expired or been rotated.
     fn check_validity(&self, credential: &VerifiedCredential) -> Result<(), Error> {
         let (is_valid, reason) = match credential {
@@ -462,6 +452,13 @@ impl Access {
                     .token
                     .as_ref()
                     .is_some_and(|token| token.generation() == *generation),
+                "the token has been rotated",
+            ),
+            VerifiedCredential::Peer(generation) => (
+                self.0
+                    .token
+                    .as_ref()
+                    .is_some_and(|token| token.is_recent(*generation)),
                 "the token has been rotated",
             ),
             VerifiedCredential::User {
@@ -511,7 +508,7 @@ impl Access {
                     Ok(permissions)
                 }
             }
-            VerifiedCredential::Token(_) => Ok(Permissions::everything()),
+            VerifiedCredential::Token(_) | VerifiedCredential::Peer(_) => Ok(Permissions::everything()),
             VerifiedCredential::User { user, password, .. } => match accounts.user(user) {
                 Some(current) if current.password.as_ref() != Some(password) => {
                     unauthenticated("the user's password was changed: log in again")

@@ -9,7 +9,7 @@ use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::config::{BootstrapMode, Inputs, Settings};
-use crate::{Builder, Server, logging};
+use crate::{Builder, Role, Server, StorageNodes, logging};
 
 /// How long aborted tasks get to release the storage. Must be less than the operator's allowance for closing it.
 const RUNTIME_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -48,8 +48,64 @@ pub(crate) struct ServeArgs {
     )]
     dual_stack: Option<bool>,
 
+    /// What this process does [default: all]
+    #[arg(long, env = "PLIANT_ROLE", value_name = "ROLE")]
+    role: Option<RoleName>,
+
+    /// For a server or worker: the admin listeners of storage nodes, such as http://127.0.0.1:6483
+    #[arg(long, env = "PLIANT_STORAGE", value_name = "URL,…", value_delimiter = ',')]
+    storage: Vec<String>,
+
+    /// For a server or worker: a PEM file with the CA certificates that verify --storage [default: the system's trust store]
+    #[arg(long, env = "PLIANT_STORAGE_CA_FILE", value_name = "FILE")]
+    storage_ca_file: Option<PathBuf>,
+
+    /// How many tasks this process runs at once [default: one per 256Mi of memory, or per 128Mi for a worker, up to 32]
+    #[arg(long, env = "PLIANT_WORKER_CONCURRENCY", value_name = "NUMBER", value_parser = clap::value_parser!(u16).range(1..=1024))]
+    worker_concurrency: Option<u16>,
+
     #[command(flatten)]
     inputs: Inputs,
+}
+
+#[derive(Debug, Clone, Copy, clap::ValueEnum)]
+enum RoleName {
+    /// Stores data, serves clients and runs tasks
+    All,
+    /// Like all, but runs no tasks
+    Storage,
+    /// Serves clients, and keeps no data
+    Server,
+    /// Runs tasks, and keeps no data
+    Worker,
+}
+
+impl ServeArgs {
+    fn role(&self) -> Result<Role, Failure> {
+        let nodes = StorageNodes {
+            addresses: self.storage.clone(),
+            ca_file: self.storage_ca_file.clone(),
+        };
+        match self.role {
+            Some(RoleName::Server) => Ok(Role::Server(nodes)),
+            Some(RoleName::Worker) => Ok(Role::Worker(nodes)),
+            // Otherwise clients would write to a new, empty database.
+            _ if !self.storage.is_empty() => Err(Failure::usage(
+                "--storage (PLIANT_STORAGE) is set, but this role keeps its own data; add --role server or --role worker, or remove it",
+            )),
+            Some(RoleName::Storage) => Ok(Role::Storage),
+            Some(RoleName::All) | None => Ok(Role::All),
+        }
+    }
+
+    fn load(&self) -> Result<(Settings, Role), Failure> {
+        let (settings, role) = (
+            Settings::load(self.inputs.clone(), self.config.as_deref()).map_err(Failure::usage)?,
+            self.role()?,
+        );
+        role.check(&settings).map_err(Failure::usage)?;
+        Ok((settings, role))
+    }
 }
 
 /// Validates the settings and the schemas and APIs that `configure` adds.
@@ -58,7 +114,7 @@ pub(crate) fn check(
     configure: impl FnOnce(Builder) -> Builder,
     out: Output,
 ) -> Result<(), Failure> {
-    let settings = Settings::load(args.inputs, args.config.as_deref()).map_err(Failure::usage)?;
+    let (settings, _) = args.load()?;
     // `configure` may need a runtime, as it does in `serve`.
     let runtime = tokio::runtime::Runtime::new().context("cannot start the runtime")?;
     let checked = {
@@ -73,7 +129,7 @@ pub(crate) fn check(
 
 /// Runs the server until SIGTERM or SIGINT.
 pub(crate) fn serve(args: ServeArgs, configure: impl FnOnce(Builder) -> Builder) -> Result<(), Failure> {
-    let settings = Settings::load(args.inputs, args.config.as_deref()).map_err(Failure::usage)?;
+    let (settings, role) = args.load()?;
     let (format, level) = (settings.log_format, settings.log_level);
     // Traces are exported until this guard is dropped.
     let traces = match &settings.otlp_endpoint {
@@ -89,16 +145,21 @@ pub(crate) fn serve(args: ServeArgs, configure: impl FnOnce(Builder) -> Builder)
         .max_blocking_threads(64)
         .build()
         .context("cannot start the runtime")?;
-    let may_wait = settings
-        .clustering
-        .as_ref()
-        .is_some_and(|clustering| clustering.forming != BootstrapMode::Found);
+    let may_wait = role.storage_nodes().is_some()
+        || settings
+            .clustering
+            .as_ref()
+            .is_some_and(|clustering| clustering.forming != BootstrapMode::Found);
     let server = {
         // `configure` may need the runtime or may block, so it runs outside any task.
         let _entered = runtime.enter();
-        let builder = Server::builder(settings)
+        let mut builder = Server::builder(settings)
+            .role(role)
             .dual_stack(args.dual_stack.unwrap_or_default())
             .transfer_on_shutdown(args.transfer_on_shutdown.unwrap_or_default());
+        if let Some(tasks) = args.worker_concurrency {
+            builder = builder.worker_concurrency(tasks.into());
+        }
         configure(builder.max_apply_version(args.max_apply_version.unwrap_or(u16::MAX)))
     };
     let result = runtime.block_on(run(server, may_wait));

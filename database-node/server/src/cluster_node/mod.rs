@@ -7,13 +7,14 @@
 //! - `pubsub`: delivers messages to subscribers on every node; `sessions`: shares logins between nodes
 //! - `maintenance`: background work on views and expiry; `backup`, `backup_source`: backups
 //! - `readiness`: tracks whether the local replicas have caught up since startup
-//! - `shard_leaders`: the shard map for clients
+//! - `shard_leaders`: the shard map for clients; `queue`: the route to the task queue's broker
 
 mod backup;
 mod backup_source;
 mod maintenance;
 mod metadata;
 mod pubsub;
+mod queue;
 mod readiness;
 mod replicas;
 mod rpc_handler;
@@ -42,6 +43,7 @@ use tokio_util::sync::CancellationToken;
 use crate::cluster::{Cluster, FINGERPRINT, HTTP, QUIC};
 use crate::executor::Executor;
 use crate::login_sessions::Sessions;
+use crate::queue::Broker;
 use crate::router::{Catalog, Router, SnapshotRegistry};
 use crate::schemas::Schemas;
 use crate::work::{Output, RequestOptions, Served, Work};
@@ -53,6 +55,7 @@ pub(crate) use replicas::ReplicaContext;
 pub(crate) struct ClusterNode {
     pub(crate) router: Arc<Router>,
     pub(crate) cluster: Arc<Cluster>,
+    pub(crate) broker: Arc<Broker>,
     schemas: Arc<Schemas>,
     pub(crate) accounts: Arc<SharedAccounts>,
     sessions: Arc<Sessions>,
@@ -81,6 +84,7 @@ impl ClusterNode {
         let member = cluster.member();
         let (node, meta) = member.joined().await?;
         cluster.warn_if_unencrypted(&meta);
+        let broker = Arc::clone(&executor.broker);
         let router = Router::new(
             node,
             Arc::clone(&cluster),
@@ -91,6 +95,7 @@ impl ClusterNode {
         let clustered = Arc::new(Self {
             router: Arc::new(router),
             cluster,
+            broker,
             schemas: Arc::clone(&context.schemas),
             accounts: Arc::new(SharedAccounts::new(meta.accounts().clone())),
             sessions,

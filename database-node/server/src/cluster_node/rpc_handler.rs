@@ -70,6 +70,8 @@ impl ClusterNode {
             OpenBackupSnapshot { group } => self.open_backup_snapshot(group).await?,
             ReadBackupChunk { number, after } => self.read_backup_chunk(number, after).await?,
             CloseBackupSnapshot { number } => self.backup_snapshots.remove(number).is_some(),
+            Queue { request } => self.serve_queue(request).await?,
+            AwaitTask { request } => self.serve_queue(request).await?,
             LastMetaIndex {} => self.last_meta_index().await,
             AwaitMeta { index } => {
                 // The sender polls again after a timeout.

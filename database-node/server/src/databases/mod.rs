@@ -1,9 +1,15 @@
-//! One interface to the served databases: those of a `standalone` storage, or those of a cluster.
+//! One interface to the served databases: those of a `standalone` storage, those of a cluster, or `remote` ones, which a
+//! stateless process reaches through the `storage_api`.
 
+mod remote;
 mod standalone;
+pub(crate) mod storage_api;
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
+
+use pliantdb_client::AsyncRemoteSnapshot;
 use pliantdb_cluster::meta::Layout;
 use pliantdb_core::access::AccountsChange;
 use pliantdb_core::protocol::{BackupSummary, DatabaseHandle, SchemaOffer};
@@ -11,14 +17,19 @@ use pliantdb_core::{
     CollectionName, Connection, Consistency, DatabaseName, Document, DocumentId, Error, Inbox, Position,
     Request, RequestId, Response, TakeSnapshot, TopicPattern,
 };
+use pliantdb_query::{Call, Writes};
 use pliantdb_storage::{AsyncDatabaseSnapshot, Found, SharedAccounts, StorageError};
 
+pub(crate) use remote::Remote;
 pub(crate) use standalone::Standalone;
+pub(crate) use storage_api::STORAGE_API;
+use storage_api::{StorageRequest, StorageResponse};
 
 use crate::cluster_node::ClusterNode;
 use crate::executor::{MAX_PAGE_BYTES, read_snapshot, too_large};
 
 use crate::patch::Patch;
+use crate::queue::{Broker, QueueRequest, QueueResponse};
 use crate::router::{self, ClusterSnapshot, RemoteSnapshot};
 use crate::work::{DeclaredWork, Output, RequestOptions, Served, Work};
 
@@ -27,6 +38,7 @@ use crate::work::{DeclaredWork, Output, RequestOptions, Served, Work};
 pub(crate) enum Databases {
     Standalone(Arc<Standalone>),
     Clustered(Arc<ClusterNode>),
+    Remote(Arc<Remote>),
 }
 
 impl Databases {
@@ -35,6 +47,10 @@ impl Databases {
         match self {
             Self::Standalone(standalone) => standalone.names().await,
             Self::Clustered(cluster) => cluster.names(),
+            Self::Remote(remote) => match remote.call(StorageRequest::Names).await? {
+                StorageResponse::Names(names) => Ok(names),
+                _ => Err(Error::unexpected_response()),
+            },
         }
     }
 
@@ -43,6 +59,7 @@ impl Databases {
         match self {
             Self::Standalone(standalone) => standalone.executor.schemas.check(schema),
             Self::Clustered(cluster) => cluster.check(schema),
+            Self::Remote(remote) => remote.schemas.check(schema),
         }
     }
 
@@ -54,6 +71,10 @@ impl Databases {
         match self {
             Self::Standalone(standalone) => standalone.create(name, layout).await,
             Self::Clustered(cluster) => cluster.create(name, layout).await,
+            Self::Remote(remote) => remote
+                .call(StorageRequest::Create(name.clone(), layout))
+                .await
+                .map(drop),
         }
     }
 
@@ -71,6 +92,12 @@ impl Databases {
         database.number = Some(match self {
             Self::Standalone(standalone) => standalone.find(&database)?.number(),
             Self::Clustered(cluster) => cluster.find(&database).await?.entry.id.get(),
+            Self::Remote(remote) => match remote.call(StorageRequest::Find(database.name.clone())).await? {
+                StorageResponse::Handle(DatabaseHandle {
+                    number: Some(number), ..
+                }) => number,
+                _ => return Err(Error::unexpected_response()),
+            },
         });
         if let Some(schema) = schema {
             self.execute(&database, Work::Define(schema), RequestOptions::default())
@@ -84,6 +111,7 @@ impl Databases {
         match self {
             Self::Standalone(standalone) => standalone.delete(name).await,
             Self::Clustered(cluster) => cluster.delete(name).await,
+            Self::Remote(remote) => remote.call(StorageRequest::Delete(name)).await.map(drop),
         }
     }
 
@@ -97,7 +125,7 @@ impl Databases {
         }
     }
 
-    async fn execute(
+    pub(crate) async fn execute(
         &self,
         database: &DatabaseHandle,
         work: Work,
@@ -112,6 +140,7 @@ impl Databases {
                 None,
             )),
             Self::Clustered(cluster) => cluster.execute(database, work, options).await,
+            Self::Remote(remote) => Box::pin(remote.execute(database, work, options)).await,
         }
     }
 
@@ -129,12 +158,80 @@ impl Databases {
         Ok((output.into_response()?, position))
     }
 
+    /// The apply version that every node supports.
+    pub(crate) fn apply_version(&self) -> Result<u16, Error> {
+        Ok(match self {
+            Self::Standalone(_) => pliantdb_core::APPLY_VERSION,
+            Self::Clustered(node) => node.router.catalog()?.meta.apply_version(),
+            Self::Remote(remote) => remote.apply_version(),
+        })
+    }
+
     /// Whether every node supports declared schemas.
     pub(crate) fn supports_declared(&self) -> Result<bool, Error> {
         const APPLY_VERSION: u16 = 4;
-        self.cluster_node().map_or(Ok(true), |node| {
-            Ok(node.router.catalog()?.meta.apply_version() >= APPLY_VERSION)
+        Ok(self.apply_version()? >= APPLY_VERSION)
+    }
+
+    /// Fails unless every node supports the task queue.
+    pub(crate) fn check_queue(&self) -> Result<(), Error> {
+        if self.apply_version()? < pliantdb_queue::APPLY_VERSION {
+            return Err(Error::invalid(
+                "tasks and functions need apply version 5; upgrade all nodes, and unset PLIANT_MAX_APPLY_VERSION",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Calls the task queue's broker, wherever it is. Boxed, because the broker calls back into this type.
+    pub(crate) fn queue(&self, request: QueueRequest) -> BoxFuture<'_, Result<QueueResponse, Error>> {
+        Box::pin(async move {
+            self.check_queue()?;
+            match self {
+                Self::Standalone(standalone) => standalone.executor.broker.serve(self, request).await,
+                Self::Clustered(cluster) => cluster.queue(request).await,
+                Self::Remote(remote) => match remote.call(StorageRequest::Queue(request)).await? {
+                    StorageResponse::Queue(response) => Ok(response),
+                    _ => Err(Error::unexpected_response()),
+                },
+            }
         })
+    }
+
+    /// The broker that this node runs when its turn comes. A stateless process has none.
+    pub(crate) fn broker(&self) -> Option<&Arc<Broker>> {
+        match self {
+            Self::Standalone(standalone) => Some(&standalone.executor.broker),
+            Self::Clustered(cluster) => Some(&cluster.broker),
+            Self::Remote(_) => None,
+        }
+    }
+
+    /// The term in which this node is the broker, if it is.
+    pub(crate) fn broker_term(&self) -> Option<u64> {
+        match self {
+            Self::Standalone(_) => Some(0),
+            Self::Clustered(node) => {
+                let (leader, term) = node.meta_leader()?;
+                (leader == node.router.node && self.check_queue().is_ok()).then_some(term)
+            }
+            Self::Remote(_) => None,
+        }
+    }
+
+    /// Computes the transaction of a call that writes.
+    pub(crate) async fn plan(&self, database: &DatabaseHandle, call: Call) -> Result<Writes, Error> {
+        match self
+            .execute(
+                database,
+                Work::Declared(DeclaredWork::Plan(call)),
+                RequestOptions::default(),
+            )
+            .await?
+        {
+            (Output::Planned(writes), _) => Ok(writes),
+            _ => Err(Error::unexpected_response()),
+        }
     }
 
     pub(crate) async fn declared(
@@ -153,6 +250,10 @@ impl Databases {
         match self {
             Self::Standalone(_) => Ok(1),
             Self::Clustered(node) => Ok(node.find(database).await?.groups().count()),
+            Self::Remote(remote) => match remote.call(StorageRequest::ShardCount(database.clone())).await? {
+                StorageResponse::Count(count) => Ok(count),
+                _ => Err(Error::unexpected_response()),
+            },
         }
     }
 
@@ -213,6 +314,15 @@ impl Databases {
                     .look_up(&map, (collection, id), max_bytes, consistency)
                     .await?)
             }
+            Self::Remote(remote) => {
+                let work = Work::Request(Request::Get {
+                    collection,
+                    ids: vec![id],
+                });
+                let (output, position) =
+                    Box::pin(remote.execute(database, work, RequestOptions::read(consistency))).await?;
+                Ok((Found::within(output.into_documents()?.pop(), max_bytes), position))
+            }
         }
     }
 
@@ -258,6 +368,7 @@ impl Databases {
                 Ok(subscription.into_inbox())
             }
             Self::Clustered(cluster) => cluster.subscribe(database, patterns).await,
+            Self::Remote(remote) => Box::pin(remote.subscribe(database, patterns)).await,
         }
     }
 
@@ -273,6 +384,9 @@ impl Databases {
                 .await
                 .map(HeldSnapshot::Local),
             Self::Clustered(cluster) => Box::pin(cluster.snapshot(database, consistency)).await,
+            Self::Remote(remote) => Box::pin(remote.snapshot(database, consistency))
+                .await
+                .map(HeldSnapshot::OfStorageNode),
         }
     }
 
@@ -281,6 +395,7 @@ impl Databases {
         match self {
             Self::Standalone(standalone) => standalone.change_accounts(change).await,
             Self::Clustered(cluster) => cluster.change_accounts(change).await,
+            Self::Remote(remote) => remote.change_accounts(change).await,
         }
     }
 
@@ -289,6 +404,10 @@ impl Databases {
         match self {
             Self::Standalone(standalone) => standalone.back_up(to).await,
             Self::Clustered(cluster) => cluster.back_up(to).await,
+            Self::Remote(remote) => match remote.call(StorageRequest::BackUp(to)).await? {
+                StorageResponse::Backup(summary) => Ok(summary),
+                _ => Err(Error::unexpected_response()),
+            },
         }
     }
 
@@ -297,13 +416,14 @@ impl Databases {
         match self {
             Self::Standalone(standalone) => standalone.storage().accounts(),
             Self::Clustered(cluster) => Arc::clone(&cluster.accounts),
+            Self::Remote(remote) => Arc::clone(&remote.accounts),
         }
     }
 
-    /// `None` on a standalone node.
+    /// `None` unless this process is a cluster member.
     pub(crate) fn cluster_node(&self) -> Option<&Arc<ClusterNode>> {
         match self {
-            Self::Standalone(_) => None,
+            Self::Standalone(_) | Self::Remote(_) => None,
             Self::Clustered(node) => Some(node),
         }
     }
@@ -313,6 +433,7 @@ impl Databases {
         match self {
             Self::Standalone(standalone) => standalone.storage().now_ms(),
             Self::Clustered(_) => router::now_ms(),
+            Self::Remote(remote) => remote.now_ms(),
         }
     }
 
@@ -321,6 +442,7 @@ impl Databases {
         match self {
             Self::Standalone(standalone) => standalone.storage().writable(),
             Self::Clustered(cluster) => cluster.writable(),
+            Self::Remote(_) => Ok(()),
         }
     }
 
@@ -339,6 +461,7 @@ impl Databases {
                 }
             }
             Self::Clustered(cluster) => cluster.close().await,
+            Self::Remote(_) => {}
         }
     }
 }
@@ -350,6 +473,8 @@ pub(crate) enum HeldSnapshot {
     /// Held by another node.
     Remote(Arc<RemoteSnapshot>),
     Sharded(Arc<ClusterSnapshot>),
+    /// Held for a stateless server.
+    OfStorageNode(AsyncRemoteSnapshot),
 }
 
 impl HeldSnapshot {
@@ -358,6 +483,7 @@ impl HeldSnapshot {
             Self::Local(snapshot) => read_snapshot(snapshot, request).await,
             Self::Remote(remote) => remote.read(request).await,
             Self::Sharded(snapshot) => Ok(Box::pin(snapshot.read(request)).await?),
+            Self::OfStorageNode(snapshot) => Box::pin(snapshot.execute(request)).await,
         }
     }
 }

@@ -7,12 +7,15 @@ use pliantdb_core::access::{Action, Need, Resource};
 use pliantdb_core::protocol::DatabaseHandle;
 use pliantdb_core::sync::RwLock;
 use pliantdb_core::{Body, Consistency, DatabaseName, Error, Response};
-use pliantdb_query::Schema;
 use pliantdb_query::admin::{Command, Stored};
+use pliantdb_query::{Definition, Schema};
 
 use super::Dispatcher;
 use crate::access::Caller;
 use crate::work::DeclaredWork;
+
+/// An endpoint or a function can expose or change any document, and reports quote documents.
+pub(super) const ALL_ACTIONS: &[Action] = &[Action::Define, Action::Read, Action::Write, Action::Delete];
 
 /// A copy may be outdated. A call names the generation that it was checked against, and fails where the data has another.
 #[derive(Default)]
@@ -102,15 +105,13 @@ impl Dispatcher {
         database: &DatabaseHandle,
         command: &Command,
     ) -> Result<Result<Body, Body>, Error> {
-        // An endpoint can expose or change any document, and reports quote documents.
-        const ALL: &[Action] = &[Action::Define, Action::Read, Action::Write, Action::Delete];
         let (actions, audited): (&[Action], _) = match command {
             Command::Get => (&[], None),
             Command::Status => (&[Action::Read], None),
-            Command::Apply { dry_run, .. } => (ALL, (!dry_run).then_some("apply schema")),
-            Command::Confirm => (ALL, Some("confirm migration")),
-            Command::Rollback => (ALL, Some("roll back migration")),
-            Command::Convert { .. } => (ALL, Some("permit conversion")),
+            Command::Apply { dry_run, .. } => (ALL_ACTIONS, (!dry_run).then_some("apply schema")),
+            Command::Confirm => (ALL_ACTIONS, Some("confirm migration")),
+            Command::Rollback => (ALL_ACTIONS, Some("roll back migration")),
+            Command::Convert { .. } => (ALL_ACTIONS, Some("permit conversion")),
         };
         actions.iter().try_for_each(|action| {
             caller.check_need(&Need::Action(*action, Resource::Database(&database.name)))
@@ -123,6 +124,12 @@ impl Dispatcher {
                     "declared schemas need apply version 4; upgrade all nodes, and unset PLIANT_MAX_APPLY_VERSION",
                 )),
             };
+        }
+        if let Command::Apply { source, .. } = command
+            && let Err(error) = self.databases.check_queue()
+            && Definition::parse(source).is_ok_and(|definition| definition.uses_queue())
+        {
+            return Err(error);
         }
         let _invalidation = audited.map(|_| self.responses.invalidate_after(&database.name, || None));
         let is_repeatable = !matches!(command, Command::Confirm | Command::Rollback);

@@ -1,5 +1,6 @@
 //! Authorizes and executes the calls of declared endpoints, for every protocol.
 
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use pliantdb_core::access::{Action, Need, Resource, administrator};
@@ -7,8 +8,11 @@ use pliantdb_core::protocol::{DatabaseHandle, Reply};
 use pliantdb_core::{ApiName, Body, Consistency, DatabaseName, Error, Position, Rejection, Response};
 use pliantdb_query::{Call, Endpoint, Parameters, Schema, User, Violations};
 
+use pliantdb_queue::{State, Task};
+
 use super::{Dispatcher, Outcome};
 use crate::access::Caller;
+use crate::idempotency::IdempotencyKey;
 use crate::response_cache::{CacheReport, Cacheable, Fetched};
 use crate::work::DeclaredWork;
 
@@ -26,6 +30,28 @@ pub(crate) struct EndpointRequest {
     /// Whether the caller refuses a cached response. A consistency other than the default does too.
     pub(crate) bypasses_cache: bool,
     pub(crate) consistency: Consistency,
+    /// How long the caller of a queued endpoint waits, if it prefers an asynchronous response.
+    pub(crate) wait: Option<Duration>,
+    pub(crate) key: Option<IdempotencyKey>,
+    /// A worker runs a queued endpoint itself, because it could otherwise wait for its own capacity.
+    pub(crate) is_on_worker: bool,
+}
+
+impl EndpointRequest {
+    /// A request that sees every acknowledged write.
+    pub(crate) fn new(database: DatabaseHandle, path: Vec<String>, parameters: Parameters) -> Self {
+        Self {
+            database,
+            path,
+            parameters,
+            is_read_only: false,
+            bypasses_cache: true,
+            consistency: Consistency::default(),
+            wait: None,
+            key: None,
+            is_on_worker: false,
+        }
+    }
 }
 
 pub(crate) struct Called {
@@ -35,7 +61,7 @@ pub(crate) struct Called {
     pub(crate) cache: Option<CacheReport>,
 }
 
-/// Why a call was not executed.
+/// Why a call has no result.
 pub(crate) enum NotCalled {
     Unknown,
     Parameters(Violations),
@@ -43,7 +69,40 @@ pub(crate) enum NotCalled {
     Writes,
     /// The caller must wait this long.
     RateLimited(Duration),
+    /// The request has an idempotency key, but the endpoint is not queued.
+    UnsupportedKey,
+    /// The call's task has not finished, or has not succeeded.
+    Task(Box<Task>),
     Failed(Error),
+}
+
+impl NotCalled {
+    /// The error for a caller that does not use HTTP.
+    pub(super) fn into_error(self, name: &ApiName) -> Error {
+        match self {
+            Self::Unknown => Error::UnknownApi(name.clone()),
+            Self::Parameters(violations) => {
+                Error::Invalid(format!("the parameters of {name} are invalid:{violations}"))
+            }
+            Self::Writes => {
+                Error::Invalid(format!("the endpoint {name} writes, but this call may only read"))
+            }
+            Self::RateLimited(wait) => Error::Invalid(rate_limited(wait)),
+            Self::UnsupportedKey => Error::unexpected_response(),
+            Self::Task(task) => match (task.state, task.error) {
+                (State::Failed, Some(error)) | (State::Dead, Some(error @ Error::Api { .. })) => error,
+                (State::Queued | State::Running, _) => Error::UnknownOutcome(format!(
+                    "the task {} has not finished yet; see pliant-node tasks list",
+                    task.id
+                )),
+                (state, _) => Error::Api {
+                    api: name.clone(),
+                    reason: format!("its task {} is {state}; see pliant-node tasks list", task.id),
+                },
+            },
+            Self::Failed(error) => error,
+        }
+    }
 }
 
 impl From<Error> for NotCalled {
@@ -71,14 +130,19 @@ impl Dispatcher {
         let (mut schema, mut is_counted) = (self.cached_schema(&database.name), false);
         for attempt in 0..MAX_ATTEMPTS {
             match self.check_call(caller, request, schema.as_deref(), &mut is_counted) {
-                Ok((schema, endpoint, call)) => match self.run_call(request, schema, endpoint, call).await {
-                    Ok(called) => return Ok(called),
+                Ok((schema, endpoint, call)) => match self
+                    .run_call(caller, request, (schema, endpoint), call)
+                    .await
+                {
                     // A shard can apply a schema change a moment after another.
-                    Err(Error::Rejected(Rejection::SchemaMoved { .. })) if attempt > 0 => {
+                    Err(NotCalled::Failed(Error::Rejected(Rejection::SchemaMoved { .. }))) if attempt > 0 => {
                         tokio::time::sleep(BACKOFF).await;
                     }
-                    Err(Error::Rejected(Rejection::SchemaMoved { .. })) => {}
-                    Err(error) => return Err(conceal(caller, &database.name, error).into()),
+                    Err(NotCalled::Failed(Error::Rejected(Rejection::SchemaMoved { .. }))) => {}
+                    Err(NotCalled::Failed(error)) => {
+                        return Err(conceal(caller, &database.name, error).into());
+                    }
+                    result => return result,
                 },
                 // The copy may be outdated.
                 Err(_) if attempt == 0 => {}
@@ -92,11 +156,11 @@ impl Dispatcher {
     /// Runs an authorized call, or takes its response from the cache.
     async fn run_call(
         &self,
+        caller: &Caller,
         request: &EndpointRequest,
-        schema: &Schema,
-        endpoint: &Endpoint,
+        (schema, endpoint): (&Schema, &Endpoint),
         call: Call,
-    ) -> Result<Called, Error> {
+    ) -> Result<Called, NotCalled> {
         let (database, consistency) = (&request.database, request.consistency);
         let collections = |is_read: bool| {
             let actions = endpoint.actions().into_iter();
@@ -105,7 +169,18 @@ impl Dispatcher {
                 .map(|(_, name)| name.clone())
                 .collect()
         };
+        let is_queued = endpoint.definition().is_queued() && !request.is_on_worker;
+        // The cache passes only an `Error` through.
+        let unsuccessful = &OnceLock::new();
         let run = |call| async move {
+            if is_queued {
+                let mut task = Box::pin(self.submit(caller, request, schema, endpoint)).await?;
+                let body = task.result.take().ok_or_else(|| {
+                    unsuccessful.get_or_init(|| Box::new(task));
+                    Error::Busy
+                })?;
+                return Ok(Fetched { body, position: None });
+            }
             match self
                 .databases
                 .declared(database, DeclaredWork::Call(call), consistency)
@@ -114,6 +189,11 @@ impl Dispatcher {
                 (Response::Called(Ok(body)), position) => Ok(Fetched { body, position }),
                 _ => Err(Error::unexpected_response()),
             }
+        };
+        let refusal = |error| {
+            unsuccessful
+                .get()
+                .map_or(NotCalled::Failed(error), |task| NotCalled::Task(task.clone()))
         };
         let max_age = endpoint.definition().cache.map(|period| period.0);
         let uses_cache = !request.bypasses_cache && consistency == Consistency::Linearizable;
@@ -126,14 +206,18 @@ impl Dispatcher {
             };
             // Boxed only on a miss, because the future is large.
             let read = async { Box::pin(run(call)).await };
-            let (fetched, report) = self.responses.get(&database.name, cacheable, read).await?;
+            let (fetched, report) = self
+                .responses
+                .get(&database.name, cacheable, read)
+                .await
+                .map_err(refusal)?;
             (fetched, Some(report))
         } else {
-            let _invalidation = endpoint.is_write().then(|| {
+            let _invalidation = (endpoint.is_write() && !is_queued).then(|| {
                 self.responses
                     .invalidate_after(&database.name, || Some(collections(false)))
             });
-            let fetched = run(call).await?;
+            let fetched = run(call).await.map_err(refusal)?;
             let report = max_age.map(|max_age| self.responses.bypassed(&fetched.body, max_age));
             (fetched, report)
         };
@@ -144,7 +228,7 @@ impl Dispatcher {
         })
     }
 
-    fn check_call<'s>(
+    pub(super) fn check_call<'s>(
         &self,
         caller: &Caller,
         request: &EndpointRequest,
@@ -161,6 +245,9 @@ impl Dispatcher {
         authorize(caller, &user, database, endpoint)?;
         if endpoint.is_write() && request.is_read_only {
             return Err(NotCalled::Writes);
+        }
+        if request.key.is_some() && !endpoint.definition().is_queued() {
+            return Err(NotCalled::UnsupportedKey);
         }
         let mut parameters = request.parameters.clone();
         parameters.text.extend(in_path);
@@ -207,13 +294,8 @@ impl Dispatcher {
             json: Some(body.clone()),
         };
         let request = EndpointRequest {
-            database: database.clone(),
-            path: vec![name.to_string()],
-            parameters,
-            is_read_only: false,
-            // A client's default consistency promises to see every acknowledged write.
-            bypasses_cache: true,
             consistency,
+            ..EndpointRequest::new(database.clone(), vec![name.to_string()], parameters)
         };
         match self.call_endpoint(caller, &request).await {
             Ok(Called { body, position, .. }) => Ok(Some(Outcome {
@@ -224,11 +306,7 @@ impl Dispatcher {
             Err(NotCalled::Unknown | NotCalled::Writes | NotCalled::Failed(Error::UnknownDatabase(_))) => {
                 Ok(None)
             }
-            Err(NotCalled::Parameters(violations)) => Err(Error::Invalid(format!(
-                "the parameters of {name} are invalid:{violations}"
-            ))),
-            Err(NotCalled::RateLimited(wait)) => Err(Error::Invalid(rate_limited(wait))),
-            Err(NotCalled::Failed(error)) => Err(error),
+            Err(refusal) => Err(refusal.into_error(name)),
         }
     }
 }
@@ -293,7 +371,7 @@ fn authorize(
 }
 
 /// Removes the id of a unique key's owner, unless the caller may read that document.
-fn conceal(caller: &Caller, database: &DatabaseName, mut error: Error) -> Error {
+pub(super) fn conceal(caller: &Caller, database: &DatabaseName, mut error: Error) -> Error {
     if let Error::Rejected(Rejection::NotUnique {
         collection, existing, ..
     }) = &mut error

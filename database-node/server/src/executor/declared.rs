@@ -7,7 +7,7 @@ use pliantdb_query::admin::{SCHEMA_API, Stored};
 use pliantdb_storage::{AsyncDatabase, Database};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::work::DeclaredWork;
+use crate::work::{DeclaredWork, Output};
 
 /// Limits the blocking threads that wait for other shards. Those shards need blocking threads too, so the pool must never fill
 /// with waiters. Work of one kind waits only for kinds further down.
@@ -47,14 +47,15 @@ pub(super) async fn run(
     permits: &Permits,
     database: &AsyncDatabase,
     work: DeclaredWork,
-) -> Result<Response, Error> {
+) -> Result<Output, Error> {
     let permits = match &work {
         DeclaredWork::Fetch { .. } => return execute(database.blocking(), work),
         DeclaredWork::Call(call) if call.is_write() => &permits.writes,
         DeclaredWork::Call(call) => match database.blocking().try_run_endpoint(call) {
-            Some(body) => return Ok(Response::Called(Ok(body))),
+            Some(body) => return Ok(Output::Response(Response::Called(Ok(body)))),
             None => &permits.reads,
         },
+        DeclaredWork::Plan(_) => &permits.writes,
         DeclaredWork::Command { .. } => &permits.commands,
     };
     let permit = acquire(permits).await?;
@@ -64,8 +65,9 @@ pub(super) async fn run(
         .await
 }
 
-fn execute(database: &Database, work: DeclaredWork) -> Result<Response, Error> {
-    match work {
+fn execute(database: &Database, work: DeclaredWork) -> Result<Output, Error> {
+    let response = match work {
+        DeclaredWork::Plan(call) => return database.plan_endpoint(&call).map(Output::Planned),
         DeclaredWork::Fetch { known } => {
             let schema = database.declared_schema()?;
             let is_changed = schema.as_ref().map_or(0, |schema| schema.generation()) != known;
@@ -79,5 +81,6 @@ fn execute(database: &Database, work: DeclaredWork) -> Result<Response, Error> {
             api: SCHEMA_API.parse()?,
             body: command,
         }),
-    }
+    };
+    response.map(Output::Response)
 }

@@ -56,6 +56,18 @@ pub(super) async fn caller_or_anonymous(access: &Access, parts: &Parts) -> Resul
     }
 }
 
+/// Like [`authenticate`], but a request without credentials is not refused.
+pub(super) async fn identify(
+    State(access): State<Access>,
+    request: Request,
+    next: Next,
+) -> Result<Response, Problem> {
+    let (mut parts, body) = request.into_parts();
+    let caller = caller_or_anonymous(&access, &parts).await?;
+    parts.extensions.insert(caller);
+    Ok(next.run(Request::from_parts(parts, body)).await)
+}
+
 /// The database, if the path is that of an event stream.
 pub(super) fn stream_database(path: &str) -> Option<DatabaseName> {
     let (database, route) = path.strip_prefix("/v1/")?.split_once('/')?;

@@ -1,4 +1,4 @@
-//! Lets the web pages that a declared schema names call its endpoints and read its event streams.
+//! Lets the web pages that a declared schema names call its endpoints, and read its tasks and event streams.
 
 use std::sync::Arc;
 
@@ -13,8 +13,8 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use pliantdb_core::Consistency;
 
-use super::auth;
 use super::endpoints::Target;
+use super::{auth, tasks};
 use crate::app::App;
 
 /// Marks a request whose origin the schema allows.
@@ -29,7 +29,8 @@ pub(super) async fn apply(State(app): State<Arc<App>>, mut request: Request, nex
     let database = target
         .as_ref()
         .map(|target| target.database.clone())
-        .or_else(|| auth::stream_database(request.uri().path()));
+        .or_else(|| auth::stream_database(request.uri().path()))
+        .or_else(|| tasks::database_of(request.uri().path()));
     let Some(database) = database else {
         return next.run(request).await;
     };

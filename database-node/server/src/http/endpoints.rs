@@ -10,11 +10,11 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use percent_encoding::percent_decode_str;
 use pliantdb_core::protocol::DatabaseHandle;
-use pliantdb_core::{Body, Consistency, DatabaseName, Error};
+use pliantdb_core::{Body, DatabaseName, Error};
 use pliantdb_query::{Parameters, Schema};
 
-use super::exchange::{Exchange, header};
-use super::{Problem, auth, body, caching, conditions, parameters, problem};
+use super::exchange::{Exchange, header, unexpected};
+use super::{Problem, auth, body, caching, conditions, parameters, problem, tasks};
 use crate::app::App;
 use crate::dispatch::{Called, EndpointRequest, NotCalled, rate_limited};
 
@@ -98,6 +98,7 @@ async fn serve(app: Arc<App>, target: Target, request: Request) -> Result<Respon
     let mut text = parameters::decode_all(RawQuery(uri.query().map(str::to_owned)))?;
     let version: Option<u32> = header(&parts, "Schema-Version", "a version such as 1")?;
     text.extend(version.map(|version| ("schemaVersion".to_owned(), version.to_string())));
+    let wait = tasks::preferred_wait(&parts.headers);
     let (bypasses_cache, mut conditions) = (caching::bypasses_cache(&parts.headers), None);
     let (json, _memory) = match method {
         Method::GET | Method::HEAD => {
@@ -117,15 +118,15 @@ async fn serve(app: Arc<App>, target: Target, request: Request) -> Result<Respon
         }
     };
     let request = EndpointRequest {
-        database: exchange.database()?,
-        path: target.path,
-        parameters: Parameters { text, json },
         is_read_only: method != Method::POST,
         bypasses_cache,
-        consistency: Consistency::default(),
+        wait,
+        ..EndpointRequest::new(exchange.database()?, target.path, Parameters { text, json })
     };
     match exchange.call_endpoint(request).await? {
         Ok(called) => response(called, conditions.as_ref()),
+        Err(NotCalled::Task(task)) => tasks::response(&target.database, &task, wait.is_some()),
+        Err(NotCalled::UnsupportedKey) => exchange.refuse_key().and(Err(unexpected())),
         Err(NotCalled::Unknown) => Err(problem::unknown_route(uri).await),
         Err(NotCalled::Writes) => Err(problem::method_not_allowed(method)
             .await

@@ -336,10 +336,10 @@ impl Exchange {
         &self,
         request: EndpointRequest,
     ) -> Result<Result<Called, NotCalled>, Problem> {
-        self.refuse_key()?;
         let (tracker, request) = (
             self.track("endpoint"),
             EndpointRequest {
+                key: self.key.clone(),
                 consistency: self.consistency,
                 ..request
             },
@@ -351,6 +351,10 @@ impl Exchange {
             }
         });
         match tokio::time::timeout(self.app.request_timeout, calling).await {
+            Ok(Err(error)) if error == key_reused() => Err(key_problem(
+                &self.key.as_ref().map(ToString::to_string).unwrap_or_default(),
+                error,
+            )),
             Ok(result) => Ok(result
                 .unwrap_or_else(|error| Err(error.into()))
                 .inspect(|called| self.response_position.record(called.position))),
@@ -448,13 +452,13 @@ impl Exchange {
     }
 
     /// Refuses an idempotency key on a request that cannot honor it.
-    fn refuse_key(&self) -> Result<(), Problem> {
+    pub(super) fn refuse_key(&self) -> Result<(), Problem> {
         match &self.key {
             None => Ok(()),
             Some(key) => Err(Problem::invalid(
                 IDEMPOTENCY_KEY,
                 &key.to_string(),
-                "Idempotency-Key is only supported on writes of documents and keys: remove the header",
+                "Idempotency-Key is only supported on writes of documents and keys, and on queued endpoints: remove the header",
             )),
         }
     }

@@ -11,6 +11,7 @@ use pliantdb_storage::StorageError;
 
 use super::Problem;
 use crate::app::App;
+use crate::databases::Databases;
 use crate::metrics;
 
 /// Returns 200 whenever the process responds.
@@ -31,6 +32,11 @@ pub(super) async fn ready(State(app): State<Arc<App>>) -> Result<&'static str, P
     {
         return Err(not_ready(
             "this node is still catching up with its databases' leaders after starting",
+        ));
+    }
+    if matches!(&app.databases, Databases::Remote(remote) if !remote.has_contact()) {
+        return Err(not_ready(
+            "no storage node is reachable; see the server log for details",
         ));
     }
     let databases = app.databases.clone();

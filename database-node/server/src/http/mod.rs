@@ -33,6 +33,7 @@ mod rebalance;
 mod routes;
 mod shards;
 mod startup;
+mod tasks;
 #[cfg(feature = "test-hooks")]
 mod test_hooks;
 mod transactions;
@@ -42,16 +43,17 @@ mod views;
 
 use std::sync::Arc;
 
-use axum::Router;
 use axum::extract::{Request, State};
 use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::Response;
 use axum::routing::get;
+use axum::{Extension, Router};
 use pliantdb_core::protocol::WEBSOCKET_PATH;
 
 use crate::access::Access;
 use crate::app::App;
 use crate::metrics::Metrics;
+use crate::session::Audience;
 use crate::startup_progress::StartupProgress;
 
 pub(crate) use point::shortcut;
@@ -67,14 +69,15 @@ pub(crate) fn api(app: Arc<App>) -> Router {
             endpoints::serve_or_authenticate,
         ));
     let unprotected = framing::Unprotected(app.access().is_open());
-    // WebSocket clients authenticate in their first message.
-    let websocket = Router::new()
-        .route(WEBSOCKET_PATH, get(upgrade::to_websocket))
-        .method_not_allowed_fallback(problem::method_not_allowed);
+    let tasks = tasks::routes()
+        .into_router()
+        .method_not_allowed_fallback(problem::method_not_allowed)
+        .layer(from_fn_with_state(app.access().clone(), auth::identify));
     with_middleware(
         protected
             .merge(health())
-            .merge(websocket)
+            .merge(websocket())
+            .merge(tasks)
             .merge(routes::login().method_not_allowed_fallback(problem::method_not_allowed)),
         Arc::clone(&app.metrics),
         unprotected,
@@ -98,7 +101,8 @@ pub(crate) fn admin(app: Arc<App>) -> Router {
     let cluster = cluster::router()
         .merge(rebalance::router())
         .merge(shards::router())
-        .merge(declared::admin_router());
+        .merge(declared::admin_router())
+        .merge(tasks::admin_router());
     #[cfg(feature = "test-hooks")]
     let cluster = cluster.merge(test_hooks::router());
     // Cluster changes require authentication, on loopback too.
@@ -107,6 +111,7 @@ pub(crate) fn admin(app: Arc<App>) -> Router {
     with_middleware(
         metrics
             .merge(cluster)
+            .merge(websocket().layer(Extension(Audience::Peers)))
             .merge(health())
             .fallback(problem::unknown_route),
         Arc::clone(&app.metrics),
@@ -124,6 +129,13 @@ pub(crate) fn startup(
 ) -> Router {
     let unprotected = framing::Unprotected(is_local);
     with_middleware(startup::router(access), metrics, unprotected, state)
+}
+
+/// WebSocket clients authenticate in their first message.
+fn websocket() -> Router<Arc<App>> {
+    Router::new()
+        .route(WEBSOCKET_PATH, get(upgrade::to_websocket))
+        .method_not_allowed_fallback(problem::method_not_allowed)
 }
 
 fn health() -> Router<Arc<App>> {

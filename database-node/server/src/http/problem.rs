@@ -492,6 +492,13 @@ impl From<Error> for Problem {
                 "The request is not allowed",
                 detail,
             ),
+            Error::Unavailable(message) if message.starts_with(crate::dispatch::QUEUE_FULL) => Self::new(
+                StatusCode::SERVICE_UNAVAILABLE,
+                "queue-full",
+                "The task queue is full",
+                detail,
+            )
+            .with_header(RETRY_AFTER, HeaderValue::from_static("1")),
             Error::Unavailable(_) => Self::unavailable(detail),
             Error::Closed => StorageError::Closed.into(),
             Error::TimedOut => Self::unknown_outcome(),

@@ -27,6 +27,7 @@ pub(super) fn all() -> OpenApiRouter {
     authenticated()
         .merge(apis::routes())
         .merge(accounts::login_route())
+        .merge(super::tasks::routes())
 }
 
 fn authenticated() -> OpenApiRouter {

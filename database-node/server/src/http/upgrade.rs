@@ -11,6 +11,7 @@ use crate::app::App;
 use crate::connections::Peer;
 use crate::metrics::Protocol;
 use crate::read_budget::ReadBudget;
+use crate::session::Audience;
 use crate::websocket;
 
 /// `GET /v1/_websocket`
@@ -18,6 +19,7 @@ pub(super) async fn to_websocket(
     State(app): State<Arc<App>>,
     peer: Option<Extension<Peer>>,
     budget: Option<Extension<ReadBudget>>,
+    audience: Option<Extension<Audience>>,
     upgrade: WebSocketUpgrade,
 ) -> Response {
     let peer = peer.map_or(Peer::UNKNOWN, |Extension(peer)| peer);
@@ -27,5 +29,6 @@ pub(super) async fn to_websocket(
         let detail = "the connection limit is reached; retry shortly, or use another node";
         return Problem::busy(detail).into_response();
     };
-    websocket::accept(upgrade, app, peer, budget, guard)
+    let audience = audience.map_or(Audience::Clients, |Extension(audience)| audience);
+    websocket::accept(upgrade, app, (peer, audience), budget, guard)
 }

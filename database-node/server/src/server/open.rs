@@ -1,6 +1,6 @@
 //! Opens the databases according to the settings.
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use pliantdb_cluster_transport::socket;
@@ -19,13 +19,14 @@ use crate::certificate::Certificate;
 use crate::cluster::{ClientEndpoints, MemberOptions};
 use crate::collectors;
 use crate::config::{Clustering, Settings};
-use crate::databases::{Databases, Standalone};
+use crate::databases::{Databases, Remote, Standalone};
 use crate::encryption;
 use crate::executor::Executor;
 use crate::file_limit;
 use crate::login_sessions::Sessions;
 use crate::metrics::Metrics;
 use crate::quic;
+use crate::role::Role;
 use crate::schemas::Schemas;
 use crate::startup_progress::StartupProgress;
 
@@ -44,6 +45,8 @@ pub(super) struct Prepared {
     member_options: MemberOptions,
     capacity: Capacity,
     transfer_on_shutdown: bool,
+    pub(super) role: Role,
+    concurrency: Option<usize>,
     /// The configured certificate, if any.
     certificate: Option<Certificate>,
     pub(super) metrics: Arc<Metrics>,
@@ -63,7 +66,15 @@ impl Prepared {
             member_options,
             dual_stack,
             transfer_on_shutdown,
+            role,
+            worker_concurrency,
         } = builder;
+        role.check(&settings)?;
+        if let Role::Worker(_) = role {
+            // A worker has no clients, so it takes no port that a server on the same host needs.
+            settings.listen = (Ipv4Addr::LOCALHOST, 0).into();
+            settings.quic_listen = settings.listen;
+        }
         if dual_stack {
             listen_dual_stack(&mut settings);
         }
@@ -81,6 +92,8 @@ impl Prepared {
             certificate: settings.certificate.clone().map(Certificate::open).transpose()?,
             watchers: vec![spawn_background(access.clone().watch())],
             startup: Arc::default(),
+            concurrency: role.concurrency(worker_concurrency, capacity.memory),
+            role,
             settings,
             schemas,
             options,
@@ -102,12 +115,14 @@ impl Prepared {
             member_options,
             capacity,
             transfer_on_shutdown,
+            role,
+            concurrency,
             certificate: configured,
             metrics,
             sessions,
             access,
             startup,
-            watchers,
+            mut watchers,
         } = self;
         let (failure, failed) = oneshot::channel();
         let stopping = CancellationToken::new();
@@ -116,9 +131,19 @@ impl Prepared {
             Arc::clone(&schemas),
             stopping.clone(),
         ));
-        let backend = match settings.clustering.clone() {
-            None => Backend::Storage(open_storage(&settings, options, &metrics, failure).await?),
-            Some(clustering) => Backend::Member(clustering, options, failure),
+        let backend = match (
+            role.storage_nodes().zip(access.token_file()),
+            settings.clustering.clone(),
+        ) {
+            (Some((nodes, token)), _) => Backend::Remote(Arc::new(Remote::new(
+                nodes.clone(),
+                token.clone(),
+                settings.request_timeout * 4 / 5,
+                Arc::clone(&sessions),
+                Arc::clone(&schemas),
+            ))),
+            (None, None) => Backend::Storage(open_storage(&settings, options, &metrics, failure).await?),
+            (None, Some(clustering)) => Backend::Member(clustering, options, failure),
         };
         let certificate = match configured {
             Some(certificate) => certificate,
@@ -133,6 +158,11 @@ impl Prepared {
             .map_err(listen_failed)?;
         let address = endpoint.local_addr().map_err(listen_failed)?;
         let databases = match backend {
+            Backend::Remote(remote) => {
+                watchers.push(spawn_background(Arc::clone(&remote).maintain()));
+                remote.connected().await;
+                Databases::Remote(remote)
+            }
             Backend::Storage(storage) => {
                 schemas.define_all(&storage).map_err(StartError::Schemas)?;
                 collectors::register_standalone(&metrics, &storage);
@@ -172,6 +202,7 @@ impl Prepared {
         ));
         Ok(Opened {
             app,
+            concurrency,
             endpoint,
             address,
             certificate,
@@ -213,6 +244,8 @@ fn instance_name(settings: &Settings) -> String {
 enum Backend {
     /// A standalone node.
     Storage(Storage),
+    /// A stateless server or worker.
+    Remote(Arc<Remote>),
     /// A cluster member, with the channel that reports its failure.
     Member(Clustering, Options, oneshot::Sender<StorageError>),
 }
@@ -220,6 +253,8 @@ enum Backend {
 /// The open databases and the QUIC socket.
 pub(super) struct Opened {
     pub(super) app: Arc<App>,
+    /// How many tasks the process runs at once, if any.
+    pub(super) concurrency: Option<usize>,
     pub(super) endpoint: Endpoint,
     pub(super) address: SocketAddr,
     pub(super) certificate: Certificate,

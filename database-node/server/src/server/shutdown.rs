@@ -31,6 +31,11 @@ impl Running {
             tokio::join!(http, self.app.websockets.shutdown(), async {
                 let _ = (&mut self.quic).await;
             });
+            // After the requests, because they may wait for tasks.
+            if let Some(worker) = self.worker.take() {
+                worker.stop(deadline).await;
+            }
+            self.app.databases.broker().inspect(|broker| broker.close());
             // Last, because local requests may depend on this node's replies to others.
             if let Some(cluster) = cluster {
                 cluster.member().network().drain().await;
@@ -40,6 +45,7 @@ impl Running {
             tracing::warn!("The shutdown timeout expired; aborting the requests in flight");
             self.quic.abort();
         }
+        self.worker = None;
         self.watchers.clear();
         self.app.databases.close().await;
     }

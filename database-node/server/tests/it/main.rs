@@ -31,6 +31,7 @@ mod operations;
 mod patch;
 mod permissions;
 mod protocols;
+mod queue;
 mod raw_quic;
 mod shutdown;
 mod startup;

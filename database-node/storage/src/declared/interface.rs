@@ -10,7 +10,7 @@ use pliantdb_core::{
     ApiName, Body, CollectionName, DocumentId, Error, Precondition, Rejection, Request, Response,
 };
 use pliantdb_query::admin::{self, Command, Failure, Host, Report, SCHEMA_API, Status};
-use pliantdb_query::{Call, Parameters, Reader, Schema, User};
+use pliantdb_query::{Call, Parameters, Reader, Schema, User, Writes};
 
 use super::record;
 use super::store::LocalReader;
@@ -103,7 +103,7 @@ impl Database {
             return schema.run_read(call, self.reader(schema.documents_of(call))?.as_ref());
         }
         let write = || {
-            let writes = schema.plan_write(call, self.reader(None)?.as_ref(), &generate_document_id)?;
+            let writes = self.plan_endpoint(call)?;
             if !writes.changes.is_empty() {
                 self.execute(Request::Transact(writes.changes))?;
             }
@@ -118,6 +118,16 @@ impl Database {
                 }
             )
         })
+    }
+
+    /// Computes the transaction of an authorized call that writes, without committing it.
+    ///
+    /// # Errors
+    /// As [`Database::run_endpoint`].
+    #[doc(hidden)]
+    pub fn plan_endpoint(&self, call: &Call) -> Result<Writes, Error> {
+        let schema = self.declared_schema()?.ok_or_else(Schema::moved)?;
+        schema.plan_write(call, self.reader(None)?.as_ref(), &generate_document_id)
     }
 
     /// Runs a short read without blocking, if its data is in memory. After `None`, call [`Database::run_endpoint`], which

@@ -104,7 +104,7 @@ impl<S: OrderedStore> Applier<'_, S> {
                 on_unique(&mut self.pending, view, &old, entries)?;
             }
         }
-        if !pliantdb_query::is_guard_collection(collection) {
+        if !pliantdb_query::is_system_collection(collection) {
             let slot = keys::slot_of(entry, id);
             self.pending
                 .put_unread_with(keys::change(entry.id, slot, time, number), |to| {

@@ -1,8 +1,10 @@
-//! The suite against a server: over QUIC, async and blocking, and over WebSocket.
+//! The suite against a server: over QUIC, async and blocking, over WebSocket, and through a stateless server.
 
 #![allow(clippy::unwrap_used, reason = "these are tests")]
 
 mod serving;
+#[path = "remote/stateless.rs"]
+mod stateless;
 
 use pliantdb_client::{AsyncClient, Client, Options};
 use pliantdb_conformance::Backend;

@@ -24,6 +24,7 @@ mod quickstart;
 mod rebalancing;
 mod restarts;
 mod retention;
+mod roles;
 mod rolling_updates;
 mod scaling;
 mod schemas;

@@ -1781,6 +1781,57 @@ spec:
                 x-kubernetes-validations:
                 - message: requests cannot be greater than limits
                   rule: "!has(self.limits) || !has(self.requests) || ['cpu', 'memory', 'ephemeral-storage'].all(name, !(name in self.requests) || !(name in self.limits) || !(type(self.requests[name]) == int ? quantity('0').add(int(self.requests[name])) : quantity(self.requests[name])).isGreaterThan(type(self.limits[name]) == int ? quantity('0').add(int(self.limits[name])) : quantity(self.limits[name])))"
+              roles:
+                default: AllInOne
+                description: >-
+                  Whether stateless servers and workers run beside the nodes. It can be changed
+                  at any time. A change restarts the nodes.
+                enum:
+                - AllInOne
+                - ServerWorker
+                type: string
+              servers:
+                description: The servers, if roles is ServerWorker. Defaults to two.
+                nullable: true
+                properties:
+                  replicas:
+                    default: 2
+                    description: The number of servers.
+                    format: int32
+                    maximum: 100.0
+                    minimum: 1.0
+                    type: integer
+                  resources:
+                    description: >-
+                      The CPU and memory of each server. The defaults are those of a node. A
+                      sixteenth of the memory limit caches responses.
+                    nullable: true
+                    properties:
+                      limits:
+                        additionalProperties:
+                          maxLength: 24
+                          minimum: 0.0
+                          pattern: ^[0-9]{1,15}(\.[0-9]{1,3})?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
+                          x-kubernetes-int-or-string: true
+                        description: >-
+                          Resource limits by name. The memory limit also sizes the node's block cache and
+                          write buffers, and must be at least 128Mi.
+                        maxProperties: 16
+                        type: object
+                        x-kubernetes-validations:
+                        - message: "limits.memory must be at least 128Mi: below that a node cannot hold its write buffers and cache"
+                          rule: "!('memory' in self) || (type(self['memory']) == int ? self['memory'] >= 134217728 : !quantity(self['memory']).isLessThan(quantity('128Mi')))"
+                      requests:
+                        additionalProperties:
+                          maxLength: 24
+                          minimum: 0.0
+                          pattern: ^[0-9]{1,15}(\.[0-9]{1,3})?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
+                          x-kubernetes-int-or-string: true
+                        description: "Resource requests by name: cpu, memory, ephemeral-storage, hugepages-SIZE or an extended resource. A quantity is an integer or a string, such as 2, 500m or \"0.5\"."
+                        maxProperties: 16
+                        type: object
+                    type: object
+                type: object
               serviceAccount:
                 description: Additions to the pods' ServiceAccount. A change does not restart the nodes.
                 nullable: true
@@ -2079,6 +2130,88 @@ spec:
                 nullable: true
                 pattern: ^[A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?$
                 type: string
+              workers:
+                description: The workers, if roles is ServerWorker. Defaults to one.
+                nullable: true
+                properties:
+                  concurrency:
+                    default: 4
+                    description: >-
+                      The number of tasks that each worker runs at once. Each function call can use
+                      64Mi of memory.
+                    format: int32
+                    maximum: 1024.0
+                    minimum: 1.0
+                    type: integer
+                  max:
+                    description: >-
+                      The largest number of workers. Defaults to min. In between, the operator runs
+                      as many as the queued and running tasks can occupy.
+                    format: int32
+                    maximum: 100.0
+                    minimum: 1.0
+                    nullable: true
+                    type: integer
+                  min:
+                    description: The smallest number of workers. Defaults to 1.
+                    format: int32
+                    maximum: 100.0
+                    minimum: 1.0
+                    nullable: true
+                    type: integer
+                  replicas:
+                    description: A fixed number of workers. Mutually exclusive with min and max.
+                    format: int32
+                    maximum: 100.0
+                    minimum: 1.0
+                    nullable: true
+                    type: integer
+                  resources:
+                    description: >-
+                      The CPU and memory of each worker. The defaults are those of a node. Set a CPU
+                      limit if workers share machines with nodes.
+                    nullable: true
+                    properties:
+                      limits:
+                        additionalProperties:
+                          maxLength: 24
+                          minimum: 0.0
+                          pattern: ^[0-9]{1,15}(\.[0-9]{1,3})?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
+                          x-kubernetes-int-or-string: true
+                        description: >-
+                          Resource limits by name. The memory limit also sizes the node's block cache and
+                          write buffers, and must be at least 128Mi.
+                        maxProperties: 16
+                        type: object
+                        x-kubernetes-validations:
+                        - message: "limits.memory must be at least 128Mi: below that a node cannot hold its write buffers and cache"
+                          rule: "!('memory' in self) || (type(self['memory']) == int ? self['memory'] >= 134217728 : !quantity(self['memory']).isLessThan(quantity('128Mi')))"
+                      requests:
+                        additionalProperties:
+                          maxLength: 24
+                          minimum: 0.0
+                          pattern: ^[0-9]{1,15}(\.[0-9]{1,3})?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
+                          x-kubernetes-int-or-string: true
+                        description: "Resource requests by name: cpu, memory, ephemeral-storage, hugepages-SIZE or an extended resource. A quantity is an integer or a string, such as 2, 500m or \"0.5\"."
+                        maxProperties: 16
+                        type: object
+                    type: object
+                  scaleDownDelay:
+                    default: 5m
+                    description: How long the load must stay lower before workers are removed, up to 1h.
+                    maxLength: 18
+                    minLength: 2
+                    pattern: ^([0-9]{1,5}h)?([0-9]{1,5}m)?([0-9]{1,5}s)?$
+                    type: string
+                    x-kubernetes-validations:
+                    - message: scaleDownDelay must be at most 1h
+                      rule: duration(self) <= duration('1h')
+                type: object
+                x-kubernetes-validations:
+                - message: set either replicas for a fixed number of workers, or min and max
+                  rule: "!has(self.replicas) || !(has(self.min) || has(self.max))"
+                - message: min cannot be greater than max
+                  rule: "!has(self.min) || !has(self.max) || self.min <= self.max"
             required:
             - storage
             type: object
@@ -2523,6 +2656,39 @@ spec:
                 required:
                 - message
                 - state
+                type: object
+              roles:
+                description: The servers and workers, while there are any.
+                nullable: true
+                properties:
+                  current:
+                    description: ServerWorker while the cluster's Service routes to the servers.
+                    enum:
+                    - AllInOne
+                    - ServerWorker
+                    type: string
+                  readyServers:
+                    description: The number of ready servers.
+                    format: int32
+                    type: integer
+                  readyWorkers:
+                    description: The number of ready workers.
+                    format: int32
+                    type: integer
+                  servers:
+                    description: The desired number of servers.
+                    format: int32
+                    type: integer
+                  workers:
+                    description: The desired number of workers, which follows the load.
+                    format: int32
+                    type: integer
+                required:
+                - current
+                - readyServers
+                - readyWorkers
+                - servers
+                - workers
                 type: object
               selector:
                 description: The label selector of the nodes' pods, for the scale subresource.

@@ -70,6 +70,42 @@ spec:
                 - Retain
                 - Delete
                 type: string
+              functions:
+                description: >-
+                  The WebAssembly functions that back endpoints. The FunctionsReady condition
+                  reports errors. Removing an entry deletes its function.
+                items:
+                  description: A function that endpoints can name.
+                  properties:
+                    configMap:
+                      description: >-
+                        The ConfigMap in this namespace whose binaryData has the WebAssembly component.
+                        A change is deployed within a minute.
+                      maxLength: 253
+                      minLength: 1
+                      pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                      type: string
+                    key:
+                      description: The key in the ConfigMap. It can be omitted if there is only one.
+                      maxLength: 253
+                      minLength: 1
+                      nullable: true
+                      type: string
+                    name:
+                      description: The name that endpoints give as their function.
+                      maxLength: 63
+                      minLength: 1
+                      pattern: ^[A-Za-z0-9][A-Za-z0-9._-]*$
+                      type: string
+                  required:
+                  - configMap
+                  - name
+                  type: object
+                maxItems: 100
+                type: array
+                x-kubernetes-list-map-keys:
+                - name
+                x-kubernetes-list-type: map
               name:
                 description: The name of the database. Defaults to metadata.name. Immutable.
                 maxLength: 63
@@ -210,6 +246,25 @@ spec:
                 type: array
                 x-kubernetes-list-map-keys:
                 - type
+                x-kubernetes-list-type: map
+              functions:
+                description: The functions that this resource has deployed.
+                items:
+                  description: A function that this resource has deployed.
+                  properties:
+                    active:
+                      description: The SHA-256 of the version that runs.
+                      nullable: true
+                      type: string
+                    name:
+                      description: The function's name.
+                      type: string
+                  required:
+                  - name
+                  type: object
+                type: array
+                x-kubernetes-list-map-keys:
+                - name
                 x-kubernetes-list-type: map
               nodes:
                 description: >-

@@ -21,6 +21,7 @@ use super::inventory::Inventory;
 use super::names;
 use super::rebalance;
 use super::release::Record;
+use super::roles::ObservedRoles;
 use super::{pods, volumes};
 use crate::nodes::NodeReport;
 
@@ -42,6 +43,7 @@ pub struct Observed {
     pub nodes: BTreeMap<String, NodeReport>,
     /// The state of rebalancing; `None` if the nodes did not report it.
     pub rebalance: Option<rebalance::Report>,
+    pub roles: ObservedRoles,
 }
 
 /// Where a pod is scheduled.
@@ -196,6 +198,7 @@ pub async fn fetch(context: &Context, cluster: &PliantCluster) -> Result<Observe
         scheduled,
         nodes: BTreeMap::new(),
         rebalance: None,
+        roles: ObservedRoles::default(),
     })
 }
 

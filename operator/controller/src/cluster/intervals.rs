@@ -6,6 +6,8 @@ use std::time::Duration;
 
 /// A change is in progress that no watch reports, such as a join, a volume expansion or a move.
 pub const REQUEUE_IN_PROGRESS: Duration = Duration::from_secs(2);
+/// The cluster has servers and workers. No watch reports their Deployments or the length of the task queue.
+pub const REQUEUE_ROLES: Duration = Duration::from_secs(5);
 /// A certificate is being issued.
 pub const REQUEUE_CERTIFICATE_PENDING: Duration = Duration::from_secs(5);
 /// The cluster needs human intervention, which may touch unwatched objects such as PVCs.

@@ -34,6 +34,7 @@ mod rebalance;
 mod reconcile;
 mod reconcile_result;
 mod release;
+mod roles;
 mod rollout;
 #[cfg(test)]
 mod samples;

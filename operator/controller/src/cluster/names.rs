@@ -72,6 +72,34 @@ pub fn labels(cluster: &str) -> BTreeMap<String, String> {
     .into()
 }
 
+/// The role of a Deployment's pods.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Component {
+    Server,
+    Worker,
+}
+
+impl Component {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Server => "server",
+            Self::Worker => "worker",
+        }
+    }
+}
+
+pub fn deployment(cluster: &str, component: Component) -> String {
+    format!("{cluster}-{}s", component.name())
+}
+
+/// The labels of the servers' or workers' pods. [`cluster_selector`] does not match them, because it selects nodes.
+pub fn stateless_labels(cluster: &str, component: Component) -> BTreeMap<String, String> {
+    let mut labels = labels(cluster);
+    labels.remove(MANAGED_BY_LABEL);
+    labels.insert(COMPONENT_LABEL.to_string(), component.name().to_string());
+    labels
+}
+
 /// Annotations for objects that can be without an owner. With label tracking, Argo CD takes such an object for part of the
 /// Application that its instance label names, and would prune it.
 pub fn no_prune_annotations() -> BTreeMap<String, String> {

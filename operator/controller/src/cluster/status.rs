@@ -18,7 +18,7 @@ use super::fetch::{Observed, desired_sets, own_volume_size};
 use super::planner::{self, ModeState};
 use super::reconcile_result::{Activity, ClusterReport, Problem, ReconcileResult};
 use super::schedule::Permit;
-use super::{members, names, pods, release, rollout, volumes, windows};
+use super::{members, names, pods, release, roles, rollout, volumes, windows};
 use crate::nodes::NodeReport;
 
 /// A condition without its transition time and generation.
@@ -116,6 +116,7 @@ pub fn status(
         mode: members.mode,
         leader: members.leader,
         members: members.members,
+        roles: roles::status(cluster, &observed.roles),
         promotion,
         rebalance,
         pending_operations: windows.pending,
@@ -185,6 +186,18 @@ fn is_serving(pod: &Pod) -> bool {
 fn ready(cluster: &PliantCluster, observed: &Observed, result: &ReconcileResult) -> ConditionUpdate {
     let (desired, ready) = (cluster.spec.total_nodes(), ready_desired_nodes(cluster, observed));
     let type_ = ConditionType::Ready;
+    if ready >= desired && observed.roles.lacks_servers() {
+        let message = format!(
+            "no server is ready; see kubectl describe deployment {}-servers",
+            cluster.name_any()
+        );
+        return ConditionUpdate {
+            type_,
+            status: false,
+            reason: "ServersNotReady",
+            message,
+        };
+    }
     if ready >= desired {
         let message = format!("{desired} of {desired} nodes are ready");
         return ConditionUpdate {

@@ -12,12 +12,13 @@ use kube::{Resource, ResourceExt};
 use pliant_crds::{
     ComputeResources, Failover, FailoverPolicy, Issuer, IssuerRef, MAX_NAME_LENGTH, Mode, NodeGroup,
     PliantCluster, PliantClusterSpec, PodTemplate, Promotion, Quantity, RESERVED_LABEL_PREFIXES,
-    RESERVED_VARIABLES, Retention, ServiceAccountTemplate, Services, Tls,
+    RESERVED_VARIABLES, Retention, Roles, ServiceAccountTemplate, Services, Tls, Workers,
 };
 
 use super::certificates::Names;
 use super::fingerprint::fingerprint;
 use super::pod_additions::{self, PodAdditions};
+use super::roles::Topology;
 use super::schedule::Schedule;
 use super::{names, rebalance};
 use crate::settings::Settings;
@@ -74,6 +75,21 @@ pub struct ValidCluster {
     pub skips_dry_run: bool,
     /// Whether the pods run on OpenShift. The resource does not say, so the caller of [`validate`] sets it.
     pub is_openshift: bool,
+    pub roles: ValidRoles,
+    /// It depends on the observed state, so the caller of [`validate`] sets it.
+    pub topology: Topology,
+}
+
+/// The validated `spec.roles`, `spec.servers` and `spec.workers`.
+#[derive(Clone, Debug)]
+pub struct ValidRoles {
+    pub desired: Roles,
+    pub servers: i32,
+    pub server_resources: ResourceRequirements,
+    pub workers: Workers,
+    /// Never empty.
+    pub worker_range: std::ops::RangeInclusive<i32>,
+    pub worker_resources: ResourceRequirements,
 }
 
 /// A validated node group, run as one StatefulSet.
@@ -190,6 +206,8 @@ pub fn validate(cluster: &PliantCluster, settings: &Settings) -> Result<ValidClu
     let uid = cluster.metadata.uid.clone().unwrap_or_default();
     let groups = groups(&uid, &name, spec, &resources, &mut errors);
 
+    let roles = roles(spec, &mut errors);
+
     let Some(owner) = cluster.controller_owner_ref(&()) else {
         errors.add(
             "metadata.uid",
@@ -249,7 +267,29 @@ pub fn validate(cluster: &PliantCluster, settings: &Settings) -> Result<ValidClu
             .get(names::SKIP_DRY_RUN_ANNOTATION)
             .is_some_and(|value| value == "true"),
         is_openshift: false,
+        roles,
+        topology: Topology::default(),
     })
+}
+
+fn roles(spec: &PliantClusterSpec, errors: &mut Errors) -> ValidRoles {
+    let (servers, workers) = (
+        spec.servers.clone().unwrap_or_default(),
+        spec.workers.clone().unwrap_or_default(),
+    );
+    let min = workers.replicas.or(workers.min).unwrap_or(1);
+    let max = workers.replicas.or(workers.max).unwrap_or(min);
+    errors.check("spec.workers.max", min <= max, || {
+        format!("{max} must be at least min, {min}")
+    });
+    ValidRoles {
+        desired: spec.roles,
+        servers: servers.replicas,
+        server_resources: resources("spec.servers.resources", servers.resources.as_ref(), errors),
+        worker_range: min..=max,
+        worker_resources: resources("spec.workers.resources", workers.resources.as_ref(), errors),
+        workers,
+    }
 }
 
 fn check_volume_size(field: &str, size: &Quantity, errors: &mut Errors) {

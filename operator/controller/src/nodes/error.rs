@@ -57,7 +57,7 @@ impl Problem {
 }
 
 /// Collapses a node's message into one bounded line.
-pub(super) fn single_line(words: &str) -> String {
+pub fn single_line(words: &str) -> String {
     let words: Vec<_> = words.split_whitespace().collect();
     words.join(" ").chars().take(MAX_REASON_LENGTH).collect()
 }

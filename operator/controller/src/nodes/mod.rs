@@ -11,6 +11,7 @@
 mod client;
 mod error;
 mod exchange;
+mod queue;
 mod rebalance;
 mod report;
 #[cfg(test)]
@@ -20,7 +21,7 @@ mod schema;
 mod tests;
 
 pub use client::{InvalidCredentials, NodeClient};
-pub use error::NodeError;
+pub use error::{NodeError, single_line};
 pub use exchange::Address;
 pub use rebalance::Layout;
 pub use report::NodeReport;

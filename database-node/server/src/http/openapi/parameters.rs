@@ -20,6 +20,17 @@ schemas! {
     struct Cursor(String);
 
     pub struct Sorting { order: Order }
+    pub struct TaskListing {
+        /// Returns only tasks in this state.
+        #[schemars(extend("enum" = ["queued", "running", "succeeded", "failed", "dead", "cancelled"]))]
+        state: String,
+        after: Cursor,
+        limit: Limit,
+    }
+    pub struct TaskWait {
+        /// How long to wait for the task to finish, up to 90% of the request timeout.
+        wait: Duration,
+    }
     pub struct Paging {
         limit: Limit,
         order: Order,

@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
 use crate::login_sessions::SharedSession;
+use crate::queue::{QueueRequest, QueueResponse};
 use crate::work::{RequestOptions, Served, Work};
 
 const VERSION: u8 = 1;
@@ -100,6 +101,10 @@ rpcs! {
 /// Seals a shard's part of a snapshot at `at`, holds it for at least `lifetime`, and reads from it.
 18, Bulk: ReadShardSnapshot { number: u64, at: Timestamp, read: Option<ShardRead>, lifetime: Duration } -> [13] Option<ShardResponse>;
 19, Control: ReleaseShardSnapshot { number: u64 } -> [2] bool;
+    /// Calls the task queue's broker. Sent only from apply version 5 on.
+    20, Bulk: Queue { request: QueueRequest } -> [14] QueueResponse;
+    /// Like [`Queue`], for a request that waits for a task.
+    21, LongPoll: AwaitTask { request: QueueRequest } -> [14] QueueResponse;
 }
 
 /// The tags of failures.

@@ -11,6 +11,7 @@ mod forwarding;
 mod guide;
 mod leader_transfer;
 mod nodes;
+mod queue;
 mod readiness;
 mod rebalancing;
 mod resharding;

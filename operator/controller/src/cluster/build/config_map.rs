@@ -49,8 +49,7 @@ struct NodeConfig {
 /// The contents of the configuration file.
 pub(super) fn text(cluster: &ValidCluster) -> String {
     let has_certificate = cluster.client_certificate != ClientCertificate::None;
-    // The preStop sleep counts against the grace period.
-    let after_sigterm = cluster.termination_grace_period_seconds - pre_stop_seconds(cluster);
+
     let config = NodeConfig {
         data: DATA_FOLDER.into(),
         listen: format!("0.0.0.0:{HTTP_PORT}"),
@@ -67,10 +66,16 @@ pub(super) fn text(cluster: &ValidCluster) -> String {
         await_formation: true,
         token_file: TOKEN_FILE.into(),
         log_format: "json",
-        shutdown_timeout: format!("{}s", (after_sigterm - CLOSING_SECONDS).max(1)),
+        shutdown_timeout: shutdown_timeout(cluster),
     };
     // Serializing a struct of strings cannot fail.
     serde_saphyr::to_string(&config).unwrap_or_default()
+}
+
+pub(super) fn shutdown_timeout(cluster: &ValidCluster) -> String {
+    // The preStop sleep counts against the grace period.
+    let after_sigterm = cluster.termination_grace_period_seconds - pre_stop_seconds(cluster);
+    format!("{}s", (after_sigterm - CLOSING_SECONDS).max(1))
 }
 
 /// The name of the ConfigMap with these contents.

@@ -1,6 +1,7 @@
 //! Builds a cluster's objects from a [`ValidCluster`]. Infallible and free of I/O.
 
 mod config_map;
+mod deployment;
 mod pod;
 mod pod_disruption_budget;
 mod scheduling;
@@ -20,7 +21,8 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 
 pub use config_map::{RECORD_KEY, config_map, record};
-pub use pod::{CONTAINER, RESERVED_FOLDERS, RESERVED_VOLUMES};
+pub use deployment::deployment;
+pub use pod::{CONTAINER, RESERVED_FOLDERS, RESERVED_VOLUMES, is_storage};
 pub use secret::{TOKEN_KEY, admin_secret};
 pub use services::{awaits_address, endpoint};
 pub use stateful_set::{StatefulSetParams, stateful_set};

@@ -19,7 +19,7 @@ pub const CONTAINER: &str = "node";
 const VOLUME_FOLDER: &str = "/var/lib/pliantdb";
 /// A subdirectory, because the root of a file system has entries such as `lost+found`.
 pub(super) const DATA_FOLDER: &str = "/var/lib/pliantdb/data";
-const CONFIG_VOLUME: &str = "config";
+pub(super) const CONFIG_VOLUME: &str = "config";
 const CONFIG_FOLDER: &str = "/etc/pliantdb/config";
 const ADMIN_VOLUME: &str = "admin";
 const ADMIN_FOLDER: &str = "/etc/pliantdb/admin";
@@ -55,7 +55,7 @@ pub const RESERVED_FOLDERS: [&str; 5] = [
 
 /// Node settings that the spec may override. They are variables because older nodes ignore an unknown variable, but
 /// refuse an unknown configuration key.
-const ENABLED_BY_DEFAULT: [&str; 2] = ["PLIANT_DUAL_STACK", "PLIANT_TRANSFER_ON_SHUTDOWN"];
+pub(super) const ENABLED_BY_DEFAULT: [&str; 2] = ["PLIANT_DUAL_STACK", "PLIANT_TRANSFER_ON_SHUTDOWN"];
 
 /// How long a terminating pod keeps serving, so that proxies withdraw its endpoint before the listeners close.
 pub(super) fn pre_stop_seconds(cluster: &ValidCluster) -> i64 {
@@ -188,12 +188,27 @@ fn environment(cluster: &ValidCluster, group: &Group) -> Vec<EnvVar> {
         .filter(|name| added.iter().all(|added| added.name != *name));
     own.into_iter()
         .chain(certificate)
+        .chain(cluster.topology.has_storage_nodes.then(storage_role))
         .chain(defaults.map(|name| variable(name, "true".into())))
         .chain(added.iter().cloned())
         .collect()
 }
 
-fn variable(name: &str, value: String) -> EnvVar {
+/// Whether the node of a pod runs no tasks.
+pub fn is_storage(pod: &PodSpec) -> bool {
+    let node = pod
+        .containers
+        .iter()
+        .filter(|container| container.name == CONTAINER);
+    node.flat_map(|node| node.env.iter().flatten())
+        .any(|found| *found == storage_role())
+}
+
+fn storage_role() -> EnvVar {
+    variable("PLIANT_ROLE", "storage".into())
+}
+
+pub(super) fn variable(name: &str, value: String) -> EnvVar {
     EnvVar {
         name: name.into(),
         value: Some(value),

@@ -3,6 +3,8 @@
 //! Only zones use a spread constraint. The scheduler does not score a Kubernetes node that lacks the key of any of a pod's
 //! constraints, so a hostname constraint would have no effect in clusters without zone labels.
 
+use std::collections::BTreeMap;
+
 use k8s_openapi::api::core::v1::{
     Affinity, PodAffinityTerm, TopologySpreadConstraint, WeightedPodAffinityTerm,
 };
@@ -16,17 +18,21 @@ pub(super) fn affinity(cluster: &ValidCluster) -> Option<Affinity> {
         return template.affinity.clone();
     }
     let mut affinity = template.affinity.clone().unwrap_or_default();
+    prefer_separate_hosts(&mut affinity, names::labels(&cluster.name));
+    Some(affinity)
+}
+
+pub(super) fn prefer_separate_hosts(affinity: &mut Affinity, labels: BTreeMap<String, String>) {
     let anti_affinity = affinity.pod_anti_affinity.get_or_insert_default();
     let preferred = &mut anti_affinity.preferred_during_scheduling_ignored_during_execution;
     preferred.get_or_insert_default().push(WeightedPodAffinityTerm {
         weight: 100,
         pod_affinity_term: PodAffinityTerm {
             topology_key: "kubernetes.io/hostname".into(),
-            label_selector: Some(selector(names::labels(&cluster.name))),
+            label_selector: Some(selector(labels)),
             ..PodAffinityTerm::default()
         },
     });
-    Some(affinity)
 }
 
 /// The spec's constraints, or a preference for separate zones.

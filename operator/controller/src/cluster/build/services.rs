@@ -22,7 +22,11 @@ pub(super) fn build(cluster: &ValidCluster, live: &[Service]) -> [Service; 4] {
             cluster,
             live,
             names::main(name),
-            names::labels(name),
+            if cluster.topology.routes_to_servers {
+                names::stateless_labels(name, names::Component::Server)
+            } else {
+                names::labels(name)
+            },
             services.any.as_ref(),
         ),
         client_service(

@@ -4,8 +4,10 @@
 //! - `ownership`: which of several resources manages a database
 //! - `layout`: whether the database can have the spec's shards and slots
 //! - `schema`: the declared schema and its migrations
+//! - `functions`: the WebAssembly functions
 //! - `status`: the conditions
 
+mod functions;
 mod layout;
 mod ownership;
 mod reconcile;

@@ -14,12 +14,12 @@ use pliantdb_core::admin::placement::{Explanation, Placement};
 use serde_json::json;
 
 use super::status::{Outcome, status};
-use super::{DatabaseContext, layout, ownership, schema};
+use super::{DatabaseContext, functions, layout, ownership, schema};
 use crate::cluster::context::Context;
 use crate::cluster::credentials::AdminCredentials;
 use crate::cluster::error::{Error, is_not_found};
 use crate::cluster::steps::Nodes;
-use crate::cluster::{names, pods, rebalance};
+use crate::cluster::{intervals, names, pods, rebalance};
 use crate::metrics::Verb;
 use crate::nodes::{Address, Layout, NodeClient, NodeError, NodeReport};
 
@@ -61,6 +61,7 @@ pub(super) async fn reconcile(
     let Some(database) = database.map_err(Error::api(format!("read the {KIND} {name}")))? else {
         return Ok(Action::await_change());
     };
+    let mut functions = None;
     let (outcome, schema) = if database.metadata.deletion_timestamp.is_some() {
         let Some(blocked) = delete(shared, &database).await? else {
             set_finalizer(shared, &database, false).await?;
@@ -72,14 +73,21 @@ pub(super) async fn reconcile(
         let all = context.cached.state();
         let owner = ownership::other_owner(&database, all.iter().map(AsRef::as_ref));
         match prepare(shared, &database, owner).await? {
-            Ok(target) => (
-                apply(shared, &database, &target).await?,
-                schema::reconcile(&context, &database, &target).await,
-            ),
+            Ok(target) => {
+                let outcome = apply(shared, &database, &target).await?;
+                functions = functions::reconcile(shared, &database, &target).await;
+                (outcome, schema::reconcile(&context, &database, &target).await)
+            }
             Err(blocked) => (blocked, None),
         }
     };
-    let status = status(&database, &outcome, schema.as_ref(), Timestamp::now());
+    let status = status(
+        &database,
+        &outcome,
+        schema.as_ref(),
+        functions.as_ref(),
+        Timestamp::now(),
+    );
     if database.status.as_ref() != Some(&status) {
         let patch = json!({"apiVersion": PliantDatabase::api_version(&()), "kind": KIND, "status": status});
         let params = PatchParams::apply(names::FIELD_MANAGER).force();
@@ -87,7 +95,12 @@ pub(super) async fn reconcile(
         let written = api.patch_status(&name, &params, &Patch::Apply(patch)).await;
         written.map_err(Error::api(format!("write the status of the {KIND} {name}")))?;
     }
-    let requeue = outcome.requeue();
+    let is_deploying = functions.is_some_and(|report| report.obstacle.is_some());
+    let requeue = if is_deploying {
+        intervals::DATABASE_REQUEUE_PENDING
+    } else {
+        outcome.requeue()
+    };
     Ok(Action::requeue(
         schema.map_or(requeue, |schema| schema.requeue.min(requeue)),
     ))

@@ -7,7 +7,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use pliant_crds::{NodePlacement, PliantDatabase, PliantDatabaseStatus};
 use pliantdb_core::admin::placement::Explanation;
 
-use super::{layout, schema};
+use super::{functions, layout, schema};
 use crate::cluster::intervals;
 
 /// The result of a reconciliation.
@@ -36,6 +36,7 @@ pub(super) fn status(
     database: &PliantDatabase,
     outcome: &Outcome,
     schema: Option<&schema::Report>,
+    functions: Option<&functions::Report>,
     now: Timestamp,
 ) -> PliantDatabaseStatus {
     let unknown = (
@@ -95,6 +96,22 @@ pub(super) fn status(
         let schema_ready = schema.map_or(not_applied, schema::Report::condition);
         conditions.push(condition("SchemaReady", schema_ready));
     }
+    if !database.spec.functions.is_empty() {
+        let functions_ready = match functions.map(|report| &report.obstacle) {
+            None => (
+                "Unknown",
+                "NotApplied",
+                "the functions are not applied; see the Ready condition",
+            ),
+            Some(None) => (
+                "True",
+                "Active",
+                "every function runs the version in its ConfigMap",
+            ),
+            Some(Some((reason, message))) => ("False", *reason, message.as_str()),
+        };
+        conditions.push(condition("FunctionsReady", functions_ready));
+    }
     let nodes = explanation.iter().flat_map(|explanation| &explanation.nodes);
     let nodes = nodes.map(|node| NodePlacement {
         name: node.name.clone(),
@@ -115,6 +132,12 @@ pub(super) fn status(
         replication_factor: explanation.map(|explanation| explanation.replication_factor.into()),
         nodes: nodes.collect(),
         schema: schema.and_then(|schema| schema.status.clone()),
+        // The list says which functions to delete, so it survives an outage.
+        functions: functions
+            .map(|report| &report.functions)
+            .or(database.status.as_ref().map(|status| &status.functions))
+            .cloned()
+            .unwrap_or_default(),
     }
 }
 
@@ -141,14 +164,20 @@ mod tests {
         };
 
         let applied = Outcome::Applied(explanation.clone());
-        let moving = status(&database, &applied, None, Timestamp::UNIX_EPOCH);
+        let moving = status(&database, &applied, None, None, Timestamp::UNIX_EPOCH);
         assert_eq!(reasons(&moving), ["True Applied", "False MovesPending"]);
         assert_eq!(moving.shards, Some(1), "older nodes report no count");
         database.status = Some(moving.clone());
-        assert_eq!(status(&database, &applied, None, Timestamp::MAX), moving);
+        assert_eq!(status(&database, &applied, None, None, Timestamp::MAX), moving);
 
         explanation.refusal = Some("too few nodes".into());
-        let refused = status(&database, &Outcome::Refused(explanation), None, Timestamp::MAX);
+        let refused = status(
+            &database,
+            &Outcome::Refused(explanation),
+            None,
+            None,
+            Timestamp::MAX,
+        );
         assert_eq!(reasons(&refused), ["False Refused", "Unknown NotApplied"]);
         assert_eq!(refused.nodes[0].excluded.as_deref(), Some("filter is false"));
     }
@@ -159,7 +188,7 @@ mod tests {
         let database = json!({"metadata": {"generation": 2}, "spec": {"cluster": "shop", "schema": {}}, "status": {"conditions": [ready]}});
         let database = serde_json::from_value(database).expect("a PliantDatabase");
         let outcome = Outcome::NotReady("ClusterUnavailable", String::new());
-        let condition = &status(&database, &outcome, None, Timestamp::MAX).conditions[2];
+        let condition = &status(&database, &outcome, None, None, Timestamp::MAX).conditions[2];
         assert_eq!(
             (condition.status.as_str(), condition.observed_generation),
             ("Unknown", Some(2))

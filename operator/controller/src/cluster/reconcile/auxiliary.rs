@@ -1,4 +1,4 @@
-//! The Services, the ServiceAccount and the PodDisruptionBudget.
+//! The Services, the ServiceAccount, the PodDisruptionBudget and the Deployments.
 
 use std::time::Instant;
 
@@ -7,13 +7,13 @@ use pliant_crds::PliantCluster;
 
 use super::record_failure;
 use crate::cluster::apply::apply;
-use crate::cluster::build;
 use crate::cluster::context::Context;
 use crate::cluster::error::{Error, FailureKind};
 use crate::cluster::failures::FailureKey;
 use crate::cluster::fetch::Observed;
 use crate::cluster::reconcile_result::{Activity, ReconcileResult};
 use crate::cluster::validate::ValidCluster;
+use crate::cluster::{build, roles};
 
 /// Reconciles the auxiliary objects, with their own backoff, and returns their failure as a result to report. A
 /// refusal, such as a Service quota, never blocks creating the nodes. Once nodes exist, no failure here blocks their
@@ -32,6 +32,7 @@ pub(super) async fn reconcile(
     }
     let mut errors: Vec<Error> = label_error.into_iter().collect();
     errors.extend(apply_all(context, valid, observed).await);
+    errors.extend(roles::reconcile(context, valid, &observed.roles).await);
     // Report errors that need human intervention first.
     errors.sort_by_key(|error| match error.failure().kind {
         FailureKind::Refused | FailureKind::NameTaken => 0,

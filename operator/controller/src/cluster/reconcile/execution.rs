@@ -63,6 +63,11 @@ impl Reconciliation<'_> {
             auxiliary,
             &valid.window_errors,
         );
+        if let (Activity::Idle | Activity::UpdateHeld, Some(step)) =
+            (&result.activity, &valid.topology.progress)
+        {
+            result.activity = Activity::Changing(step.clone());
+        }
         let before = cluster.status.clone().unwrap_or_default();
         result.cluster = Some(ClusterReport {
             mode: plan.mode,

@@ -27,6 +27,7 @@ use super::error::Error;
 use super::failures::{ActiveBackoff, FailureKey};
 use super::fetch::Observed;
 use super::planner::{self, PlannerInput};
+use super::roles::Topology;
 use super::steps::Nodes;
 use super::validate::{FieldError, ValidCluster, validate};
 use super::{fencing, platform};
@@ -132,6 +133,7 @@ impl Reconciliation<'_> {
     async fn validate(&self) -> Result<ValidCluster, EarlyExit> {
         let mut valid = validate(self.cluster, &self.context.settings).map_err(EarlyExit::InvalidSpec)?;
         valid.is_openshift = platform::is_openshift(self.context).await?;
+        Topology::choose(&mut valid, &self.observed);
         for live in self
             .observed
             .sets

@@ -15,7 +15,7 @@ use crate::cluster::fetch::fetch;
 use crate::cluster::members::MembershipStatus;
 use crate::cluster::poller::PollTarget;
 use crate::cluster::steps::Nodes;
-use crate::cluster::{diagnosis, planner};
+use crate::cluster::{diagnosis, planner, roles};
 
 /// Rereads the cluster, because the cached object may be older than the last status update. `None` if it was deleted.
 pub(super) async fn read_cluster(
@@ -42,6 +42,7 @@ impl<'a> Reconciliation<'a> {
                 .and_then(|status| status.cluster.as_deref());
             observed.nodes = nodes.reports(cluster_id).await;
         }
+        observed.roles = roles::observe(context, cluster, &observed, nodes.as_ref()).await?;
         Ok(Self {
             context,
             cluster,

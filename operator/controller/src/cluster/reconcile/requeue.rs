@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use kube::ResourceExt;
-use pliant_crds::PliantCluster;
+use pliant_crds::{PliantCluster, Roles};
 
 use super::{EarlyExit, Reconciliation};
 use crate::cluster::error::Error;
@@ -65,7 +65,7 @@ impl Reconciliation<'_> {
         (result, interval, outcome)
     }
 
-    /// Shortens `interval` for rebalancing, and to zero after progress, when the next step may already be possible.
+    /// Shortens `interval` for rebalancing and workers, and to zero after progress, when the next step may already be possible.
     pub(super) fn requeue_after(
         &self,
         result: &ReconcileResult,
@@ -75,8 +75,10 @@ impl Reconciliation<'_> {
         if has_changed && result.is_in_progress() {
             return Duration::ZERO;
         }
+        let has_roles =
+            self.cluster.spec.roles == Roles::ServerWorker || self.observed.roles.has_deployments();
         shorter(
-            interval,
+            shorter(interval, has_roles.then_some(intervals::REQUEUE_ROLES)),
             self.observed.rebalance.as_ref().and_then(|report| report.requeue),
         )
     }

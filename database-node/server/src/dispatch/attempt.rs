@@ -1,0 +1,188 @@
+//! One attempt at a task, on a worker. The call is authorized again, and its writes commit together with its result.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use pliantdb_core::backoff::Backoff;
+use pliantdb_core::protocol::DatabaseHandle;
+use pliantdb_core::{Body, Change, ChangeAction, Consistency, Error, Precondition, Rejection, Response};
+use pliantdb_query::Parameters;
+use pliantdb_queue::{Invocation, Outcome};
+
+use super::endpoints::conceal;
+use super::{Dispatcher, EndpointRequest, sanitize_error};
+use crate::access::{Access, Caller};
+use crate::queue::{CompiledFunctions, Lease, QueueRequest};
+use crate::work::DeclaredWork;
+
+/// How long a call is repeated while its documents keep changing. After that, the attempt counts as failed.
+const CONFLICT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// What a call wants to commit.
+pub(super) struct Plan {
+    pub(super) changes: Vec<Change>,
+    pub(super) outcome: Outcome,
+    /// Whether every precondition stems from a read, so that its failure is a conflict and not the call's own error.
+    pub(super) is_optimistic: bool,
+}
+
+impl Plan {
+    pub(super) fn succeeded(result: Body, changes: Vec<Change>) -> Self {
+        let written = changes
+            .iter()
+            .filter(|change| !matches!(change.action, ChangeAction::Check { .. }));
+        let written = Vec::from_iter(BTreeSet::from_iter(
+            written.map(|change| change.collection.clone()),
+        ));
+        Self {
+            changes,
+            outcome: Outcome::Succeeded { result, written },
+            is_optimistic: false,
+        }
+    }
+}
+
+impl From<Outcome> for Plan {
+    fn from(outcome: Outcome) -> Self {
+        Self {
+            changes: Vec::new(),
+            outcome,
+            is_optimistic: false,
+        }
+    }
+}
+
+fn is_conflict(error: &Error, is_optimistic: bool) -> bool {
+    match error {
+        Error::Rejected(Rejection::PreconditionFailed { wanted, .. }) => {
+            is_optimistic || matches!(wanted, Precondition::Revision(_))
+        }
+        Error::Rejected(Rejection::UnknownDocument { .. } | Rejection::SchemaMoved { .. }) => true,
+        _ => false,
+    }
+}
+
+impl Dispatcher {
+    pub(crate) async fn attempt(&self, access: &Access, functions: &CompiledFunctions, lease: Lease) {
+        let error = match access.resume(&lease.task.invocation.caller) {
+            Ok(caller) => match Box::pin(self.run_and_commit(&caller, functions, &lease)).await {
+                Ok(()) => return,
+                Err(error) => conceal(&caller, &lease.database, error),
+            },
+            Err(error) => error,
+        };
+        let error = match sanitize_error(error) {
+            // The reader of the result has valid credentials.
+            Error::Unauthenticated(reason) => {
+                Error::Denied(format!("the task's caller has lost access: {reason}"))
+            }
+            error => error,
+        };
+        if let Err(error) = self.commit(&lease, Outcome::from(error).into()).await {
+            tracing::warn!(database = %lease.database, task = %lease.task.id, %error, "Failed to store a task's outcome; it will run again");
+        }
+    }
+
+    async fn run_and_commit(
+        &self,
+        caller: &Caller,
+        functions: &CompiledFunctions,
+        lease: &Lease,
+    ) -> Result<(), Error> {
+        let (started, mut backoff) = (
+            Instant::now(),
+            Backoff::new(Duration::from_millis(2), Duration::from_millis(200)),
+        );
+        loop {
+            let (is_optimistic, result) = match self.plan(caller, functions, lease).await {
+                Ok(plan) => (plan.is_optimistic, self.commit(lease, plan).await),
+                Err(error) => (false, Err(error)),
+            };
+            match result {
+                Err(error) if is_conflict(&error, is_optimistic) => {}
+                result => return result,
+            }
+            if started.elapsed() > CONFLICT_TIMEOUT {
+                return Err(Error::Unavailable(
+                    "other writers kept changing the task's documents".to_owned(),
+                ));
+            }
+            tokio::time::sleep(backoff.next_delay().mul_f64(rand::random())).await;
+        }
+    }
+
+    async fn commit(&self, lease: &Lease, Plan { changes, outcome, .. }: Plan) -> Result<(), Error> {
+        self.databases
+            .queue(QueueRequest::Complete {
+                lease: lease.clone(),
+                changes,
+                outcome,
+            })
+            .await
+            .map(drop)
+    }
+
+    async fn plan(
+        &self,
+        caller: &Caller,
+        functions: &CompiledFunctions,
+        lease: &Lease,
+    ) -> Result<Plan, Error> {
+        let Invocation {
+            endpoint: name,
+            path,
+            query,
+            body,
+            is_read_only,
+            ..
+        } = lease.task.invocation.clone();
+        let (database, consistency) = (
+            DatabaseHandle::from(lease.database.clone()),
+            Consistency::default(),
+        );
+        let request = EndpointRequest {
+            is_read_only,
+            ..EndpointRequest::new(
+                database.clone(),
+                path,
+                Parameters {
+                    text: query,
+                    json: body,
+                },
+            )
+        };
+        let schema = self.declared_schema(&database, consistency).await?;
+        // The rate limit has counted the call when it was submitted.
+        let (_, endpoint, call) = self
+            .check_call(caller, &request, schema.as_deref(), &mut true)
+            .map_err(|refusal| refusal.into_error(&name))?;
+        if let Some(function) = &endpoint.definition().function {
+            let function = functions.active(&database.name, function).await?;
+            Box::pin(self.run_function(caller, &database, endpoint, &function, &call)).await
+        } else if call.is_write() {
+            let writes = self.databases.plan(&database, call).await?;
+            Ok(Plan::succeeded(writes.response, writes.changes))
+        } else {
+            match self
+                .databases
+                .declared(&database, DeclaredWork::Call(call), consistency)
+                .await?
+            {
+                (Response::Called(Ok(body)), _) => Ok(Plan::succeeded(body, Vec::new())),
+                _ => Err(Error::unexpected_response()),
+            }
+        }
+    }
+
+    #[cfg(not(feature = "functions"))]
+    async fn run_function(
+        &self,
+        _: &Caller,
+        _: &DatabaseHandle,
+        _: &pliantdb_query::Endpoint,
+        function: &crate::queue::Function,
+        _: &pliantdb_query::Call,
+    ) -> Result<Plan, Error> {
+        match *function {}
+    }
+}

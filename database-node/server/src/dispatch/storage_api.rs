@@ -1,0 +1,100 @@
+//! Serves the stateless servers and workers, which have authorized their requests themselves.
+
+use std::time::{Duration, Instant};
+
+use pliantdb_core::{Body, Error};
+
+use super::{Dispatcher, sanitize_error};
+use crate::access::{Access, Caller};
+use crate::databases::storage_api::{
+    self, ACCOUNTS_POLL_INTERVAL, Heartbeat, StorageRequest, StorageResponse,
+};
+use crate::secrets::{TokenHash, hash};
+
+/// How long a heartbeat waits for a change of the accounts.
+const HEARTBEAT_WAIT: Duration = Duration::from_secs(1);
+
+impl Dispatcher {
+    /// The outer error is that of the encoding, and so tells the sender that nothing was executed.
+    pub(super) async fn serve_storage(&self, caller: &Caller, request: &Body) -> Result<Body, Error> {
+        caller.check_authenticated()?;
+        let result = self
+            .execute_storage(caller.access(), storage_api::decode(request)?)
+            .await;
+        storage_api::encode(&result.map_err(sanitize_error))
+    }
+
+    async fn execute_storage(
+        &self,
+        access: &Access,
+        request: StorageRequest,
+    ) -> Result<StorageResponse, Error> {
+        let (databases, done) = (&self.databases, |()| StorageResponse::Done);
+        match request {
+            StorageRequest::Execute(database, work, options) => {
+                Box::pin(databases.execute(&database, work, options))
+                    .await
+                    .map(StorageResponse::Served)
+            }
+            StorageRequest::Queue(request) => databases.queue(request).await.map(StorageResponse::Queue),
+            StorageRequest::Names => databases.names().await.map(StorageResponse::Names),
+            StorageRequest::Find(name) => Box::pin(databases.open(name, None))
+                .await
+                .map(StorageResponse::Handle),
+            StorageRequest::ShardCount(database) => {
+                databases.shard_count(&database).await.map(StorageResponse::Count)
+            }
+            StorageRequest::Create(name, layout) => Box::pin(databases.create(&name, layout)).await.map(done),
+            StorageRequest::Delete(name) => Box::pin(self.delete_database(&name)).await.map(done),
+            StorageRequest::ChangeAccounts(change) => {
+                Box::pin(databases.change_accounts(change)).await.map(done)
+            }
+            StorageRequest::BackUp(to) => Box::pin(self.back_up(to)).await.map(StorageResponse::Backup),
+            StorageRequest::FindSession(hash) => {
+                Ok(StorageResponse::Session(access.find_shared_session(hash).await))
+            }
+            StorageRequest::StoreSession(hash, session) => {
+                access.store_session(hash, session).await.map(done)
+            }
+            StorageRequest::EndSession(hash) => {
+                access.end_session(hash).await;
+                Ok(StorageResponse::Done)
+            }
+            StorageRequest::Heartbeat { accounts, since_last } => self
+                .heartbeat(access, accounts, since_last)
+                .await
+                .map(StorageResponse::Heartbeat),
+        }
+    }
+
+    async fn heartbeat(
+        &self,
+        access: &Access,
+        known: Option<TokenHash>,
+        since_last: Duration,
+    ) -> Result<Heartbeat, Error> {
+        let started = Instant::now();
+        let (accounts_hash, accounts) = loop {
+            let (version, accounts) = access.accounts();
+            let current = hash(&postcard::to_stdvec(&*accounts).map_err(Error::invalid)?);
+            let is_over = || started.elapsed() >= HEARTBEAT_WAIT;
+            if known != Some(current) || is_over() {
+                break (current, accounts);
+            }
+            while access.accounts().0 == version && !is_over() {
+                tokio::time::sleep(ACCOUNTS_POLL_INTERVAL).await;
+            }
+        };
+        Ok(Heartbeat {
+            accounts: (known != Some(accounts_hash)).then(|| (accounts_hash, (*accounts).clone())),
+            ended_sessions: access
+                .sessions_ended_within(since_last.saturating_add(started.elapsed() + HEARTBEAT_WAIT)),
+            apply_version: self.databases.apply_version()?,
+            now_ms: self.databases.now_ms(),
+            is_isolated: self
+                .databases
+                .cluster_node()
+                .is_some_and(|node| node.meta_leader().is_none()),
+        })
+    }
+}

@@ -1,0 +1,213 @@
+//! Submits the calls of queued endpoints, and authorizes the commands for tasks and functions.
+
+use std::time::{Duration, Instant};
+
+use pliantdb_core::access::{Action, Need, Resource};
+use pliantdb_core::{Body, DatabaseName, DocumentId, Error, RequestId};
+use pliantdb_query::{Endpoint, Schema};
+use pliantdb_queue::{Command, Invocation, Policy, Task};
+
+use super::{Dispatcher, EndpointRequest};
+use crate::access::Caller;
+use crate::idempotency::Claim;
+use crate::queue::{MAX_WAIT, QueueRequest, QueueResponse, unknown_task};
+
+/// Starts the message of the [`Error::Unavailable`] for a full queue.
+pub(crate) const QUEUE_FULL: &str = "the task queue is full";
+
+const ADMINISTER: Need<'_> = Need::Action(Action::Administer, Resource::Server);
+
+impl Dispatcher {
+    /// Queues an authorized call, and returns its task once it has finished or the caller's wait is over.
+    pub(super) async fn submit(
+        &self,
+        caller: &Caller,
+        request: &EndpointRequest,
+        schema: &Schema,
+        endpoint: &Endpoint,
+    ) -> Result<Task, Error> {
+        let (database, arrived) = (&request.database, Instant::now());
+        // No storage node sees the call now, so none would notice that this node's copy is outdated.
+        let current = self.declared_schema(database, request.consistency).await?;
+        if current.is_none_or(|current| current.generation() != schema.generation()) {
+            return Err(Schema::moved());
+        }
+        let settings = &schema.newest().definition().queue;
+        let policy = Policy {
+            max_attempts: settings.max_attempts,
+            keep_result_seconds: settings.keep_results.0.as_secs(),
+            keep_dead_letter_seconds: settings.keep_dead_letters.0.as_secs(),
+        };
+        let invocation = Invocation {
+            endpoint: endpoint.name().clone(),
+            path: request.path.clone(),
+            query: request.parameters.text.clone(),
+            body: request.parameters.json.clone(),
+            is_read_only: request.is_read_only,
+            caller: caller.identity()?,
+        };
+        let id = self.task_id(caller, request, policy).await?;
+        let task = Task::new(id.clone(), invocation, policy, self.databases.now_ms());
+        let submission = QueueRequest::Submit {
+            database: database.clone(),
+            task: task.clone(),
+            max_length: settings.max_length,
+        };
+        if let QueueResponse::Full = self.databases.queue(submission).await? {
+            return Err(Error::Unavailable(format!(
+                "{QUEUE_FULL}: the database {} has {} unfinished tasks (queue.maxLength), so the call was not accepted; retry later, or add workers",
+                database.name, settings.max_length
+            )));
+        }
+        let wait = request
+            .wait
+            .unwrap_or(self.max_task_wait)
+            .min(self.max_task_wait.saturating_sub(arrived.elapsed()));
+        if wait.is_zero() && request.key.is_none() {
+            return Ok(task);
+        }
+        // The task is stored, so a failure to read it must not tell the caller that the call had no effect.
+        let awaited = tokio::time::timeout(
+            wait + self.max_task_wait / 20,
+            self.await_task(&database.name, &id, wait),
+        )
+        .await;
+        Ok(awaited.ok().and_then(Result::ok).flatten().unwrap_or(task))
+    }
+
+    async fn task_id(
+        &self,
+        caller: &Caller,
+        request: &EndpointRequest,
+        policy: Policy,
+    ) -> Result<DocumentId, Error> {
+        let Some(key) = &request.key else {
+            return Ok(RequestId::new(self.databases.now_ms(), rand::random()).document_id(0));
+        };
+        let call = (
+            "task",
+            &request.path,
+            &request.parameters.text,
+            &request.parameters.json,
+        );
+        let id = Claim::new(&caller.principal(), key, &call)?
+            .bind(&self.databases, &request.database, None)
+            .await?;
+        let kept = policy.keep_result_seconds.min(policy.keep_dead_letter_seconds);
+        let may_have_expired = self.databases.now_ms().saturating_sub(id.millis()) / 1000 >= kept;
+        if may_have_expired
+            && self
+                .await_task(&request.database.name, &id.document_id(0), Duration::ZERO)
+                .await?
+                .is_none()
+        {
+            return Err(Error::invalid(
+                "the task of this Idempotency-Key has expired (queue.keepResults), so nothing was queued; read the current state, then use a new key",
+            ));
+        }
+        Ok(id.document_id(0))
+    }
+
+    async fn await_task(
+        &self,
+        database: &DatabaseName,
+        id: &DocumentId,
+        wait: Duration,
+    ) -> Result<Option<Task>, Error> {
+        let deadline = Instant::now() + wait;
+        loop {
+            let wait = deadline.saturating_duration_since(Instant::now());
+            let request = QueueRequest::Get {
+                key: (database.clone(), id.clone()),
+                wait: wait.min(MAX_WAIT),
+            };
+            let QueueResponse::Task(task) = self.databases.queue(request).await? else {
+                return Err(Error::unexpected_response());
+            };
+            match task {
+                Some(task) if !task.state.is_finished() && Instant::now() < deadline => {}
+                Some(task) => {
+                    if !task.written.is_empty() {
+                        drop(
+                            self.responses
+                                .invalidate_after(database, || Some(task.written.clone())),
+                        );
+                    }
+                    return Ok(Some(*task));
+                }
+                None => return Ok(None),
+            }
+        }
+    }
+
+    /// A task of this caller, or any task for an administrator. It waits up to `wait` for the task to finish.
+    pub(crate) async fn task(
+        &self,
+        caller: &Caller,
+        database: &DatabaseName,
+        id: &DocumentId,
+        wait: Duration,
+    ) -> Result<Option<Task>, Error> {
+        let identity = caller.identity()?;
+        let task = match self.await_task(database, id, Duration::ZERO).await {
+            // The response must not reveal which databases exist.
+            Err(Error::UnknownDatabase(_)) => None,
+            task => task?,
+        };
+        match task.filter(|task| task.invocation.caller.is_same(&identity) || caller.may(&ADMINISTER)) {
+            Some(task) if !task.state.is_finished() && !wait.is_zero() => {
+                self.await_task(database, id, wait.min(self.max_task_wait)).await
+            }
+            task => Ok(task),
+        }
+    }
+
+    /// Authorizes, runs and audits a command.
+    pub(crate) async fn queue_command(
+        &self,
+        caller: &Caller,
+        database: &DatabaseName,
+        command: &Command,
+    ) -> Result<Body, Error> {
+        let (actions, audited): (&[Action], _) = match command {
+            Command::Tasks { .. } => (&[], None),
+            Command::Retry { id } => (&[], Some(("retry task", id.as_str()))),
+            Command::Cancel { id } => (&[], Some(("cancel task", id.as_str()))),
+            Command::Functions => (&[Action::Define], None),
+            // A function acts with the permissions of whoever calls it, which are confined to this database.
+            Command::Deploy { name, .. } => (
+                super::declared::ALL_ACTIONS,
+                Some(("deploy function", name.as_str())),
+            ),
+            Command::DeleteFunction { name } => (
+                super::declared::ALL_ACTIONS,
+                Some(("delete function", name.as_str())),
+            ),
+        };
+        match command {
+            Command::Cancel { id } => drop(
+                self.task(caller, database, id, Duration::ZERO)
+                    .await?
+                    .ok_or_else(|| unknown_task(id))?,
+            ),
+            Command::Tasks { .. } | Command::Retry { .. } => caller.check_need(&ADMINISTER)?,
+            _ => actions.iter().try_for_each(|action| {
+                caller.check_need(&Need::Action(*action, Resource::Database(database)))
+            })?,
+        }
+        let request = QueueRequest::Command(database.clone(), Body::of(command).map_err(Error::invalid)?);
+        let result = self.databases.queue(request).await;
+        if let Some((action, resource)) = audited {
+            caller.record(
+                action,
+                Some(database.as_str()),
+                Some(resource),
+                result.as_ref().err(),
+            );
+        }
+        match result? {
+            QueueResponse::Json(response) => Ok(response),
+            _ => Err(Error::unexpected_response()),
+        }
+    }
+}

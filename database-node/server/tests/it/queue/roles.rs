@@ -1,0 +1,106 @@
+//! Stateless servers. The conformance suite covers their documents, views and messages.
+
+use super::*;
+use crate::node::run;
+
+#[test]
+fn servers_share_accounts_sessions_and_invalidations() {
+    let processes = Processes::new();
+    let storage = processes.start("data", &["--role", "storage"]);
+    let [one, other] = [(); 2].map(|()| processes.stateless("server", &[&storage]));
+    let _worker = processes.stateless("worker", &[&storage]);
+    prepare(&one, "default", SCHEMA);
+    eventually(
+        || send(&other, "GET /cached", "").header("cache-status").to_owned(),
+        |status| status == "PliantDB; hit",
+    );
+    ok(send(&one, "POST /increment", "{}"));
+    eventually(
+        || ok(send(&other, "GET /cached", "")),
+        |page| page["items"][0]["value"] == 1,
+    );
+
+    let ada = user(&one, "ada", &["read on database default"]);
+    eventually(
+        || send_as(&one, &ada, "GET /direct", "").status,
+        |status| *status == 200,
+    );
+    let login = ok(one.send(
+        "POST",
+        "/v1/_login",
+        &[],
+        r#"{"user": "ada", "password": "correct horse battery"}"#,
+    ));
+    let session = format!("Bearer {}", login["token"].as_str().unwrap());
+    eventually(
+        || send_as(&other, &session, "GET /direct", "").status,
+        |status| *status == 200,
+    );
+    send_as(&other, &session, "POST /increment", "{}").problem(403, "denied");
+    ok(send_as(&one, &session, "POST /v1/_logout", ""));
+    eventually(
+        || send_as(&other, &session, "GET /direct", "").status,
+        |status| *status == 401,
+    );
+    ok(send(&storage, "DELETE /v1/_users/ada", ""));
+    eventually(
+        || send_as(&other, &ada, "GET /direct", "").status,
+        |status| *status == 401,
+    );
+
+    send(&storage, "POST /api/default/pliantdb.storage", r#""Aw==""#).problem(404, "unknown-api");
+}
+
+#[test]
+fn server_rides_out_a_storage_restart_and_a_token_rotation() {
+    let processes = Processes::new();
+    let mut storage = processes.start("data", &[]);
+    let (server, admin) = (
+        processes.stateless("server", &[&storage]),
+        storage.admin.to_string(),
+    );
+    prepare(&server, "default", SCHEMA);
+    storage.kill();
+    let storage = std::thread::scope(|scope| {
+        scope.spawn(|| ok(send(&server, "POST /increment", "{}")));
+        processes.start("data", &["--admin-listen", &admin])
+    });
+    assert_eq!(counter(&server, "default"), 1);
+
+    let ada = user(&storage, "ada", &["read on database default"]);
+    let read = || send_as(&server, &ada, "GET /direct", "").status;
+    eventually(read, |status| *status == 200);
+    std::fs::write(processes.path("token"), "another-token-of-this-test").unwrap();
+    let log = || {
+        assert_eq!(read(), 200);
+        server.log()
+    };
+    eventually(log, |log| {
+        log.split_once("Reloaded the token")
+            .is_some_and(|(_, rest)| rest.contains("Connected to a storage node"))
+    });
+    assert_eq!(read(), 200);
+}
+
+#[test]
+fn incomplete_roles_are_refused_before_anything_starts() {
+    for (arguments, message) in [
+        (&["--role", "server"][..], "PLIANT_STORAGE"),
+        (
+            &["--role", "worker", "--storage", "pliant://127.0.0.1"],
+            "admin listeners",
+        ),
+        (
+            &["--role", "worker", "--storage", "http://127.0.0.1:1"],
+            "tokenFile",
+        ),
+        (&["--storage", "http://127.0.0.1:1"], "--role server"),
+    ] {
+        let output = run(&[&["check"], arguments].concat());
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(
+            output.status.code() == Some(3) && error.contains(message),
+            "{error}"
+        );
+    }
+}

@@ -1,0 +1,115 @@
+//! The server and worker topology of `spec.roles`.
+//!
+//! - `planner`: the order of a switch, and the number of workers
+
+mod planner;
+
+use k8s_openapi::api::apps::v1::Deployment;
+use kube::ResourceExt;
+use kube::api::ListParams;
+use pliant_crds::{PliantCluster, Roles};
+
+pub use planner::{ObservedRoles, Topology, status};
+
+use super::apply::{apply, check_owner, with_preconditions};
+use super::context::Context;
+use super::error::{Error, is_not_found};
+use super::fetch::Observed;
+use super::names::{self, Component};
+use super::steps::Nodes;
+use super::validate::ValidCluster;
+use super::{build, planner as cluster_planner};
+use crate::metrics::Verb;
+
+/// Reads the Deployments and the queue's load. It sends no request for a cluster that has always been all-in-one.
+pub async fn observe(
+    context: &Context,
+    cluster: &PliantCluster,
+    observed: &Observed,
+    nodes: Option<&Nodes>,
+) -> Result<ObservedRoles, Error> {
+    let name = cluster.name_any();
+    let service = observed
+        .services
+        .iter()
+        .find(|service| service.name_any() == names::main(&name));
+    let selector = service.and_then(|service| service.spec.as_ref()?.selector.as_ref());
+    let mut roles = ObservedRoles {
+        routes_to_servers: selector == Some(&names::stateless_labels(&name, Component::Server)),
+        ..ObservedRoles::default()
+    };
+    let had_roles = cluster
+        .status
+        .as_ref()
+        .is_some_and(|status| status.roles.is_some());
+    if cluster.spec.roles == Roles::AllInOne && !had_roles && !roles.routes_to_servers {
+        return Ok(roles);
+    }
+    let api = context.api::<Deployment>(&cluster.namespace().unwrap_or_default());
+    let listed = api
+        .list(&ListParams::default().labels(&names::cluster_selector(&name)))
+        .await;
+    let listed = listed.map_err(Error::api("list the Deployments"))?;
+    let find = |component| {
+        listed
+            .iter()
+            .find(|found| found.name_any() == names::deployment(&name, component))
+            .cloned()
+    };
+    (roles.servers, roles.workers) = (find(Component::Server), find(Component::Worker));
+    roles.apply_version = cluster_planner::cluster_status(&observed.nodes).map(|status| status.apply_version);
+    if let Some(nodes) = nodes.filter(|_| roles.workers.is_some())
+        && let Ok(node) = nodes.coordinator(&observed.nodes)
+    {
+        let delay = cluster.spec.workers.clone().unwrap_or_default().scale_down_delay;
+        // Without it, the number of workers stays as it is.
+        let load = nodes
+            .client
+            .queue_load(node, delay.seconds().unwrap_or_default())
+            .await;
+        roles.peak_load = load
+            .inspect_err(|error| tracing::debug!(cluster = name, %error, "Cannot read the task queue's load"))
+            .ok()
+            .map(|load| load.peak);
+    }
+    Ok(roles)
+}
+
+/// Applies or deletes the Deployments, and returns the errors.
+pub async fn reconcile(context: &Context, valid: &ValidCluster, observed: &ObservedRoles) -> Vec<Error> {
+    let mut errors = Vec::new();
+    for (component, live) in [
+        (Component::Server, &observed.servers),
+        (Component::Worker, &observed.workers),
+    ] {
+        let result = match (build::deployment(valid, component), live) {
+            (Some(desired), _) => apply(context, valid, live.as_ref().map(|live| &live.metadata), &desired)
+                .await
+                .map(drop),
+            (None, Some(live))
+                if valid.topology.deletes_deployments
+                    && check_owner(valid, "Deployment", &live.metadata).is_ok() =>
+            {
+                delete(context, valid, live).await
+            }
+            (None, _) => Ok(()),
+        };
+        errors.extend(result.err());
+    }
+    errors
+}
+
+async fn delete(context: &Context, valid: &ValidCluster, live: &Deployment) -> Result<(), Error> {
+    let name = live.name_any();
+    context.metrics.record_write(Verb::Delete, "Deployment");
+    match context
+        .api::<Deployment>(&valid.namespace)
+        .delete(&name, &with_preconditions(live.uid(), None))
+        .await
+    {
+        Err(error) if !is_not_found(&error) => {
+            Err(Error::api(format!("delete the Deployment {name}"))(error))
+        }
+        _ => Ok(()),
+    }
+}
