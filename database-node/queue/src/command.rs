@@ -71,6 +71,7 @@ pub struct TaskPage {
 
 /// The load of all databases together.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub struct Load {
     /// The tasks that wait for a worker, and not for their backoff.
     pub queued: u64,
@@ -78,4 +79,6 @@ pub struct Load {
     pub workers: u64,
     /// The highest sum of `queued` and `running` in the requested period, sampled once per second.
     pub peak: u64,
+    /// Whether the broker has seen the whole period. Otherwise the true peak may be higher.
+    pub is_complete: bool,
 }

@@ -134,6 +134,16 @@ mod tests {
     }
 
     #[test]
+    fn stored_record_stays_readable() {
+        let stored = r#"{"name":"f","active":{"sha256":"a","bytes":1},"pending":null,"rejected":[{"sha256":"b","bytes":2},"bad"]}"#;
+        let body = pliantdb_core::Body::try_from(stored.to_owned()).unwrap();
+        assert_eq!(
+            pliantdb_core::Body::of(&body.read::<Deployment>().unwrap()).unwrap(),
+            body
+        );
+    }
+
+    #[test]
     fn core_modules_and_other_files_are_refused() {
         for code in [b"\0asm\x01\0\0\0".as_slice(), b"", b"\x7fELF\0\0\x01\0"] {
             assert!(

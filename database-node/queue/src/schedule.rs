@@ -239,6 +239,7 @@ impl Schedule {
             running,
             workers: self.workers.len() as u64,
             peak: queued + running,
+            is_complete: false,
         }
     }
 }

@@ -83,8 +83,10 @@ pub enum Identity {
     Open,
     Anonymous,
     Token,
-    User(UserName),
-    ApiKey(ApiKeyName),
+    /// With a fingerprint of the stored password hash, so that a later account of the same name is another caller.
+    User(UserName, String),
+    /// With a fingerprint of the key's hash.
+    ApiKey(ApiKeyName, String),
     Jwt {
         subject: String,
         roles: Vec<RoleName>,
@@ -111,8 +113,8 @@ impl fmt::Display for Identity {
             Self::Open => f.write_str("everybody"),
             Self::Anonymous => f.write_str("anonymous"),
             Self::Token => f.write_str("administrator"),
-            Self::User(name) => write!(f, "{name}"),
-            Self::ApiKey(name) => write!(f, "key {name}"),
+            Self::User(name, _) => write!(f, "{name}"),
+            Self::ApiKey(name, _) => write!(f, "key {name}"),
             Self::Jwt { subject, .. } => write!(f, "jwt {}", pliantdb_core::shorten(subject)),
         }
     }
@@ -364,6 +366,9 @@ mod tests {
             claims: Body::of(&()).unwrap(),
         };
         assert!(jwt("ada").is_same(&jwt("ada")));
-        assert!(!jwt("").is_same(&jwt("")) && !jwt("ada").is_same(&Identity::User("ada".parse().unwrap())));
+        assert!(
+            !jwt("").is_same(&jwt(""))
+                && !jwt("ada").is_same(&Identity::User("ada".parse().unwrap(), String::new()))
+        );
     }
 }

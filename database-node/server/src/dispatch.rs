@@ -13,8 +13,8 @@ mod storage_api;
 mod tasks;
 mod writes;
 
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
 
 use futures::future::Either;
 use pliantdb_cluster::meta::Layout;
@@ -55,6 +55,8 @@ pub(crate) struct Dispatcher {
     responses: ResponseCache,
     /// How long a request waits for a task. It leaves time to respond before the request timeout.
     max_task_wait: Duration,
+    /// Set at shutdown: when every wait for a task must end.
+    task_wait_deadline: OnceLock<Instant>,
 }
 
 /// The result of a successful request.
@@ -88,6 +90,7 @@ impl Dispatcher {
             rate_limits: rate_limit::RateLimits::default(),
             responses,
             max_task_wait: request_timeout * 9 / 10,
+            task_wait_deadline: OnceLock::new(),
         }
     }
 

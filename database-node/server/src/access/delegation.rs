@@ -6,6 +6,7 @@ use pliantdb_queue::Identity;
 use super::caller::VerifiedCredential;
 use super::jwt::Claims;
 use super::{Access, Caller};
+use crate::certificate::fingerprint;
 use crate::connections::Peer;
 use crate::token::TokenFile;
 
@@ -16,8 +17,10 @@ impl Caller {
             VerifiedCredential::Open => Identity::Open,
             VerifiedCredential::Anonymous => Identity::Anonymous,
             VerifiedCredential::Token(_) | VerifiedCredential::Peer(_) => Identity::Token,
-            VerifiedCredential::User { user, .. } => Identity::User(user.clone()),
-            VerifiedCredential::ApiKey { name, .. } => Identity::ApiKey(name.clone()),
+            VerifiedCredential::User { user, password, .. } => {
+                Identity::User(user.clone(), fingerprint(password.expose().as_bytes()))
+            }
+            VerifiedCredential::ApiKey { name, hash } => Identity::ApiKey(name.clone(), fingerprint(&hash.0)),
             VerifiedCredential::Jwt { claims } => Identity::Jwt {
                 subject: claims.sub.clone(),
                 roles: claims.roles(),
@@ -45,10 +48,10 @@ impl Access {
         self.0.token.as_ref()
     }
 
-    /// A task's caller, with its current permissions. A new password or token, a logout and a JWT's expiry do not affect it.
+    /// A task's caller, with its current permissions. A new token, a logout and a JWT's expiry do not affect it.
     ///
     /// # Errors
-    /// [`Error::Unauthenticated`] if the user or the API key is gone, disabled or expired.
+    /// [`Error::Unauthenticated`] if the user or the API key is gone, disabled or expired, or has another secret.
     pub(crate) fn resume(&self, identity: &Identity) -> Result<Caller, Error> {
         let gone = || Error::Unauthenticated(format!("{identity} no longer exists"));
         let (_, accounts) = self.accounts();
@@ -56,7 +59,7 @@ impl Access {
             Identity::Anonymous => return Ok(self.unauthenticated_caller(Peer::UNKNOWN.0)),
             Identity::Open => VerifiedCredential::Open,
             Identity::Token => VerifiedCredential::Token(self.token_file().ok_or_else(gone)?.generation()),
-            Identity::User(user) => {
+            Identity::User(user, _) => {
                 let password = accounts.user(user).and_then(|user| user.password.clone());
                 VerifiedCredential::User {
                     user: user.clone(),
@@ -64,7 +67,7 @@ impl Access {
                     session: None,
                 }
             }
-            Identity::ApiKey(name) => VerifiedCredential::ApiKey {
+            Identity::ApiKey(name, _) => VerifiedCredential::ApiKey {
                 name: name.clone(),
                 hash: accounts.key(name).ok_or_else(gone)?.hash,
             },
@@ -80,6 +83,12 @@ impl Access {
                 ),
             },
         };
-        self.admit(identity.to_string(), credential, Peer::UNKNOWN.0)
+        let caller = self.admit(identity.to_string(), credential, Peer::UNKNOWN.0)?;
+        if matches!(identity, Identity::User(..) | Identity::ApiKey(..)) && caller.identity()? != *identity {
+            return Err(Error::Unauthenticated(format!(
+                "{identity} has been recreated, or has a new password"
+            )));
+        }
+        Ok(caller)
     }
 }

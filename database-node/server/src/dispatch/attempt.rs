@@ -12,11 +12,15 @@ use pliantdb_queue::{Invocation, Outcome};
 use super::endpoints::conceal;
 use super::{Dispatcher, EndpointRequest, sanitize_error};
 use crate::access::{Access, Caller};
+use crate::databases::Databases;
 use crate::queue::{CompiledFunctions, Lease, QueueRequest};
 use crate::work::DeclaredWork;
 
 /// How long a call is repeated while its documents keep changing. After that, the attempt counts as failed.
 const CONFLICT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long a change of the accounts can take to reach a connected worker.
+const ACCOUNTS_LAG: Duration = Duration::from_secs(1);
 
 /// What a call wants to commit.
 pub(super) struct Plan {
@@ -64,23 +68,40 @@ fn is_conflict(error: &Error, is_optimistic: bool) -> bool {
 
 impl Dispatcher {
     pub(crate) async fn attempt(&self, access: &Access, functions: &CompiledFunctions, lease: Lease) {
-        let error = match access.resume(&lease.task.invocation.caller) {
-            Ok(caller) => match Box::pin(self.run_and_commit(&caller, functions, &lease)).await {
-                Ok(()) => return,
-                Err(error) => conceal(&caller, &lease.database, error),
-            },
-            Err(error) => error,
-        };
-        let error = match sanitize_error(error) {
-            // The reader of the result has valid credentials.
-            Error::Unauthenticated(reason) => {
-                Error::Denied(format!("the task's caller has lost access: {reason}"))
-            }
-            error => error,
-        };
+        let mut result = Box::pin(self.run_as_caller(access, functions, &lease)).await;
+        let age = Duration::from_millis(self.databases.now_ms().saturating_sub(lease.task.due_at));
+        // A stateless worker's copy of the accounts can lack what the caller was granted a moment ago.
+        if let (Err(Error::Denied(_)), Databases::Remote(_), Some(lag)) =
+            (&result, &self.databases, ACCOUNTS_LAG.checked_sub(age))
+        {
+            tokio::time::sleep(lag).await;
+            result = Box::pin(self.run_as_caller(access, functions, &lease)).await;
+        }
+        let Err(error) = result else { return };
         if let Err(error) = self.commit(&lease, Outcome::from(error).into()).await {
             tracing::warn!(database = %lease.database, task = %lease.task.id, %error, "Failed to store a task's outcome; it will run again");
         }
+    }
+
+    async fn run_as_caller(
+        &self,
+        access: &Access,
+        functions: &CompiledFunctions,
+        lease: &Lease,
+    ) -> Result<(), Error> {
+        let caller = access.resume(&lease.task.invocation.caller);
+        let caller =
+            caller.map_err(|error| Error::Denied(format!("the task's caller has lost access: {error}")))?;
+        self.run_and_commit(&caller, functions, lease)
+            .await
+            .map_err(|error| match error {
+                // The reader of the result needs no other credentials.
+                Error::Unauthenticated(reason) => Error::Denied(format!(
+                    "{} lacks a permission that the task needs: {reason}",
+                    caller.name()
+                )),
+                error => sanitize_error(conceal(&caller, &lease.database, error)),
+            })
     }
 
     async fn run_and_commit(

@@ -33,7 +33,7 @@ pub(crate) struct EndpointRequest {
     /// How long the caller of a queued endpoint waits, if it prefers an asynchronous response.
     pub(crate) wait: Option<Duration>,
     pub(crate) key: Option<IdempotencyKey>,
-    /// A worker runs a queued endpoint itself, because it could otherwise wait for its own capacity.
+    /// A worker runs a queued endpoint itself, because it could otherwise wait for its own capacity. No rate limit applies.
     pub(crate) is_on_worker: bool,
 }
 
@@ -92,7 +92,7 @@ impl NotCalled {
             Self::Task(task) => match (task.state, task.error) {
                 (State::Failed, Some(error)) | (State::Dead, Some(error @ Error::Api { .. })) => error,
                 (State::Queued | State::Running, _) => Error::UnknownOutcome(format!(
-                    "the task {} has not finished yet; see pliant-node tasks list",
+                    "the task {} has not finished yet, and continues; get its result from the HTTP route _tasks",
                     task.id
                 )),
                 (state, _) => Error::Api {
@@ -127,7 +127,7 @@ impl Dispatcher {
             consistency,
             ..
         } = request;
-        let (mut schema, mut is_counted) = (self.cached_schema(&database.name), false);
+        let (mut schema, mut is_counted) = (self.cached_schema(&database.name), request.is_on_worker);
         for attempt in 0..MAX_ATTEMPTS {
             match self.check_call(caller, request, schema.as_deref(), &mut is_counted) {
                 Ok((schema, endpoint, call)) => match self
@@ -176,8 +176,14 @@ impl Dispatcher {
             if is_queued {
                 let mut task = Box::pin(self.submit(caller, request, schema, endpoint)).await?;
                 let body = task.result.take().ok_or_else(|| {
-                    unsuccessful.get_or_init(|| Box::new(task));
-                    Error::Busy
+                    // Concurrent callers of a cached endpoint get this error. The task is not theirs.
+                    match &unsuccessful.get_or_init(|| Box::new(task)).error {
+                        Some(error @ Error::Invalid(_)) => error.clone(),
+                        _ => Error::Unavailable(
+                            "this call shared the task of an identical one, which has no result; retry"
+                                .to_owned(),
+                        ),
+                    }
                 })?;
                 return Ok(Fetched { body, position: None });
             }
@@ -196,7 +202,10 @@ impl Dispatcher {
                 .map_or(NotCalled::Failed(error), |task| NotCalled::Task(task.clone()))
         };
         let max_age = endpoint.definition().cache.map(|period| period.0);
-        let uses_cache = !request.bypasses_cache && consistency == Consistency::Linearizable;
+        // A repeated key returns an old result, and an asynchronous caller must not wait for another's call.
+        let needs_own_task = is_queued && (request.key.is_some() || request.wait.is_some());
+        let uses_cache =
+            !request.bypasses_cache && !needs_own_task && consistency == Consistency::Linearizable;
         let (Fetched { body, position }, cache) = if let Some(max_age) = max_age.filter(|_| uses_cache) {
             let cacheable = Cacheable {
                 key: endpoint.cache_key(&call),
@@ -360,9 +369,8 @@ fn authorize(
         }
     } else if access.rule.is_some()
         || caller.may(&call)
-        || endpoint.actions().into_iter().all(|(action, collection)| {
-            caller.may(&Need::Action(action, Resource::Collection(database, collection)))
-        })
+        // A function does not declare what it uses.
+|| (endpoint.definition().function.is_none() && endpoint.actions().into_iter().all(|(action, collection)| { caller.may(&Need::Action(action, Resource::Collection(database, collection))) }))
     {
         Ok(())
     } else {

@@ -129,10 +129,10 @@ impl Host<'_> {
             collection.parse()?,
             id.parse::<DocumentId>().map_err(Error::invalid)?,
         );
-        self.caller.check_need(&Need::Action(
-            action,
-            Resource::Collection(&self.database.name, &collection),
-        ))?;
+        let need = Need::Action(action, Resource::Collection(&self.database.name, &collection));
+        if !self.caller.may(&need) {
+            return Err(self.caller.deny(&need));
+        }
         Ok((collection, id))
     }
 

@@ -75,6 +75,11 @@ impl Dispatcher {
         Ok(awaited.ok().and_then(Result::ok).flatten().unwrap_or(task))
     }
 
+    /// Makes the callers that wait for a task get its URL by `deadline`, instead of a closed connection.
+    pub(crate) fn end_task_waits(&self, deadline: Instant) {
+        self.task_wait_deadline.get_or_init(|| deadline);
+    }
+
     async fn task_id(
         &self,
         caller: &Caller,
@@ -114,8 +119,12 @@ impl Dispatcher {
         id: &DocumentId,
         wait: Duration,
     ) -> Result<Option<Task>, Error> {
-        let deadline = Instant::now() + wait;
+        let own_deadline = Instant::now() + wait;
         loop {
+            let deadline = self
+                .task_wait_deadline
+                .get()
+                .map_or(own_deadline, |shutdown| own_deadline.min(*shutdown));
             let wait = deadline.saturating_duration_since(Instant::now());
             let request = QueueRequest::Get {
                 key: (database.clone(), id.clone()),

@@ -347,6 +347,7 @@ impl Broker {
             .iter()
             .take(usize::try_from(period.as_secs()).unwrap_or(usize::MAX).max(1));
         Load {
+            is_complete: state.is_recovered && state.term.is_some_and(|(_, since)| since.elapsed() >= period),
             peak: samples.copied().max().unwrap_or_default(),
             ..state.schedule.load(now)
         }

@@ -9,6 +9,9 @@ use super::Running;
 /// How long an HTTP connection may send one more request after the listener has closed.
 const LINGER: Duration = Duration::from_secs(1);
 
+/// The end of the shutdown timeout that is kept for responding to the callers of unfinished tasks.
+const RESPONSE_TIME: Duration = Duration::from_secs(3);
+
 impl Running {
     /// How long idle HTTP connections stay open during a shutdown.
     pub(super) fn linger(&self) -> Duration {
@@ -22,6 +25,9 @@ impl Running {
     /// Shuts down within the shutdown timeout. `http` resolves when all HTTP connections are closed.
     pub(super) async fn shutdown(mut self, http: impl Future<Output = ()>) {
         let deadline = Instant::now() + self.settings.shutdown_timeout;
+        self.app
+            .dispatcher()
+            .end_task_waits(deadline.into_std() - RESPONSE_TIME.min(self.settings.shutdown_timeout));
         self.app.start_draining();
         self.transfer_leadership().await;
         self.app.stop();

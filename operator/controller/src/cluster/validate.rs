@@ -613,6 +613,12 @@ fn check_pod_template(template: &PodTemplate, errors: &mut Errors) {
         }
     }
     for (index, variable) in template.env.iter().enumerate() {
+        let is_of_roles = ["PLIANT_ROLE", "PLIANT_STORAGE"].contains(&variable.name.as_str());
+        errors.check(
+            &format!("spec.podTemplate.env[{index}].name"),
+            !is_of_roles,
+            || format!("{} is set by the operator; use spec.roles instead", variable.name),
+        );
         let reserved = RESERVED_VARIABLES.contains(&variable.name.as_str());
         errors.check(&format!("spec.podTemplate.env[{index}].name"), !reserved, || {
             format!(

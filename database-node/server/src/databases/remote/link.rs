@@ -55,7 +55,7 @@ impl Link {
         };
         match self
             .abandoned
-            .run_until_cancelled(self.client.request(request))
+            .run_until_cancelled(Box::pin(self.client.request(request)))
             .await
         {
             Some(Ok(Reply::Response(Response::Called(Ok(response))))) => {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use futures::future::BoxFuture;
 use pliantdb_client::{AsyncRemoteDatabase, AsyncRemoteSnapshot};
 use pliantdb_cluster::routing::{Access, Failure};
 use pliantdb_core::access::{Accounts, AccountsChange};
@@ -101,7 +102,12 @@ impl Remote {
     }
 
     /// Sends a request, again if a node did not execute it or if it is repeatable.
-    pub(crate) async fn call(&self, request: StorageRequest) -> Result<StorageResponse, Error> {
+    /// Boxed, because the future is large and would otherwise be copied through every caller's stack frame.
+    pub(crate) fn call(&self, request: StorageRequest) -> BoxFuture<'_, Result<StorageResponse, Error>> {
+        Box::pin(self.call_with_retries(request))
+    }
+
+    async fn call_with_retries(&self, request: StorageRequest) -> Result<StorageResponse, Error> {
         let (body, started, mut may_have_written) = (storage_api::encode(&request)?, Instant::now(), false);
         loop {
             let error = match self.link()?.call(&body).await {

@@ -96,6 +96,11 @@ fn functions_are_transactional_and_confined() {
     );
 
     let before = calls(&node);
+    let stranger = user(&node, "bob", &["read,write on database default"]);
+    assert_eq!(
+        send_as(&node, &stranger, "POST /probe", &parameters("user", "")).problem(403, "denied")["task"],
+        Value::Null
+    );
     send_as(&node, &ada, "POST /probe", &parameters("count", "")).problem(403, "denied");
     probe("get", "pliantdb.queue.code").problem(403, "denied");
     probe("query", "probe").problem(422, "unfit-request");

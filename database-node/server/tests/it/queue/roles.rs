@@ -20,6 +20,18 @@ fn servers_share_accounts_sessions_and_invalidations() {
         |page| page["items"][0]["value"] == 1,
     );
 
+    let mut over_websocket = command();
+    over_websocket
+        .env("PLIANT_TOKEN", TOKEN)
+        .env("PLIANT_SERVER", one.websocket_url());
+    assert!(
+        over_websocket
+            .args(["role", "set", "clerk", "--allow", "read on database x"])
+            .output()
+            .unwrap()
+            .status
+            .success()
+    );
     let ada = user(&one, "ada", &["read on database default"]);
     eventually(
         || send_as(&one, &ada, "GET /direct", "").status,

@@ -65,6 +65,49 @@ fn idempotency_key_queues_a_call_once() {
     assert_eq!(counter(&node, "default"), 1);
     call("/increment", r#"{"id": "b"}"#).problem(422, "idempotency-key-reused");
     call("/direct", "{}").problem(400, "invalid-value");
+
+    let repeat = || {
+        ok(node.send(
+            "GET",
+            "/cached",
+            &[("Authorization", ADMIN), ("Idempotency-Key", "read")],
+            "",
+        ))
+    };
+    let first = repeat();
+    ok(send(&node, "POST /increment", "{}"));
+    assert_eq!(repeat(), first);
+    assert_eq!(
+        ok(send(&node, "GET /cached", ""))["items"][0]["value"],
+        2,
+        "the old result is not cached"
+    );
+}
+
+#[test]
+fn shutdown_gives_a_waiting_caller_its_task() {
+    let processes = Processes::new();
+    let node = processes.start(
+        "data",
+        &[
+            "--role",
+            "storage",
+            "--shutdown-timeout",
+            "6s",
+            "--request-timeout",
+            "10m",
+        ],
+    );
+    prepare(&node, "default", SCHEMA);
+    std::thread::scope(|scope| {
+        scope.spawn(|| send(&node, "GET /cached", "").problem(504, "task-unfinished"));
+        eventually(
+            || ok(send(&node, "GET /v1/default/_tasks", "")),
+            |page| page["tasks"][0].is_object(),
+        );
+        submit(&node, ADMIN, "/cached", "{}");
+        node.terminate();
+    });
 }
 
 #[test]
@@ -171,6 +214,32 @@ fn tasks_belong_to_their_caller_and_run_with_its_current_permissions() {
     await_state(&node, anonymous.header("location"), "succeeded");
     assert_eq!(ok(node.get(anonymous.header("location")))["state"], "succeeded");
     assert_eq!(counter(&node, "default"), 1);
+
+    ok(send(&node, "DELETE /v1/_users/ada", ""));
+    send_as(
+        &node,
+        &user(&node, "ada", &["read on database other"]),
+        &format!("GET {of_ada}"),
+        "",
+    )
+    .problem(404, "unknown-task");
+}
+
+#[test]
+fn new_callers_do_not_outrun_a_workers_copy_of_the_accounts() {
+    let processes = Processes::new();
+    let node = processes.start("data", &["--role", "storage"]);
+    let _worker = processes.stateless("worker", &[&node]);
+    prepare(&node, "default", SCHEMA);
+    for number in 0..12 {
+        let key = crate::accounts::api_key_with(
+            &node,
+            ADMIN,
+            &format!("key{number}"),
+            &["read on database default"],
+        );
+        ok(send_as(&node, &key, "GET /report", ""));
+    }
 }
 
 #[test]

@@ -67,10 +67,9 @@ pub async fn observe(
             .client
             .queue_load(node, delay.seconds().unwrap_or_default())
             .await;
-        roles.peak_load = load
+        roles.load = load
             .inspect_err(|error| tracing::debug!(cluster = name, %error, "Cannot read the task queue's load"))
-            .ok()
-            .map(|load| load.peak);
+            .ok();
     }
     Ok(roles)
 }

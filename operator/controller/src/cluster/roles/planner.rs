@@ -10,6 +10,8 @@
 use k8s_openapi::api::apps::v1::Deployment;
 use pliant_crds::{PliantCluster, Roles, RolesStatus};
 
+use pliantdb_queue::Load;
+
 use crate::cluster::fetch::Observed;
 use crate::cluster::fingerprint::fingerprint;
 use crate::cluster::validate::ValidCluster;
@@ -22,8 +24,8 @@ pub struct ObservedRoles {
     /// Whether the main Service selects the servers.
     pub routes_to_servers: bool,
     pub apply_version: Option<u16>,
-    /// The most queued and running tasks during the scale-down delay.
-    pub peak_load: Option<u64>,
+    /// During the scale-down delay.
+    pub load: Option<Load>,
 }
 
 /// What to build in this reconciliation. The default is all-in-one.
@@ -87,12 +89,16 @@ impl Topology {
                 .any(build::is_storage)
         });
         let image = sets().find_map(build::node_image).map(str::to_owned);
-        let wanted = roles
-            .peak_load
-            .map(|load| load.div_ceil(spec.workers.concurrency.unsigned_abs().max(1).into()));
-        let workers = wanted.map_or(replicas(roles.workers.as_ref()), |wanted| {
-            i32::try_from(wanted).unwrap_or(i32::MAX)
-        });
+        let (load, concurrency) = (
+            roles.load.unwrap_or_default(),
+            spec.workers.concurrency.unsigned_abs().max(1),
+        );
+        let wanted = i32::try_from(load.peak.div_ceil(concurrency.into())).unwrap_or(i32::MAX);
+        let workers = if load.is_complete {
+            wanted
+        } else {
+            wanted.max(replicas(roles.workers.as_ref()))
+        };
         let workers = workers.clamp(*spec.worker_range.start(), *spec.worker_range.end());
         let moving = |to| Some(format!("moving the Service {} to the {to}", cluster.name));
 
@@ -198,7 +204,7 @@ mod tests {
             workers: deployment,
             routes_to_servers,
             apply_version: Some(5),
-            peak_load: None,
+            load: None,
         };
         Observed {
             sets: [("shop".to_owned(), set)].into(),
@@ -249,15 +255,20 @@ mod tests {
 
     #[test]
     fn workers_follow_the_load_within_their_range() {
-        for (peak_load, workers) in [
-            (Some(0), 1),
-            (Some(4), 1),
-            (Some(5), 2),
-            (Some(u64::MAX), 5),
-            (None, 3),
+        for (peak, is_complete, workers) in [
+            (0, true, 1),
+            (4, true, 1),
+            (5, true, 2),
+            (u64::MAX, true, 5),
+            (0, false, 3),
+            (16, false, 4),
         ] {
             let mut observed = observed(["storage"; 2], Some(1), true);
-            observed.roles.peak_load = peak_load;
+            observed.roles.load = Some(Load {
+                peak,
+                is_complete,
+                ..Load::default()
+            });
             assert_eq!(
                 Topology::next(&cluster(Roles::ServerWorker), &observed).workers,
                 workers
