@@ -121,19 +121,18 @@ fn schema_is_served_survives_an_invalid_edit_and_converts_in_a_window() {
     await_customer(&cluster, "company");
 }
 
-#[test]
-fn queries_guide_works_as_written() {
-    const GUIDE: &str = include_str!("../../../../docs/guide/queries.md");
+/// Runs a guide's commands for Kubernetes against a new three-node cluster, and returns their output.
+pub fn run_guide(guide: &str, namespace: &str, setup: &str, timeout_seconds: &str) -> String {
     const KUBECTL: &str = r#"e2e/kubectl "$@""#;
 
     let _shared = TESTBED_LOCK.read();
-    let namespace = Namespace::new("queries-guide");
+    let namespace = Namespace::new(namespace);
     Database::create(
         &namespace,
         "quickstart",
         &json!({"nodes": 3, "storage": {"size": "1Gi"}}),
     );
-    let parts = Vec::from_iter(GUIDE.split("```sh\n"));
+    let parts = Vec::from_iter(guide.split("```sh\n"));
     let blocks = parts
         .windows(2)
         .filter(|pair| !pair[0].ends_with("<!-- run: standalone -->\n"));
@@ -142,14 +141,25 @@ fn queries_guide_works_as_written() {
     let in_namespace = format!(r#"e2e/kubectl "$1" --namespace {} "${{@:2}}""#, namespace.name());
     // The trap stops the old client if a command fails.
     let script = format!(
-        "trap 'rm -rf \"${{WORK:-}}\"' EXIT\n{}",
+        "trap 'rm -rf \"${{WORK:-}}\"' EXIT\n{setup}\n{}",
         commands.replace(KUBECTL, &in_namespace)
     );
     let mut bash = Command::new("timeout");
-    bash.args(["330", "bash", "-euc", &script])
+    bash.args([timeout_seconds, "bash", "-euc", &script])
         .current_dir(e2e::Testbed::root());
     let output = run(&mut bash).ok();
     println!("{output}");
+    output
+}
+
+#[test]
+fn queries_guide_works_as_written() {
+    let output = run_guide(
+        include_str!("../../../../docs/guide/queries.md"),
+        "queries-guide",
+        "",
+        "330",
+    );
 
     let customers = "Alder & Ash Joinery (2), Brine Works (2), Ember Roasters (2)\n";
     assert_eq!(

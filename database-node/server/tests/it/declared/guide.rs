@@ -30,12 +30,11 @@ node checks/check-shop.js
 node checks/check-client.js
 "#;
 
-#[test]
-fn guide_works_as_written() {
+/// Runs a guide's commands for a standalone node in `directory`, after `before` and before `after`. Returns their output.
+pub(crate) fn run(guide: &str, directory: &Path, [before, after]: [&str; 2]) -> String {
     let folder = tempfile::tempdir().unwrap();
     let node = Node::start(&folder.path().join("data"));
-    std::os::unix::fs::symlink(root().join("examples"), folder.path().join("examples")).unwrap();
-    let parts: Vec<_> = GUIDE.split("```sh\n").collect();
+    let parts: Vec<_> = guide.split("```sh\n").collect();
     let blocks = parts
         .windows(2)
         .filter(|pair| !pair[0].ends_with("<!-- run: kubernetes -->\n"));
@@ -43,25 +42,30 @@ fn guide_works_as_written() {
     let commands = commands.replace("localhost:6480", &format!("localhost:{}", node.address.port()));
     let programs = Path::new(env!("CARGO_BIN_EXE_pliant-node")).parent().unwrap();
     let output = Command::new("bash")
-        .args([
-            "-euc",
-            &format!("trap 'rm -f running' EXIT\n{commands}{TYPE_CHECKS}"),
-        ])
+        .args(["-euc", &format!("{before}\n{commands}{after}")])
         .env(
             "PATH",
             format!("{}:{}", programs.display(), std::env::var("PATH").unwrap()),
         )
         .env("PLIANT_SERVER", node.quic_url())
         .env("TMPDIR", folder.path())
-        .current_dir(folder.path())
+        .current_dir(directory)
         .output()
         .unwrap();
-    let text = String::from_utf8_lossy(&output.stdout);
+    let text = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(
         output.status.success(),
         "{text}\n{}",
         String::from_utf8_lossy(&output.stderr)
     );
+    text
+}
+
+#[test]
+fn guide_works_as_written() {
+    let folder = tempfile::tempdir().unwrap();
+    std::os::unix::fs::symlink(root().join("examples"), folder.path().join("examples")).unwrap();
+    let text = run(GUIDE, folder.path(), ["trap 'rm -f running' EXIT", TYPE_CHECKS]);
     for expected in [
         r#""postalCode":"02110""#,
         "problems/no-match",

@@ -2,7 +2,7 @@
 
 mod access;
 pub(crate) mod cache;
-mod guide;
+pub(crate) mod guide;
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -15,7 +15,7 @@ use crate::node::{HttpResponse, Node};
 pub(crate) const SCHEMA: &str = include_str!("../../../../../examples/shop/schema.yaml");
 pub(crate) const NEXT_SCHEMA: &str = include_str!("../../../../../examples/shop/schema-v2.yaml");
 
-fn root() -> PathBuf {
+pub(crate) fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::process::Command;
 
 use super::*;
+use crate::declared::{guide, root};
 
 const GUIDE: &str = include_str!("../../../../../docs/guide/workers.md");
 
@@ -16,10 +17,6 @@ endpoints:
   probe: {function: probe, timeout: 10m, parameters: {action: {type: string}, argument: {type: string}}}
   short: {function: probe, timeout: 1s, parameters: {action: {type: string}}}
 ";
-
-fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
-}
 
 fn target_directory() -> PathBuf {
     Path::new(env!("CARGO_TARGET_TMPDIR")).join("functions")
@@ -193,33 +190,11 @@ fn task_of_a_stalled_worker_runs_again_and_takes_effect_once() {
 fn guide_works_as_written() {
     let template = std::fs::read_to_string(root().join("examples/function/wit/function.wit")).unwrap();
     assert_eq!(template, include_str!("../../../../functions/wit/function.wit"));
-    let folder = tempfile::tempdir().unwrap();
-    let node = Node::start(&folder.path().join("data"));
-    let parts: Vec<_> = GUIDE.split("```sh\n").collect();
-    let blocks = parts
-        .windows(2)
-        .filter(|pair| !pair[0].ends_with("<!-- run: kubernetes -->\n"));
-    let commands: String = blocks.filter_map(|pair| pair[1].split("```").next()).collect();
-    let commands = commands.replace("localhost:6480", &format!("localhost:{}", node.address.port()));
-    let programs = Path::new(env!("CARGO_BIN_EXE_pliant-node")).parent().unwrap();
-    let output = Command::new("bash")
-        .args(["-euc", &commands])
-        .env(
-            "PATH",
-            format!("{}:{}", programs.display(), std::env::var("PATH").unwrap()),
-        )
-        .env("PLIANT_SERVER", node.quic_url())
-        .env("CARGO_TARGET_DIR", target_directory())
-        .env_remove("RUSTFLAGS")
-        .current_dir(root())
-        .output()
-        .unwrap();
-    let text = String::from_utf8_lossy(&output.stdout);
-    assert!(
-        output.status.success(),
-        "{text}\n{}",
-        String::from_utf8_lossy(&output.stderr)
+    let environment = format!(
+        "unset RUSTFLAGS; export CARGO_TARGET_DIR='{}'",
+        target_directory().display()
     );
+    let text = guide::run(GUIDE, &root(), [&environment, ""]);
     for expected in [
         r#"{"items":[{"balance":100}]"#,
         "the balance of ada is 100",
