@@ -71,31 +71,29 @@ pub enum Event {
 pub struct Function(FunctionPre<State>);
 
 /// A running call. Dropping it stops the function.
-pub struct Execution {
-    events: mpsc::Receiver<Event>,
-    engine: Engine,
-}
+pub struct Execution(mpsc::Receiver<Event>);
 
 impl Execution {
-    /// The function can be stopped only while this is awaited, or once the execution is dropped.
     pub async fn next(&mut self) -> Event {
-        loop {
-            match tokio::time::timeout(EPOCH, self.events.recv()).await {
-                Ok(Some(event)) => return event,
-                Ok(None) => {
-                    return Event::Finished(Err(Failure::Retry("its thread did not start".to_owned())));
-                }
-                Err(_) => self.engine.increment_epoch(),
-            }
-        }
+        let not_started = || Event::Finished(Err(Failure::Retry("its thread did not start".to_owned())));
+        self.0.recv().await.unwrap_or_else(not_started)
     }
 }
 
-impl Drop for Execution {
-    fn drop(&mut self) {
-        self.events.close();
-        self.engine.increment_epoch();
-    }
+/// Creates the engine, and the thread that makes its running code yield. That thread must outlive each [`Execution`]:
+/// a function notices that it was dropped only when it next yields.
+fn start_engine() -> wasmtime::Result<Engine> {
+    let engine = Engine::new(Config::new().epoch_interruption(true))?;
+    let ticking = engine.clone();
+    thread::Builder::new()
+        .name("wasm-epoch".to_owned())
+        .spawn(move || {
+            loop {
+                thread::sleep(EPOCH);
+                ticking.increment_epoch();
+            }
+        })?;
+    Ok(engine)
 }
 
 impl Function {
@@ -106,7 +104,7 @@ impl Function {
     pub fn compile(code: &[u8]) -> Result<Self, String> {
         // Created on first use, because an engine installs signal handlers.
         static ENGINE: OnceLock<wasmtime::Result<Engine>> = OnceLock::new();
-        let engine = ENGINE.get_or_init(|| Engine::new(Config::new().epoch_interruption(true)));
+        let engine = ENGINE.get_or_init(start_engine);
         let engine = engine
             .as_ref()
             .map_err(|error| format!("this machine cannot run WebAssembly: {error:#}"))?;
@@ -139,10 +137,7 @@ impl Function {
                 let _ = sender.send(Event::Finished(result)).await;
             });
         });
-        Execution {
-            events,
-            engine: self.0.engine().clone(),
-        }
+        Execution(events)
     }
 
     async fn call(
