@@ -52,6 +52,10 @@ rules:
   - apiGroups: [apps]
     resources: [statefulsets]
     verbs: [get, list, watch, create, patch, delete]
+  # For clusters whose spec.roles is ServerWorker.
+  - apiGroups: [apps]
+    resources: [deployments]
+    verbs: [get, list, create, patch, delete]
   # The operator never deletes a ServiceAccount, Service, PodDisruptionBudget, Secret or Certificate. With
   # OwnerReferencesPermissionEnforcement, it needs the delete verb to adopt those of an earlier cluster.
   - apiGroups: [""]

@@ -23,8 +23,8 @@ use pliantdb_core::protocol::{
     BackupSummary, COLLECTIONS_API, DatabaseHandle, Reply, SHARDS_API, SchemaOffer, ServerRequest,
 };
 use pliantdb_core::{
-    CollectionName, Consistency, DatabaseName, Document, DocumentId, Error, Inbox, Message, Position,
-    Request, Response, SchemaName, TopicPattern,
+    CollectionName, Consistency, DatabaseName, Document, DocumentId, Error, Message, Position, Request,
+    Response, SchemaName, TopicPattern,
 };
 use pliantdb_query::admin::SCHEMA_API;
 use pliantdb_queue::QUEUE_API;
@@ -34,7 +34,7 @@ use crate::access::Caller;
 use crate::accounts;
 use crate::audit::AuditedAction;
 use crate::backup_place;
-use crate::databases::{Databases, HeldSnapshot, STORAGE_API};
+use crate::databases::{Databases, HeldSnapshot, Messages, STORAGE_API};
 use crate::detach::DetachOnDrop;
 use crate::idempotency;
 use crate::request_memory::Reserved;
@@ -184,6 +184,11 @@ impl Dispatcher {
         memory: Option<Reserved>,
     ) -> impl Future<Output = Result<Outcome, Error>> + Send + 'static {
         let is_write = match &command {
+            // It detaches its own writes. A detached long poll would keep the storage open.
+            ServerRequest::Request {
+                request: Request::Call { api, .. },
+                ..
+            } if api.as_str() == STORAGE_API => false,
             ServerRequest::Request { request, .. } => {
                 request.is_write() || matches!(request, Request::DeleteMatching(_) | Request::Call { .. })
             }
@@ -369,7 +374,7 @@ impl Dispatcher {
 
 /// A subscription that rechecks the caller's permission for every message.
 pub(crate) struct Subscription {
-    messages: Arc<Inbox>,
+    messages: Messages,
     caller: Caller,
     command: ServerRequest,
 }
@@ -381,7 +386,7 @@ impl Subscription {
     /// [`Error::Lagged`] if messages were dropped. All other errors are final: [`Error::Closed`] if the database was
     /// closed, [`Error::Denied`] or [`Error::Unauthenticated`] if the subscriber lost access.
     pub(crate) async fn receive(&self) -> Result<Message, Error> {
-        let message = self.messages.receive_async().await;
+        let message = self.messages.inbox.receive_async().await;
         self.caller.check(&self.command)?;
         message
     }

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use pliantdb_cluster::meta::Layout;
 use pliantdb_core::protocol::{DatabaseHandle, SchemaOffer};
 use pliantdb_core::{
-    CollectionName, Connection, Consistency, DatabaseName, Error, Inbox, LatestPosition, Message, Position,
-    Request, Response, Schema, Schematic, Step, StorageConnection, Subscriber, TakeSnapshot, TopicPattern,
+    CollectionName, Connection, Consistency, DatabaseName, Error, LatestPosition, Message, Position, Request,
+    Response, Schema, Schematic, Step, StorageConnection, Subscriber, TakeSnapshot, TopicPattern,
     run_steps_async,
 };
 
-use crate::databases::{Databases, HeldSnapshot};
+use crate::databases::{Databases, HeldSnapshot, Messages};
 use crate::work::RequestOptions;
 
 type Future<T> = Pin<Box<dyn std::future::Future<Output = Result<T, Error>> + Send>>;
@@ -160,16 +160,16 @@ impl TakeSnapshot for LocalDatabase {
 }
 
 /// A subscription to the messages of a [`LocalDatabase`].
-pub struct LocalSubscription(Arc<Inbox>);
+pub struct LocalSubscription(Messages);
 
 impl Subscriber<LocalDatabase> for LocalSubscription {
     fn receive(&self) -> Future<Message> {
-        let messages = Arc::clone(&self.0);
+        let messages = Arc::clone(&self.0.inbox);
         Box::pin(async move { messages.receive_async().await })
     }
 
     fn try_receive(&self) -> Result<Option<Message>, Error> {
-        self.0.try_receive()
+        self.0.inbox.try_receive()
     }
 }
 

@@ -1,6 +1,7 @@
 //! One interface to the served databases: those of a `standalone` storage, those of a cluster, or `remote` ones, which a
 //! stateless process reaches through the `storage_api`.
 
+mod messages;
 mod remote;
 mod standalone;
 pub(crate) mod storage_api;
@@ -14,12 +15,13 @@ use pliantdb_cluster::meta::Layout;
 use pliantdb_core::access::AccountsChange;
 use pliantdb_core::protocol::{BackupSummary, DatabaseHandle, SchemaOffer};
 use pliantdb_core::{
-    CollectionName, Connection, Consistency, DatabaseName, Document, DocumentId, Error, Inbox, Position,
-    Request, RequestId, Response, TakeSnapshot, TopicPattern,
+    CollectionName, Connection, Consistency, DatabaseName, Document, DocumentId, Error, Position, Request,
+    RequestId, Response, TakeSnapshot, TopicPattern,
 };
 use pliantdb_query::{Call, Writes};
 use pliantdb_storage::{AsyncDatabaseSnapshot, Found, SharedAccounts, StorageError};
 
+pub(crate) use messages::Messages;
 pub(crate) use remote::Remote;
 pub(crate) use standalone::Standalone;
 pub(crate) use storage_api::STORAGE_API;
@@ -361,13 +363,13 @@ impl Databases {
         &self,
         database: &DatabaseHandle,
         patterns: Vec<TopicPattern>,
-    ) -> Result<Arc<Inbox>, Error> {
+    ) -> Result<Messages, Error> {
         match self {
             Self::Standalone(standalone) => {
                 let subscription = standalone.find(database)?.subscribe_to(Ok(patterns)).await?;
-                Ok(subscription.into_inbox())
+                Ok(Messages::local(subscription.into_inbox()))
             }
-            Self::Clustered(cluster) => cluster.subscribe(database, patterns).await,
+            Self::Clustered(cluster) => cluster.subscribe(database, patterns).await.map(Messages::local),
             Self::Remote(remote) => Box::pin(remote.subscribe(database, patterns)).await,
         }
     }

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use pliantdb_cluster::routing;
 use pliantdb_core::{Body, Error};
 
 use super::{Dispatcher, sanitize_error};
@@ -9,6 +10,7 @@ use crate::access::{Access, Caller};
 use crate::databases::storage_api::{
     self, ACCOUNTS_POLL_INTERVAL, Heartbeat, StorageRequest, StorageResponse,
 };
+use crate::detach::DetachOnDrop;
 use crate::secrets::{TokenHash, hash};
 
 /// How long a heartbeat waits for a change of the accounts.
@@ -31,6 +33,14 @@ impl Dispatcher {
     ) -> Result<StorageResponse, Error> {
         let (databases, done) = (&self.databases, |()| StorageResponse::Done);
         match request {
+            StorageRequest::Execute(database, work, options)
+                if work.access(options.id) != routing::Access::Read =>
+            {
+                let databases = databases.clone();
+                DetachOnDrop::new(async move { databases.execute(&database, work, options).await })
+                    .await
+                    .map(StorageResponse::Served)
+            }
             StorageRequest::Execute(database, work, options) => {
                 Box::pin(databases.execute(&database, work, options))
                     .await

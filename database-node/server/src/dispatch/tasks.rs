@@ -183,7 +183,7 @@ impl Dispatcher {
             Command::Retry { id } => (&[], Some(("retry task", id.as_str()))),
             Command::Cancel { id } => (&[], Some(("cancel task", id.as_str()))),
             Command::Functions => (&[Action::Define], None),
-            // A function acts with the permissions of whoever calls it, which are confined to this database.
+            // A function acts with the permissions of its caller, which are confined to this database.
             Command::Deploy { name, .. } => (
                 super::declared::ALL_ACTIONS,
                 Some(("deploy function", name.as_str())),

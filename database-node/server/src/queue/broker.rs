@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{Either, join_all};
 use pliantdb_core::protocol::DatabaseHandle;
 use pliantdb_core::sync::{Mutex, MutexGuard};
 use pliantdb_core::{Change, DatabaseName, Error, Rejection};
@@ -92,15 +92,16 @@ impl Broker {
         term.is_some()
     }
 
-    /// Fails with [`Error::Closed`] if this node is not the broker. A request continues if its future is dropped, so that no task
-    /// stays held.
+    /// Fails with [`Error::Closed`] if this node is not the broker. A request that writes continues if its future is dropped,
+    /// so that no task stays held.
     pub(crate) fn serve(
         self: &Arc<Self>,
         databases: &Databases,
         request: QueueRequest,
     ) -> impl Future<Output = Result<QueueResponse, Error>> + Send + 'static {
         let (broker, databases) = (Arc::clone(self), databases.clone());
-        DetachOnDrop::new(async move {
+        let is_long_poll = matches!(request, QueueRequest::Get { .. } | QueueRequest::Poll(_));
+        let serving = async move {
             if !broker.check_term(&databases) {
                 return Err(Error::Closed);
             }
@@ -135,7 +136,12 @@ impl Broker {
                     Ok(QueueResponse::Load(broker.load(databases.now_ms(), period)))
                 }
             }
-        })
+        };
+        if is_long_poll {
+            Either::Left(Box::pin(serving))
+        } else {
+            Either::Right(DetachOnDrop::new(serving))
+        }
     }
 
     /// Brings the schedule in line with a stored task. `due` is `None` if the task has finished or is gone.

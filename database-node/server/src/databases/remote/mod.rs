@@ -16,13 +16,13 @@ use pliantdb_core::access::{Accounts, AccountsChange};
 use pliantdb_core::protocol::DatabaseHandle;
 use pliantdb_core::sync::Mutex;
 use pliantdb_core::{
-    Connection, Consistency, Error, Inbox, RequestId, StorageConnection, Subscriber, TakeSnapshot,
-    TopicPattern,
+    Connection, Consistency, Error, RequestId, StorageConnection, TakeSnapshot, TopicPattern,
 };
 use pliantdb_storage::SharedAccounts;
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
+use super::Messages;
 use super::storage_api::{self, ACCOUNTS_POLL_INTERVAL, StorageRequest, StorageResponse};
 use crate::login_sessions::Sessions;
 use crate::role::StorageNodes;
@@ -36,8 +36,6 @@ use link::Link;
 const BACKOFF: Duration = Duration::from_millis(100);
 /// The process is not ready if no storage node has responded for this long.
 const CONTACT_TIMEOUT: Duration = Duration::from_secs(60);
-/// How often an idle subscription checks whether its subscriber has gone.
-const SUBSCRIBER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct Remote {
     nodes: StorageNodes,
@@ -198,24 +196,11 @@ impl Remote {
         &self,
         database: &DatabaseHandle,
         patterns: Vec<TopicPattern>,
-    ) -> Result<Arc<Inbox>, Error> {
-        let (subscription, inbox) = (
-            self.open(database).await?.subscribe_to(Ok(patterns)).await?,
-            Arc::new(Inbox::default()),
-        );
-        let subscriber = Arc::downgrade(&inbox);
-        tokio::spawn(async move {
-            loop {
-                let received = timeout(SUBSCRIBER_CHECK_INTERVAL, subscription.receive()).await;
-                let Some(inbox) = subscriber.upgrade() else { return };
-                match received {
-                    Ok(Ok(message)) => drop(inbox.put(message)),
-                    Ok(Err(Error::Lagged(count))) => inbox.lose(count),
-                    Ok(Err(_)) => return inbox.close(),
-                    Err(_) => {}
-                }
-            }
-        });
-        Ok(inbox)
+    ) -> Result<Messages, Error> {
+        self.open(database)
+            .await?
+            .subscribe_to(Ok(patterns))
+            .await
+            .map(Messages::relayed)
     }
 }
