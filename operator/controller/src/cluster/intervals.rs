@@ -10,7 +10,7 @@ pub const REQUEUE_IN_PROGRESS: Duration = Duration::from_secs(2);
 pub const REQUEUE_ROLES: Duration = Duration::from_secs(5);
 /// A certificate is being issued.
 pub const REQUEUE_CERTIFICATE_PENDING: Duration = Duration::from_secs(5);
-/// The cluster needs human intervention, which may touch unwatched objects such as PVCs.
+/// The cluster needs human intervention, which may touch unwatched objects such as PVCs, or a node does not answer.
 pub const REQUEUE_STUCK: Duration = Duration::from_secs(15);
 /// A certificate cannot be issued without human intervention.
 pub const REQUEUE_CERTIFICATE_FAILED: Duration = Duration::from_secs(60);

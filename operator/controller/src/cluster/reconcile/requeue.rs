@@ -13,6 +13,7 @@ use crate::cluster::fetch::Observed;
 use crate::cluster::reconcile_result::{Activity, ReconcileResult};
 use crate::cluster::{diagnosis, intervals, planner, windows};
 use crate::metrics::Outcome;
+use crate::nodes::NodeReport;
 
 impl Reconciliation<'_> {
     /// Updates the backoffs. Returns the result to report, the requeue interval and the metric label.
@@ -102,7 +103,9 @@ fn requeue_interval(result: &ReconcileResult, observed: &Observed) -> Duration {
     if result.is_in_progress() || (observed.growing_pvc().is_some() && !is_resize_stuck) {
         return intervals::REQUEUE_IN_PROGRESS;
     }
-    let idle = if diagnosis::has_suspects(observed) {
+    // A node without data stays unready until it is joined, so no watch reports when it starts to answer.
+    let is_silent = |report| matches!(report, &NodeReport::Starting(_) | &NodeReport::Unreachable(_));
+    let idle = if diagnosis::has_suspects(observed) || observed.nodes.values().any(is_silent) {
         intervals::REQUEUE_STUCK
     } else {
         intervals::REQUEUE_IDLE
@@ -126,4 +129,27 @@ fn requeue_interval(result: &ReconcileResult, observed: &Observed) -> Duration {
 
 fn shorter(interval: Duration, other: Option<Duration>) -> Duration {
     other.map_or(interval, |other| other.min(interval))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn node_that_does_not_answer_is_asked_again() {
+        let interval = |report: Option<NodeReport>| {
+            let observed = Observed {
+                nodes: report
+                    .map(|report| ("shop-2".into(), report))
+                    .into_iter()
+                    .collect(),
+                ..Observed::default()
+            };
+            requeue_interval(&ReconcileResult::new(Activity::Idle), &observed)
+        };
+        assert_eq!(interval(None), intervals::REQUEUE_IDLE);
+        for report in [NodeReport::Starting, NodeReport::Unreachable] {
+            assert_eq!(interval(Some(report(String::new()))), intervals::REQUEUE_STUCK);
+        }
+    }
 }
