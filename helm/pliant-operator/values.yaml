@@ -49,3 +49,47 @@ nodeSelector: {}
 tolerations: []
 affinity: {}
 priorityClassName: ""
+
+# PodMonitors for the operator, and for the pods of every PliantCluster that sets spec.metrics.enabled. They and the
+# PrometheusRule need the CRDs of the Prometheus Operator.
+podMonitor:
+  enabled: false
+  # Labels that your Prometheus selects PodMonitors by.
+  labels: {}
+  # If empty, the scrape interval of Prometheus is used.
+  interval: ""
+
+# Alerts on the metrics that the PodMonitors collect.
+prometheusRule:
+  enabled: false
+  # Labels that your Prometheus selects PrometheusRules by.
+  labels: {}
+  # Labels to add to every alert.
+  alertLabels: {}
+  disabledAlerts: []
+  runbookUrl: https://github.com/pliantdb/pliantdb/blob/main/docs/runbooks
+  thresholds:
+    certificateDays: 7
+    diskReserveMultiple: 2
+    failedRequestPercent: 5
+    replicationLagEntries: 10000
+
+# A ConfigMap with a dashboard, for Grafana's sidecar.
+grafanaDashboard:
+  enabled: false
+  # If empty, the release's namespace is used.
+  namespace: ""
+  labels: {grafana_dashboard: "1"}
+  annotations: {}
+
+# NetworkPolicies that restrict incoming traffic to the operator, and to the database pods in the listed namespaces.
+networkPolicy:
+  enabled: false
+  namespaces: []
+  # The peers that may use the client ports. The default is every pod in the cluster's namespace.
+  clients:
+    - podSelector: {}
+  # The peers that may read metrics.
+  scrapers:
+    - namespaceSelector:
+        matchLabels: {kubernetes.io/metadata.name: monitoring}

@@ -24,3 +24,16 @@ app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- end -}}
+
+{{/* Takes the root context and additional labels. These take precedence, so that any selector can be satisfied. */}}
+{{- define "pliant-operator.labelsWith" -}}
+{{- merge (dict) (index . 1 | default dict) (include "pliant-operator.labels" (first .) | fromYaml) | toYaml -}}
+{{- end -}}
+
+{{/* Selects the nodes, servers and workers of all clusters, but not the pods of their Jobs. */}}
+{{- define "pliant-operator.databasePods" -}}
+matchLabels:
+  app.kubernetes.io/name: pliantdb
+matchExpressions:
+  - {key: app.kubernetes.io/component, operator: In, values: [node, server, worker]}
+{{- end -}}
