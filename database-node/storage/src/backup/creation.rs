@@ -6,10 +6,9 @@ use std::path::Path;
 
 use aws_lc_rs::digest::{Context, SHA256};
 use pliantdb_core::GroupId;
-use pliantdb_core::protocol::BackupSummary;
 
 use super::manifest::{BackupFile, BackupInfo, hex};
-use super::{BackupError, BackupTarget};
+use super::{BackupError, BackupReport, BackupTarget, upload};
 use crate::catalog::DatabaseEntry;
 use crate::directory::DataDirectory;
 use crate::encryption;
@@ -17,31 +16,6 @@ use crate::error::StorageError;
 use crate::group::{Chunk, Position};
 use crate::node::{CopySource, ImportError, Inventory, StateCopy};
 use crate::storage::Storage;
-
-/// The result of a backup.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct BackupReport {
-    /// The backup's manifest.
-    pub backup: BackupInfo,
-    /// The number of files uploaded, because the target did not have them yet.
-    pub sent_files: usize,
-    /// The total size of those files in bytes.
-    pub sent_bytes: u64,
-}
-
-impl BackupReport {
-    /// The totals that a client receives.
-    #[must_use]
-    pub fn summary(&self) -> BackupSummary {
-        BackupSummary {
-            id: self.backup.id.clone(),
-            files: self.backup.files.len() as u64,
-            bytes: self.backup.bytes(),
-            sent_files: self.sent_files as u64,
-            sent_bytes: self.sent_bytes,
-        }
-    }
-}
 
 /// Takes a point-in-time backup of an open storage, and returns once it is complete in `target`. Reads and writes
 /// continue, but the disk space of replaced data is not reclaimed until the backup ends. Every file is read, and
@@ -51,13 +25,21 @@ impl BackupReport {
 /// [`BackupError::Running`], [`BackupError::Storage`] and [`BackupError::Target`]. No backup is recorded, but the files
 /// already uploaded stay in the target for the next backup to reuse.
 pub fn backup(storage: &Storage, target: &BackupTarget) -> Result<BackupReport, BackupError> {
+    prepare(storage)?.upload(target)
+}
+
+/// The first half of [`backup`]: takes the checkpoint and computes its checksums.
+///
+/// # Errors
+/// [`BackupError::Running`] and [`BackupError::Storage`].
+pub fn prepare(storage: &Storage) -> Result<PreparedBackup<'_>, BackupError> {
     if let Err(failed @ StorageError::Failed(_)) = storage.writable() {
         return Err(failed.into());
     }
     let checkpoint = Checkpoint::create(storage.directory())?;
     let copied = storage.engine().store.inner().checkpoint(&checkpoint.state());
     copied.map_err(StorageError::from)?;
-    upload(&checkpoint, target)
+    PreparedBackup::new(checkpoint)
 }
 
 /// Like [`backup`], for the node's databases listed in `inventory`. The result has the format of a standalone backup.
@@ -134,33 +116,57 @@ impl<'a> NodeBackup<'a> {
     /// # Errors
     /// As [`backup_node`]. Nothing is sent if a database is missing.
     pub fn finish(self, inventory: &Inventory, target: &BackupTarget) -> Result<BackupReport, BackupError> {
+        self.prepare(inventory)?.upload(target)
+    }
+
+    /// Like [`NodeBackup::finish`], but leaves the upload to the caller.
+    ///
+    /// # Errors
+    /// [`BackupError::NotHere`] and [`BackupError::Storage`].
+    pub fn prepare(self, inventory: &Inventory) -> Result<PreparedBackup<'a>, BackupError> {
         self.state.finish(inventory, &self.checkpoint.state())?;
-        upload(&self.checkpoint, target)
+        PreparedBackup::new(self.checkpoint)
     }
 }
 
-fn upload(checkpoint: &Checkpoint<'_>, target: &BackupTarget) -> Result<BackupReport, BackupError> {
-    let mut present = target.files()?;
-    let (mut files, mut sent_files, mut sent_bytes) = (Vec::new(), 0, 0);
-    for path in checkpoint.files()? {
-        let on_disk = checkpoint.path().join(&path);
-        let file = describe(path, &on_disk)?;
-        if present.get(&file.sha256) != Some(&file.size) {
-            target.upload(&on_disk, &file)?;
-            present.insert(file.sha256.clone(), file.size);
-            sent_files += 1;
-            sent_bytes += file.size;
-        }
-        files.push(file);
+/// A complete backup that is still in the data directory. Dropping it removes its files.
+pub struct PreparedBackup<'a> {
+    checkpoint: Checkpoint<'a>,
+    manifest: BackupInfo,
+}
+
+impl<'a> PreparedBackup<'a> {
+    fn new(checkpoint: Checkpoint<'a>) -> Result<Self, BackupError> {
+        let (id, root) = (new_id(), checkpoint.path());
+        let files = checkpoint.files()?.into_iter().map(|path| {
+            let on_disk = root.join(&path);
+            describe(path, &on_disk)
+        });
+        let files = files.collect::<Result<_, _>>()?;
+        let manifest = BackupInfo::new(id, encryption::master_key_of(&root)?, files);
+        Ok(Self { checkpoint, manifest })
     }
-    let master_key = encryption::master_key_of(&checkpoint.path())?;
-    let backup = BackupInfo::new(new_id(), master_key, files);
-    target.write_info(&backup)?;
-    Ok(BackupReport {
-        backup,
-        sent_files,
-        sent_bytes,
-    })
+
+    /// The list of files.
+    #[must_use]
+    pub fn manifest(&self) -> &BackupInfo {
+        &self.manifest
+    }
+
+    /// The directory that the manifest's paths are relative to.
+    #[must_use]
+    pub fn directory(&self) -> std::path::PathBuf {
+        self.checkpoint.path()
+    }
+
+    /// Sends the backup to `target`.
+    ///
+    /// # Errors
+    /// As [`upload`].
+    pub fn upload(&self, target: &BackupTarget) -> Result<BackupReport, BackupError> {
+        let open = |file: &BackupFile| File::open(self.directory().join(&file.path));
+        upload(self.manifest.clone(), target, open, |_| {})
+    }
 }
 
 fn new_id() -> String {

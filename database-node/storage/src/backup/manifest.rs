@@ -102,6 +102,9 @@ impl BackupInfo {
             });
         }
         let backup: Self = serde_json::from_str(envelope.backup.get()).map_err(invalid)?;
+        if !is_id(id) {
+            return Err(damaged("has an invalid name".to_owned()));
+        }
         if backup.id != id {
             return Err(damaged(format!("belongs to the backup {:?}", backup.id)));
         }
@@ -137,7 +140,7 @@ fn is_safe_path(path: &str) -> bool {
     }
 }
 
-fn is_checksum(text: &str) -> bool {
+pub(super) fn is_checksum(text: &str) -> bool {
     text.len() == 64
         && text
             .bytes()
@@ -146,7 +149,7 @@ fn is_checksum(text: &str) -> bool {
 
 /// Whether `id` is valid as a backup name, and thus as an object name.
 pub(super) fn is_id(id: &str) -> bool {
-    (1..=64).contains(&id.len()) && is_safe_path(id)
+    (1..=64).contains(&id.len()) && is_safe_path(id) && !id.contains('/')
 }
 
 pub(super) fn hex(bytes: &[u8]) -> String {

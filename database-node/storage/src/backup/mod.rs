@@ -3,20 +3,27 @@
 //! ```text
 //! files/SHA-256            a file's content, stored once and shared by all backups
 //! backups/ID.json          a backup's manifest; written last, so it lists only files that exist
+//! locks/KIND-RANDOM        marks a running backup or prune
 //! ```
 //! The files are a point-in-time copy of a data directory. Backups of an encrypted directory are encrypted too.
 
 mod creation;
+mod lock;
 mod manifest;
+mod prune;
 mod restore;
 mod target;
+mod transfer;
+mod upload;
 
 use std::path::PathBuf;
 
-pub use creation::{BackupReport, NodeBackup, backup, backup_node};
+pub use creation::{NodeBackup, PreparedBackup, backup, backup_node, prepare};
 pub use manifest::{BackupFile, BackupInfo};
+pub use prune::{PruneReport, prune};
 pub use restore::{restore, verify};
 pub use target::BackupTarget;
+pub use upload::{BackupReport, upload};
 
 use pliantdb_core::DatabaseName;
 

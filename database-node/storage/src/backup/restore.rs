@@ -5,13 +5,14 @@ use std::io::sink;
 use std::path::Path;
 
 use super::manifest::{BackupFile, BackupInfo};
-use super::target::FetchError;
+use super::transfer::FetchError;
 use super::{BackupError, BackupTarget};
 use crate::directory::RestoredDirectory;
 use crate::error::StorageError;
 
 /// Restores the backup `id`, or the newest one, into `path`, which must be empty or not exist. Every file is verified.
-/// If one is missing or corrupt, nothing is left at `path`. A directory whose restore was interrupted cannot be opened.
+/// If one is missing or corrupt, nothing is left at `path`. A directory whose restore was interrupted cannot be opened,
+/// and counts as empty here.
 ///
 /// # Errors
 /// Any [`BackupError`] except [`BackupError::Running`].
@@ -19,7 +20,9 @@ pub fn restore(target: &BackupTarget, id: Option<&str>, path: &Path) -> Result<B
     let backup = target.info(id)?;
     check_complete(target, &backup)?;
     let mut directory = RestoredDirectory::begin(path)?;
-    for file in &backup.files {
+    let mut files: Vec<_> = backup.files.iter().collect();
+    files.sort_by_key(|file| !RestoredDirectory::is_marker(&file.path));
+    for file in files {
         let (mut into, destination) = directory.create(&file.path)?;
         fetch(target, &backup, file, &mut into, &destination)?;
         let synced = File::sync_all(&into);
@@ -43,7 +46,7 @@ pub fn verify(target: &BackupTarget, id: Option<&str>) -> Result<BackupInfo, Bac
 }
 
 /// Checks that all files exist with the right size, before downloading any of them.
-fn check_complete(target: &BackupTarget, backup: &BackupInfo) -> Result<(), BackupError> {
+pub(super) fn check_complete(target: &BackupTarget, backup: &BackupInfo) -> Result<(), BackupError> {
     let present = target.files()?;
     for file in &backup.files {
         let error = match present.get(&file.sha256) {

@@ -2,35 +2,37 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::error::Error;
-use std::fs::File;
-use std::io::{self, Read, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use aws_lc_rs::digest::{Context, SHA256};
-use futures::{StreamExt, TryStreamExt};
+use futures::TryStreamExt;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path as ObjectPath;
-use object_store::{ObjectStore, ObjectStoreExt, PutPayload, WriteMultipart};
-use tokio::runtime::{Builder, Runtime};
+use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload};
+use tokio::runtime::{Builder, Handle, Runtime};
 use url::Url;
 
-use super::manifest::{BackupFile, BackupInfo, hex, is_id};
-use super::{BackupError, StorageError};
+use super::BackupError;
+use super::manifest::{BackupFile, BackupInfo, is_id};
 
-/// Part size for multipart uploads, and the threshold for using them. S3 requires parts of at least 5 MiB, and at most
-/// 10,000 of them.
-const PART_SIZE: usize = 16 << 20;
-/// Maximum number of parts in flight.
-const MAX_PARTS_IN_FLIGHT: usize = 4;
+/// The prefixes of the environment variables that configure each kind of object store, by URL scheme.
+const VARIABLE_PREFIXES: [(&str, &[&str]); 2] = [
+    ("GOOGLE_", &["gs"]),
+    ("AZURE_", &["az", "azure", "abfs", "abfss"]),
+];
+/// The default time limit of a request, which transfers at most one part. It allows links as slow as 64 KiB/s.
+const REQUEST_TIMEOUT: &str = "10m";
 /// Size limit of a manifest, above any real one.
 const MAX_MANIFEST: u64 = 256 << 20;
 
 /// A directory, or a prefix in an object store. Its methods block, so do not call them on an async runtime thread.
 pub struct BackupTarget {
     location: String,
-    store: Arc<dyn ObjectStore>,
-    prefix: ObjectPath,
+    pub(super) store: Arc<dyn ObjectStore>,
+    pub(super) prefix: ObjectPath,
+    /// Set if the target is a directory.
+    pub(super) directory: Option<PathBuf>,
+    pub(super) handle: Handle,
     /// `None` only during drop.
     runtime: Option<Runtime>,
 }
@@ -50,21 +52,19 @@ impl Drop for BackupTarget {
     }
 }
 
-/// Why a file could not be fetched intact.
-pub(super) enum FetchError {
-    Missing,
-    Mismatch(String),
-    Other(BackupError),
-}
-
 impl BackupTarget {
-    /// Like [`BackupTarget::open`], with the `AWS_*` environment variables as the settings.
+    /// Like [`BackupTarget::open`], with the `AWS_*`, `GOOGLE_*` or `AZURE_*` environment variables as the settings.
     ///
     /// # Errors
     /// [`BackupError::InvalidTarget`].
     pub fn from_env(location: &str) -> Result<Self, BackupError> {
+        let scheme = location.split_once("://").map_or("", |(scheme, _)| scheme);
+        let own = VARIABLE_PREFIXES
+            .iter()
+            .find(|(_, schemes)| schemes.contains(&scheme));
+        let prefix = own.map_or("AWS_", |(prefix, _)| prefix);
         let settings = std::env::vars_os().filter_map(|(name, value)| {
-            let name = name.into_string().ok().filter(|name| name.starts_with("AWS_"))?;
+            let name = name.into_string().ok().filter(|name| name.starts_with(prefix))?;
             Some((name, value.into_string().ok()?))
         });
         Self::open(location, settings)
@@ -87,7 +87,9 @@ impl BackupTarget {
             std::fs::create_dir_all(path).map_err(|error| invalid(error.to_string()))?;
             let local = LocalFileSystem::new_with_prefix(path).map_err(|error| invalid(error.to_string()))?;
             let store = Arc::new(local.with_fsync(true));
-            Self::new(location.to_owned(), store, ObjectPath::default())
+            let mut target = Self::new(location.to_owned(), store, ObjectPath::default())?;
+            target.directory = Some(path.to_owned());
+            Ok(target)
         };
         if !location.contains("://") {
             return directory(Path::new(location));
@@ -109,7 +111,8 @@ impl BackupTarget {
                 "a backup in memory is lost at once; use a directory or s3://bucket/path".to_owned(),
             )),
             _ => {
-                let parsed = object_store::parse_url_opts(&url, settings);
+                let defaults = [("timeout".to_owned(), REQUEST_TIMEOUT.to_owned())];
+                let parsed = object_store::parse_url_opts(&url, defaults.into_iter().chain(settings));
                 let (store, prefix) = parsed.map_err(|error| invalid(error.to_string()))?;
                 Self::new(location.to_owned(), Arc::from(store), prefix)
             }
@@ -125,11 +128,20 @@ impl BackupTarget {
         store: Arc<dyn ObjectStore>,
         prefix: ObjectPath,
     ) -> Result<Self, BackupError> {
-        match Builder::new_current_thread().enable_all().build() {
+        // The worker sends parts and renews locks while the caller's thread reads files.
+        let mut builder = Builder::new_multi_thread();
+        match builder
+            .worker_threads(1)
+            .thread_name("backup")
+            .enable_all()
+            .build()
+        {
             Ok(runtime) => Ok(Self {
                 location,
                 store,
                 prefix,
+                directory: None,
+                handle: runtime.handle().clone(),
                 runtime: Some(runtime),
             }),
             Err(error) => Err(BackupError::InvalidTarget {
@@ -144,9 +156,7 @@ impl BackupTarget {
     /// # Errors
     /// [`BackupError::Target`].
     pub fn backups(&self) -> Result<Vec<String>, BackupError> {
-        let folder = self.prefix.clone().join("backups");
-        let found = self.block_on(self.store.list(Some(&folder)).try_collect::<Vec<_>>());
-        let objects = found.map_err(|error| self.failed("list", folder.as_ref(), &error))?;
+        let objects = self.list("backups")?;
         let ids: BTreeSet<_> = objects
             .iter()
             .filter_map(|object| object.location.filename()?.strip_suffix(".json"))
@@ -176,6 +186,10 @@ impl BackupTarget {
                 location: self.location.clone(),
             })?,
         };
+        self.read_info(id)
+    }
+
+    pub(super) fn read_info(&self, id: String) -> Result<BackupInfo, BackupError> {
         let object = self.manifest_path(&id);
         let read = self.block_on(async {
             let found = self.store.get(&object).await?;
@@ -202,95 +216,28 @@ impl BackupTarget {
 
     /// Returns the sizes of the stored files, by checksum.
     pub(super) fn files(&self) -> Result<HashMap<String, u64>, BackupError> {
-        let folder = self.prefix.clone().join("files");
-        let list = self.store.list(Some(&folder));
-        let found = self.block_on(
-            list.map_ok(|object| {
-                let name = object.location.filename().unwrap_or_default().to_owned();
-                (name, object.size)
-            })
-            .try_collect(),
-        );
-        found.map_err(|error| self.failed("list", folder.as_ref(), &error))
-    }
-
-    /// Uploads the file at `path`, which `file` describes.
-    pub(super) fn upload(&self, path: &Path, file: &BackupFile) -> Result<(), BackupError> {
-        let object = self.content_path(file);
-        let unreadable = |error: io::Error| StorageError::io("read", path, error);
-        let mut source = File::open(path).map_err(unreadable)?;
-        let sent = self.block_on(async {
-            if file.size < PART_SIZE as u64 {
-                let mut bytes = Vec::new();
-                source.read_to_end(&mut bytes).map_err(unreadable)?;
-                let put = self.store.put(&object, PutPayload::from(bytes)).await;
-                return Ok(put.map(|_| ()));
-            }
-            let upload = match self.store.put_multipart(&object).await {
-                Ok(upload) => upload,
-                Err(error) => return Ok(Err(error)),
-            };
-            let mut upload = WriteMultipart::new_with_chunk_size(upload, PART_SIZE);
-            let mut part = vec![0; PART_SIZE];
-            loop {
-                let read = match source.read(&mut part) {
-                    Ok(read) => read,
-                    Err(error) => {
-                        // An unfinished upload never becomes an object, so report the read error even if the abort
-                        // fails.
-                        let _ = upload.abort().await;
-                        return Err(unreadable(error));
-                    }
-                };
-                if read == 0 {
-                    return Ok(upload.finish().await.map(|_| ()));
-                }
-                if let Err(error) = upload.wait_for_capacity(MAX_PARTS_IN_FLIGHT).await {
-                    let _ = upload.abort().await;
-                    return Ok(Err(error));
-                }
-                upload.write(part.get(..read).unwrap_or_default());
-            }
+        let sizes = self.list("files")?.into_iter().map(|object| {
+            let name = object.location.filename().unwrap_or_default().to_owned();
+            (name, object.size)
         });
-        sent?.map_err(|error| self.failed("write", object.as_ref(), &error))
+        Ok(sizes.collect())
     }
 
-    /// Downloads a file to `into` and verifies it.
-    pub(super) fn fetch(
-        &self,
-        file: &BackupFile,
-        into: &mut dyn Write,
-        path: &Path,
-    ) -> Result<(), FetchError> {
-        let object = self.content_path(file);
-        let failed = |error: object_store::Error| match error {
-            object_store::Error::NotFound { .. } => FetchError::Missing,
-            error => FetchError::Other(self.failed("read", object.as_ref(), &error)),
-        };
-        let (mut hash, mut size) = (Context::new(&SHA256), 0);
-        self.block_on(async {
-            let mut parts = self.store.get(&object).await.map_err(failed)?.into_stream();
-            while let Some(part) = parts.next().await {
-                let part = part.map_err(failed)?;
-                hash.update(&part);
-                size += part.len() as u64;
-                // Never write more than the expected size to disk.
-                if size <= file.size {
-                    let written = into.write_all(&part);
-                    written
-                        .map_err(|error| FetchError::Other(StorageError::io("write", path, error).into()))?;
-                }
-            }
-            Ok(())
-        })?;
-        let found = hex(hash.finish().as_ref());
-        if (size, &found) != (file.size, &file.sha256) {
-            return Err(FetchError::Mismatch(format!(
-                "has {size} bytes with the checksum {found}, expected {} bytes with {}",
-                file.size, file.sha256
-            )));
+    /// The objects directly in a folder. Deeper ones belong to another target.
+    pub(super) fn list(&self, folder: &str) -> Result<Vec<ObjectMeta>, BackupError> {
+        let folder = self.prefix.clone().join(folder);
+        let found = self.block_on(self.store.list(Some(&folder)).try_collect::<Vec<_>>());
+        let mut objects = found.map_err(|error| self.failed("list", folder.as_ref(), &error))?;
+        objects.retain(|object| object.location.parts().count() == folder.parts().count() + 1);
+        Ok(objects)
+    }
+
+    /// Deletes an object, if it exists.
+    pub(super) fn delete(&self, object: &ObjectPath) -> Result<(), BackupError> {
+        match self.block_on(self.store.delete(object)) {
+            Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
+            Err(error) => Err(self.failed("delete", object.as_ref(), &error)),
         }
-        Ok(())
     }
 
     /// The path of the object that holds a file's content.
@@ -298,18 +245,20 @@ impl BackupTarget {
         self.prefix.clone().join("files").join(file.sha256.as_str())
     }
 
-    fn manifest_path(&self, id: &str) -> ObjectPath {
+    pub(super) fn manifest_path(&self, id: &str) -> ObjectPath {
         self.prefix.clone().join("backups").join(format!("{id}.json"))
     }
 
-    fn block_on<T>(&self, work: impl Future<Output = T>) -> T {
-        match &self.runtime {
-            Some(runtime) => runtime.block_on(work),
-            None => futures::executor::block_on(work),
-        }
+    pub(super) fn block_on<T>(&self, work: impl Future<Output = T>) -> T {
+        self.handle.block_on(work)
     }
 
-    fn failed(&self, action: &'static str, object: &str, error: &object_store::Error) -> BackupError {
+    pub(super) fn failed(
+        &self,
+        action: &'static str,
+        object: &str,
+        error: &object_store::Error,
+    ) -> BackupError {
         BackupError::Target {
             location: self.location.clone(),
             action,

@@ -1,5 +1,6 @@
 //! A data directory that is being restored from a backup.
 
+use std::ffi::OsStr;
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::OpenOptionsExt;
@@ -24,27 +25,28 @@ pub(crate) struct RestoredDirectory {
 }
 
 impl RestoredDirectory {
-    /// Starts a restore into a directory that is empty or does not exist.
+    /// Starts a restore into a directory that is empty, does not exist, or holds an interrupted restore.
     pub(crate) fn begin(path: &Path) -> Result<Self, BackupError> {
         let existed = path.is_dir();
         create_synced(path).map_err(|error| StorageError::io("create the data directory", path, error))?;
-        let failed = |error| StorageError::io("read the data directory", path, error);
-        for entry in fs::read_dir(path).map_err(failed)? {
-            let found = entry.map_err(failed)?.file_name();
-            // Fresh volumes have this entry.
-            if found != "lost+found" {
-                return Err(BackupError::NotEmpty {
-                    path: path.to_owned(),
-                    found: found.to_string_lossy().into_owned(),
-                });
-            }
-        }
-        Ok(Self {
+        // Before the lock too, so that a foreign directory gets no lock file.
+        check_unused(path)?;
+        let lock = lock(path)?;
+        check_unused(path)?;
+        let directory = Self {
             path: path.to_owned(),
             existed,
             finished: false,
-            _lock: lock(path)?,
-        })
+            _lock: lock,
+        };
+        let removed = directory.remove_contents();
+        removed.map_err(|error| StorageError::io("clear", path, error))?;
+        Ok(directory)
+    }
+
+    /// Whether this file marks a directory as being restored, and so must be created first.
+    pub(crate) fn is_marker(relative_path: &str) -> bool {
+        relative_path == FORMAT_FILE
     }
 
     /// Creates a file at a relative path, and its parent directory.
@@ -91,18 +93,23 @@ impl RestoredDirectory {
         Ok(())
     }
 
-    fn clear(&self) -> io::Result<()> {
-        for entry in fs::read_dir(&self.path)? {
-            let entry = entry?;
-            if entry.file_name() == "lost+found" || entry.file_name() == LOCK_FILE {
-                continue;
-            }
+    /// Removes the marker last, so that an interruption leaves a directory that the next restore accepts.
+    fn remove_contents(&self) -> io::Result<()> {
+        let mut entries = fs::read_dir(&self.path)?.collect::<io::Result<Vec<_>>>()?;
+        entries.retain(|entry| !is_ignored(&entry.file_name()));
+        entries.sort_by_key(|entry| entry.file_name() == UNFINISHED_FORMAT);
+        for entry in entries {
             if entry.file_type()?.is_dir() {
                 fs::remove_dir_all(entry.path())?;
             } else {
                 fs::remove_file(entry.path())?;
             }
         }
+        Ok(())
+    }
+
+    fn clear(&self) -> io::Result<()> {
+        self.remove_contents()?;
         // Remove the lock last, so that no other process uses a partly cleared directory.
         fs::remove_file(self.path.join(LOCK_FILE))?;
         if self.existed {
@@ -111,6 +118,28 @@ impl RestoredDirectory {
             fs::remove_dir(&self.path)
         }
     }
+}
+
+/// Fresh volumes have `lost+found`.
+fn is_ignored(name: &OsStr) -> bool {
+    name == "lost+found" || name == LOCK_FILE
+}
+
+fn check_unused(path: &Path) -> Result<(), BackupError> {
+    if path.join(UNFINISHED_FORMAT).exists() && !path.join(FORMAT_FILE).exists() {
+        return Ok(());
+    }
+    let failed = |error| StorageError::io("read the data directory", path, error);
+    for entry in fs::read_dir(path).map_err(failed)? {
+        let found = entry.map_err(failed)?.file_name();
+        if !is_ignored(&found) {
+            return Err(BackupError::NotEmpty {
+                path: path.to_owned(),
+                found: found.to_string_lossy().into_owned(),
+            });
+        }
+    }
+    Ok(())
 }
 
 impl Drop for RestoredDirectory {

@@ -12,12 +12,12 @@ use pliantdb_storage::{AsyncStorage, Storage, StorageError};
 use crate::encryption::{content, files_with, get, master_key, open, put};
 use crate::s3::S3;
 
-fn local(path: &Path) -> BackupTarget {
+pub(crate) fn local(path: &Path) -> BackupTarget {
     BackupTarget::open(path.to_str().unwrap(), []).unwrap()
 }
 
 /// A pseudo-random body that compresses poorly, so that files reach the intended size.
-fn random_body(bytes: usize) -> String {
+pub(crate) fn random_body(bytes: usize) -> String {
     let mut seed = 7u64;
     let mut text = String::with_capacity(bytes + 2);
     text.push('"');
@@ -265,7 +265,7 @@ fn restore_requires_empty_directory() {
 }
 
 #[test]
-fn interrupted_restore_cannot_be_opened() {
+fn interrupted_restore_cannot_be_opened_and_can_be_repeated() {
     let root = tempfile::tempdir().unwrap();
     let target = local(&root.path().join("backups"));
     backup(&open(&root.path().join("data"), None).unwrap(), &target).unwrap();
@@ -277,6 +277,8 @@ fn interrupted_restore_cannot_be_opened() {
         open(&restored, None),
         Err(StorageError::ForeignDirectory { .. })
     ));
+    restore(&target, None, &restored).unwrap();
+    drop(open(&restored, None).unwrap());
 }
 
 #[test]

@@ -11,6 +11,8 @@
 mod accounts;
 mod async_waits;
 mod backup;
+mod backup_links;
+mod backup_pruning;
 mod check;
 mod crash;
 mod damaged_files;

@@ -13,10 +13,11 @@ use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 
 const BUCKET: &str = "backups";
+pub(crate) const SECRET: &str = "engine of 1837";
 
 pub(crate) struct S3 {
     root: tempfile::TempDir,
-    endpoint: String,
+    pub(crate) endpoint: String,
     /// Stops the server when dropped.
     _runtime: Runtime,
 }
@@ -26,7 +27,7 @@ impl S3 {
         let root = tempfile::tempdir().unwrap();
         std::fs::create_dir(root.path().join(BUCKET)).unwrap();
         let mut service = S3ServiceBuilder::new(s3s_fs::FileSystem::new(root.path()).unwrap());
-        service.set_auth(SimpleAuth::from_single("ada", "engine of 1837"));
+        service.set_auth(SimpleAuth::from_single("ada", SECRET));
         let service = service.build();
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
@@ -55,8 +56,12 @@ impl S3 {
 
     /// Opens a target as a user does, from a URL and settings.
     pub(crate) fn open(&self, secret: &str) -> BackupTarget {
+        Self::open_at(&self.endpoint, secret)
+    }
+
+    pub(crate) fn open_at(endpoint: &str, secret: &str) -> BackupTarget {
         let settings = [
-            ("AWS_ENDPOINT", self.endpoint.as_str()),
+            ("AWS_ENDPOINT", endpoint),
             ("AWS_ACCESS_KEY_ID", "ada"),
             ("AWS_SECRET_ACCESS_KEY", secret),
             ("AWS_REGION", "eu-central-1"),
@@ -68,7 +73,7 @@ impl S3 {
     }
 
     pub(crate) fn target(&self) -> BackupTarget {
-        self.open("engine of 1837")
+        self.open(SECRET)
     }
 
     /// The directory that holds the target's objects.

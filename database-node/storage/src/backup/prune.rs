@@ -1,0 +1,76 @@
+//! Deleting backups, and the files that no backup needs.
+
+use std::collections::HashSet;
+use std::path::Path;
+use std::{fs, io};
+
+use super::lock::Lock;
+use super::manifest::is_checksum;
+use super::{BackupError, BackupTarget, StorageError};
+
+/// What [`prune`] deleted.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PruneReport {
+    /// The ids of the deleted backups.
+    pub backups: Vec<String>,
+    /// The number of deleted files.
+    pub files: usize,
+    /// Their total size in bytes.
+    pub bytes: u64,
+    /// Whether all files were left for the next prune, because a backup is running.
+    pub is_deferred: bool,
+}
+
+/// Deletes those of the backups `ids` that exist, and then the files that no remaining backup lists.
+///
+/// # Errors
+/// [`BackupError::Target`], or the error of a remaining manifest that cannot be read. No file is deleted in that case.
+pub fn prune(target: &BackupTarget, ids: &[String]) -> Result<PruneReport, BackupError> {
+    let mut report = PruneReport::default();
+    for id in target.backups()?.into_iter().filter(|id| ids.contains(id)) {
+        target.delete(&target.manifest_path(&id))?;
+        report.backups.push(id);
+    }
+    let Some(_lock) = Lock::for_prune(target)? else {
+        report.is_deferred = true;
+        return Ok(report);
+    };
+    // Listed before the manifests are read, so that a backup that finishes in between keeps its files.
+    let stored = target.list("files")?;
+    let mut needed = HashSet::new();
+    for id in target.backups()? {
+        needed.extend(target.read_info(id)?.files.into_iter().map(|file| file.sha256));
+    }
+    for object in stored {
+        let name = object.location.filename().unwrap_or_default();
+        if is_checksum(name) && !needed.contains(name) {
+            target.delete(&object.location)?;
+            report.files += 1;
+            report.bytes += object.size;
+        }
+    }
+    if let Some(files) = target.directory.as_ref().map(|directory| directory.join("files")) {
+        remove_unfinished(&files).map_err(|error| StorageError::io("clean", &files, error))?;
+    }
+    Ok(report)
+}
+
+/// An interrupted upload to a directory leaves `SHA-256#N`, which listings hide.
+fn remove_unfinished(files: &Path) -> io::Result<()> {
+    if !files.exists() {
+        return Ok(());
+    }
+    for entry in fs::read_dir(files)? {
+        let entry = entry?;
+        let name = entry.file_name();
+        if name
+            .to_string_lossy()
+            .split_once('#')
+            .is_some_and(|(name, _)| is_checksum(name))
+        {
+            fs::remove_file(entry.path())?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,116 @@
+//! Deleting backups, beside running and interrupted ones.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::path::Path;
+use std::time::{Duration, SystemTime};
+
+use pliantdb_storage::backup::{
+    BackupError, BackupFile, BackupTarget, backup, prepare, prune, upload, verify,
+};
+
+use crate::backup::{local, random_body};
+use crate::encryption::{open, put};
+use crate::s3::S3;
+
+fn names(folder: &Path) -> BTreeSet<String> {
+    let entries = fs::read_dir(folder).into_iter().flatten();
+    entries
+        .map(|entry| entry.unwrap().file_name().into_string().unwrap())
+        .collect()
+}
+
+fn prunes_only_unreferenced_files(target: &BackupTarget, root: &Path) {
+    let data = tempfile::tempdir().unwrap();
+    let storage = open(data.path(), None).unwrap();
+    put(&storage, "ada", "1815");
+    let first = backup(&storage, target).unwrap().backup;
+    put(&storage, "alan", "1912");
+    let second = backup(&storage, target).unwrap().backup;
+    fs::write(root.join("files/README"), "not ours").unwrap();
+
+    let report = prune(target, &[first.id.clone(), "unknown".into()]).unwrap();
+    assert!(report.backups == [first.id] && report.files > 0, "{report:?}");
+    let needed = second.files.iter().map(|file| file.sha256.clone());
+    assert_eq!(
+        names(&root.join("files")),
+        needed.chain(["README".into()]).collect()
+    );
+    verify(target, Some(&second.id)).unwrap();
+
+    // A running backup relies on the files of one that is deleted meanwhile.
+    put(&storage, "grace", "1906");
+    let prepared = prepare(&storage).unwrap();
+    let open_file = |file: &BackupFile| {
+        let pruning = || prune(target, std::slice::from_ref(&second.id)).unwrap();
+        assert!(pruning().is_deferred);
+        File::open(prepared.directory().join(&file.path))
+    };
+    let third = upload(prepared.manifest().clone(), target, open_file, |_| {}).unwrap();
+    assert!(third.sent_files < third.backup.files.len());
+    assert!(!prune(target, &[]).unwrap().is_deferred);
+    assert_eq!(target.backups().unwrap(), std::slice::from_ref(&third.backup.id));
+    verify(target, None).unwrap();
+
+    // Without a readable manifest, its files are unknown.
+    let before = names(&root.join("files"));
+    fs::write(root.join(format!("backups/{}.json", third.backup.id)), "{").unwrap();
+    assert!(matches!(prune(target, &[]), Err(BackupError::Manifest { .. })));
+    assert_eq!(names(&root.join("files")), before);
+    assert_eq!(names(&root.join("locks")), BTreeSet::new());
+}
+
+#[test]
+fn prunes_a_directory() {
+    let root = tempfile::tempdir().unwrap();
+    prunes_only_unreferenced_files(&local(root.path()), root.path());
+}
+
+#[test]
+fn prunes_s3() {
+    let s3 = S3::start();
+    prunes_only_unreferenced_files(&s3.target(), &s3.files());
+}
+
+#[test]
+fn leftovers_of_killed_processes_expire() {
+    let root = tempfile::tempdir().unwrap();
+    let (location, unfinished) = (root.path().join("backups"), format!("files/{}#1", "a".repeat(64)));
+    for name in ["locks/backup-1", "locks/prune-1", &unfinished] {
+        let path = location.join(name);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        let file = File::create(path).unwrap();
+        file.set_modified(SystemTime::now() - Duration::from_secs(600))
+            .unwrap();
+    }
+    let target = local(&location);
+    backup(&open(&root.path().join("data"), None).unwrap(), &target).unwrap();
+    assert!(!prune(&target, &[]).unwrap().is_deferred);
+    assert!(names(&location.join("locks")).is_empty() && !location.join(unfinished).exists());
+    verify(&target, None).unwrap();
+}
+
+#[test]
+fn truncated_or_corrupt_source_leaves_no_backup_and_no_wrong_file() {
+    let (s3, data) = (S3::start(), tempfile::tempdir().unwrap());
+    let (target, storage) = (s3.target(), open(data.path(), None).unwrap());
+    put(&storage, "large", &random_body(10 << 20));
+    let prepared = prepare(&storage).unwrap();
+    let manifest = prepared.manifest();
+    let large = manifest.files.iter().max_by_key(|file| file.size).unwrap();
+    assert!(large.size > 9 << 20);
+    for padding in [0, u64::MAX] {
+        let open_file = |file: &BackupFile| {
+            let source = File::open(prepared.directory().join(&file.path))?;
+            Ok(source.take(9 << 20).chain(io::repeat(0).take(padding)))
+        };
+        let error = upload(manifest.clone(), &target, open_file, |_| {}).unwrap_err();
+        assert!(error.to_string().contains(&large.path), "{error}");
+        assert!(target.backups().unwrap().is_empty());
+        assert!(!names(&s3.files().join("files")).contains(&large.sha256));
+    }
+    let resumed = prepared.upload(&target).unwrap();
+    assert!(resumed.sent_files < manifest.files.len());
+    verify(&target, None).unwrap();
+}
