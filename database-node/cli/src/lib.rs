@@ -53,6 +53,8 @@ pub enum Command {
     /// Restore a backup into a new data directory
     #[command(after_help = backup::LOCATIONS_HELP)]
     Restore(backup::RestoreArgs),
+    /// Delete backups, and the files that no remaining backup needs
+    Prune(backup::PruneArgs),
     /// Dump a stopped node's data directory as JSON lines
     Dump(directory::DumpArgs),
     /// Validate a dump, then load it into a data directory, which is created if missing
@@ -85,6 +87,7 @@ impl Command {
             Self::Export(args) => export::run(&args, out),
             Self::Backup(args) => backup::backup(&args, out),
             Self::Restore(args) => backup::restore(&args, out),
+            Self::Prune(args) => backup::prune(&args, out),
             Self::Dump(args) => Ok(directory::dump(&args)?),
             Self::Load(args) => directory::load(&args, out),
             Self::CheckData(args) => directory::check_data(&args, out),

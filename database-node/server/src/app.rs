@@ -11,6 +11,7 @@ use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use crate::access::Access;
+use crate::backup_export::Exports;
 use crate::cluster::Cluster;
 use crate::config::Settings;
 use crate::databases::Databases;
@@ -35,6 +36,7 @@ pub(crate) struct App {
     /// Whether the admin listener requires authentication.
     pub(crate) protect_admin: bool,
     pub(crate) websockets: WebSockets,
+    pub(crate) backup_exports: Exports,
     access: Access,
     dispatcher: Arc<Dispatcher>,
     /// Set when shutdown begins, so that clients move to other nodes.
@@ -130,6 +132,7 @@ impl App {
             header_timeout: settings.header_timeout,
             protect_admin: !settings.admin_listen.ip().is_loopback(),
             websockets: WebSockets::new(capacity.connections),
+            backup_exports: Exports::default(),
             is_draining: AtomicBool::new(false),
             stopping,
             memory: RequestMemory::new(capacity.memory),

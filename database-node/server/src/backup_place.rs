@@ -4,7 +4,7 @@ use pliantdb_core::protocol::BackupSummary;
 use pliantdb_core::{Error, shorten};
 use pliantdb_storage::backup::{BackupError, BackupReport, BackupTarget};
 
-/// Opens a backup destination. Only the `AWS_*` environment variables are passed to the object store.
+/// Opens a backup destination. Only its own `AWS_*`, `GOOGLE_*` or `AZURE_*` environment variables are passed to the object store.
 ///
 /// # Errors
 /// [`BackupError::InvalidTarget`].
@@ -16,6 +16,13 @@ pub fn open(destination: &str) -> Result<BackupTarget, BackupError> {
 #[must_use]
 pub fn summary(report: &BackupReport) -> BackupSummary {
     report.summary()
+}
+
+pub(crate) fn backup_error(error: BackupError) -> Error {
+    match error {
+        BackupError::NotHere { .. } => Error::Unavailable(error.to_string()),
+        error => Error::Storage(error.to_string()),
+    }
 }
 
 /// Formats a destination for logs and errors: shortened, and without any embedded credentials.

@@ -29,6 +29,7 @@ mod accounts;
 mod admin;
 mod app;
 mod audit;
+mod backup_export;
 pub mod backup_place;
 pub mod certificate;
 mod cli;

@@ -38,6 +38,8 @@ use crate::role::Role;
 use crate::schemas::Schemas;
 use open::{BackgroundTask, Opened, Prepared, spawn_background};
 
+const MAX_METRICS_CONNECTIONS: usize = 16;
+
 /// Why a server cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
@@ -87,6 +89,7 @@ pub struct Builder {
     transfer_on_shutdown: bool,
     role: Role,
     worker_concurrency: Option<usize>,
+    metrics_listen: Option<SocketAddr>,
 }
 
 impl Builder {
@@ -101,6 +104,13 @@ impl Builder {
     #[must_use]
     pub fn worker_concurrency(mut self, tasks: usize) -> Self {
         self.worker_concurrency = Some(tasks);
+        self
+    }
+
+    /// Makes [`Builder::start`] also serve `/metrics` on `address`, without TLS or authentication.
+    #[must_use]
+    pub fn metrics_listen(mut self, address: SocketAddr) -> Self {
+        self.metrics_listen = Some(address);
         self
     }
 
@@ -212,7 +222,14 @@ impl Builder {
     /// # Errors
     /// [`StartError`], which names the setting or the file.
     pub async fn start(self) -> Result<Server, StartError> {
+        let metrics = match self.metrics_listen {
+            Some(address) if self.dual_stack => Some(socket::dual_stack(address)),
+            address => address,
+        };
         let prepared = Prepared::new(self)?;
+        let metrics = metrics
+            .map(|address| bind("--metrics-listen", address))
+            .transpose()?;
         let (listener, http) = bind("listen", prepared.settings.listen)?;
         let (admin, admin_address) = prepared.serve_admin()?;
         tracing::info!(%admin_address, version = VERSION, "starting");
@@ -231,6 +248,7 @@ impl Builder {
             opened,
             listener,
             admin,
+            metrics,
             tls,
             addresses,
         })
@@ -325,6 +343,7 @@ pub struct Server {
     opened: Opened,
     listener: TcpListener,
     admin: Admin,
+    metrics: Option<(TcpListener, SocketAddr)>,
     tls: Option<TlsAcceptor>,
     addresses: Addresses,
 }
@@ -341,6 +360,7 @@ impl Server {
             transfer_on_shutdown: false,
             role: Role::All,
             worker_concurrency: None,
+            metrics_listen: None,
             options: Options {
                 apis: Apis::default(),
                 ..Options::default()
@@ -387,6 +407,7 @@ impl Server {
             opened,
             listener,
             admin,
+            metrics,
             tls,
             addresses,
         } = self;
@@ -399,6 +420,23 @@ impl Server {
             send_timeout: settings.request_timeout,
             linger: running.linger(),
         };
+        let _metrics = metrics.map(|(listener, metrics_address)| {
+            tracing::info!(%metrics_address, "Serving metrics without authentication");
+            let routes = http::metrics(Arc::clone(&app), metrics_address.ip().is_loopback());
+            let limits = Limits {
+                connections: MAX_METRICS_CONNECTIONS,
+                ..limits
+            };
+            spawn_background(connections::serve(
+                listener,
+                routes,
+                None,
+                limits,
+                None,
+                None,
+                CancellationToken::new(),
+            ))
+        });
         let mut api = tokio::spawn(connections::serve(
             listener,
             http::api(Arc::clone(&app)),

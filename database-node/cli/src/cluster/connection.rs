@@ -62,14 +62,16 @@ pub(crate) struct AdminArgs {
     user: Option<String>,
 }
 
-pub(super) struct AdminClient {
+pub(crate) struct AdminClient {
     agent: ureq::Agent,
     base_url: String,
+    /// The prefix of all paths.
+    root: &'static str,
     /// The value of the `Authorization` header.
     authorization: Option<String>,
 }
 
-pub(super) enum AdminResponse {
+pub(crate) enum AdminResponse {
     /// The body of a 2xx response.
     Success(Vec<u8>),
     /// Any other HTTP status, with the problem document's `detail`.
@@ -79,45 +81,21 @@ pub(super) enum AdminResponse {
 impl AdminArgs {
     /// Builds the client and reads the credentials, without sending a request.
     pub(super) fn connect(&self) -> Result<AdminClient, Failure> {
-        let base_url = base_url(&self.admin)?;
-        let tls = if base_url.starts_with("https:") {
-            tls_config(self.admin_authority.as_deref())?
-        } else {
-            TlsConfig::default()
-        };
-        let config = ureq::Agent::config_builder()
-            .http_status_as_error(false)
-            .timeout_global(Some(REQUEST_TIMEOUT))
-            .proxy(None)
-            .max_redirects(0)
-            .tls_config(tls)
-            .build();
-        Ok(AdminClient {
-            agent: config.into(),
-            base_url,
-            authorization: self.authorization()?,
-        })
-    }
-
-    fn authorization(&self) -> Result<Option<String>, Failure> {
         let mut target = TargetArgs::default();
         target.token_file.clone_from(&self.token_file);
         target.user.clone_from(&self.user);
-        Ok(target.credentials()?.map(|credentials| match credentials {
-            Credentials::Token(token) => format!("Bearer {}", token.expose()),
-            Credentials::Password { user, password } => {
-                let pair = format!("{user}:{}", password.expose());
-                format!("Basic {}", STANDARD.encode(pair))
-            }
-        }))
+        let base_url = base_url(&self.admin, "--admin (PLIANT_ADMIN)")?;
+        let authority = self.admin_authority.as_deref();
+        AdminClient::new(base_url, admin::PATH, authority, target.credentials()?.as_ref())
     }
 }
 
-fn base_url(text: &str) -> Result<String, Failure> {
+/// Validates the URL of an admin listener. `flag` names its origin in the error.
+pub(crate) fn base_url(text: &str, flag: &str) -> Result<String, Failure> {
     let invalid = || {
         let text = pliantdb_core::shorten(text);
         Failure::usage(format!(
-            "invalid --admin (PLIANT_ADMIN) {text:?}: expected http://HOST:PORT or https://HOST:PORT, such \
+            "invalid {flag} {text:?}: expected http://HOST:PORT or https://HOST:PORT, such \
              as http://db-1:6483"
         ))
     };
@@ -163,12 +141,45 @@ fn tls_config(file: Option<&Path>) -> Result<TlsConfig, Failure> {
 }
 
 impl AdminClient {
+    pub(crate) fn new(
+        base_url: String,
+        root: &'static str,
+        authority: Option<&Path>,
+        credentials: Option<&Credentials>,
+    ) -> Result<Self, Failure> {
+        let tls = if base_url.starts_with("https:") {
+            tls_config(authority)?
+        } else {
+            TlsConfig::default()
+        };
+        let config = ureq::Agent::config_builder()
+            .http_status_as_error(false)
+            .timeout_global(Some(REQUEST_TIMEOUT))
+            .proxy(None)
+            .max_redirects(0)
+            .tls_config(tls)
+            .build();
+        let authorization = credentials.map(|credentials| match credentials {
+            Credentials::Token(token) => format!("Bearer {}", token.expose()),
+            Credentials::Password { user, password } => {
+                let pair = format!("{user}:{}", password.expose());
+                format!("Basic {}", STANDARD.encode(pair))
+            }
+        });
+        Ok(Self {
+            agent: config.into(),
+            base_url,
+            root,
+            authorization,
+        })
+    }
+
     pub(super) fn status(&self) -> Result<ClusterStatus, Failure> {
         parse_json(&self.send("GET", "", None)?)
     }
 
     /// Sends a request and returns the response body. A non-2xx status is an error.
-    pub(super) fn send(&self, method: &str, path: &str, body: Option<Value>) -> Result<Vec<u8>, Failure> {
+    pub(crate) fn send(&self, method: &str, path: &str, body: Option<Value>) -> Result<Vec<u8>, Failure> {
         match self.try_send(method, path, body)? {
             AdminResponse::Success(body) => Ok(body),
             AdminResponse::Problem { status, detail } => Err(failure(status, detail)),
@@ -176,7 +187,7 @@ impl AdminClient {
     }
 
     /// Like [`Self::send`], but returns a non-2xx status to the caller instead of failing.
-    pub(super) fn try_send(
+    pub(crate) fn try_send(
         &self,
         method: &str,
         path: &str,
@@ -184,16 +195,19 @@ impl AdminClient {
     ) -> Result<AdminResponse, Failure> {
         let unreachable = |error: ureq::Error| {
             let base_url = &self.base_url;
+            let flag = if self.root == admin::PATH {
+                " (--admin)"
+            } else {
+                ""
+            };
             Failure::new(
                 Kind::Unreachable,
-                format!("cannot reach the node at {base_url} (--admin): {error}"),
+                format!("cannot reach the node at {base_url}{flag}: {error}"),
             )
         };
-        let mut request = ureq::http::Request::builder().method(method).uri(format!(
-            "{}{}{path}",
-            self.base_url,
-            admin::PATH
-        ));
+        let mut request = ureq::http::Request::builder()
+            .method(method)
+            .uri(format!("{}{}{path}", self.base_url, self.root));
         if let Some(authorization) = &self.authorization {
             request = request.header("authorization", authorization);
         }
@@ -228,7 +242,7 @@ impl AdminClient {
 }
 
 /// Maps an HTTP error status to a failure kind.
-pub(super) fn failure(status: u16, detail: String) -> Failure {
+pub(crate) fn failure(status: u16, detail: String) -> Failure {
     let kind = match status {
         400 => Kind::Usage,
         401 | 403 => Kind::Denied,
@@ -238,7 +252,7 @@ pub(super) fn failure(status: u16, detail: String) -> Failure {
     Failure::new(kind, detail)
 }
 
-pub(super) fn parse_json<T: DeserializeOwned>(body: &[u8]) -> Result<T, Failure> {
+pub(crate) fn parse_json<T: DeserializeOwned>(body: &[u8]) -> Result<T, Failure> {
     serde_json::from_slice(body)
         .map_err(|error| Failure::new(Kind::Failed, format!("cannot parse the node's response: {error}")))
 }
@@ -255,10 +269,10 @@ mod tests {
             ("http://[::1]", "http://[::1]:6483"),
             ("https://db-1", "https://db-1:6483"),
         ] {
-            assert_eq!(base_url(text).unwrap(), url);
+            assert_eq!(base_url(text, "--admin").unwrap(), url);
         }
         for text in ["db-1:6483", "ftp://db-1", "http://a:b@db-1", "http://db-1/x", ""] {
-            let error = base_url(text).unwrap_err().message;
+            let error = base_url(text, "PLIANT_ADMIN").unwrap_err().message;
             assert!(
                 error.contains("PLIANT_ADMIN") && error.contains("http://db-1:6483"),
                 "{error}"

@@ -1,6 +1,6 @@
 //! The `cluster` commands, which use the admin API of any node.
 
-mod connection;
+pub(crate) mod connection;
 mod join;
 mod placement;
 mod poller;

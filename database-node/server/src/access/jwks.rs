@@ -1,6 +1,5 @@
 //! JSON Web Key Sets (RFC 7517): the public keys that verify JWTs.
 
-use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve, Jwk, KeyOperations, PublicKeyUse};
@@ -9,8 +8,7 @@ use pliantdb_core::shorten;
 use serde::Deserialize;
 use serde_json::Value;
 
-/// In bytes.
-const MAX_FILE_SIZE: u64 = 1 << 20;
+use super::jwks_source::Source;
 
 const RSA: &[Algorithm] = &[
     Algorithm::RS256,
@@ -55,19 +53,13 @@ struct RawSet {
 impl KeySet {
     /// # Errors
     /// [`JwksError`] if the file is unreadable or is not a key set.
-    pub(super) fn read(path: &Path) -> Result<Self, JwksError> {
-        let read = || {
-            let mut text = String::new();
-            std::fs::File::open(path)
-                .and_then(|file| file.take(MAX_FILE_SIZE + 1).read_to_string(&mut text))
-                .map_err(|error| error.to_string())?;
-            if text.len() as u64 > MAX_FILE_SIZE {
-                return Err(format!("it is larger than {MAX_FILE_SIZE} bytes"));
-            }
+    pub(super) fn read(source: &Source) -> Result<Self, JwksError> {
+        let parse = |text: String| {
             serde_json::from_str(&text).map_err(|error| format!("it is not a JSON Web Key Set: {error}"))
         };
-        read().map(Self::from_raw).map_err(|reason| JwksError {
-            path: path.to_owned(),
+        let raw = source.read().and_then(parse);
+        raw.map(Self::from_raw).map_err(|reason| JwksError {
+            path: source.name(),
             reason,
         })
     }

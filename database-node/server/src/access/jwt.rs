@@ -1,8 +1,9 @@
 //! Verifies externally issued JSON Web Tokens (RFC 7519) against the public keys in a JWKS file (RFC 7517).
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 use jsonwebtoken::{Validation, decode, decode_header};
 use pliantdb_core::RoleName;
@@ -11,13 +12,18 @@ use pliantdb_core::sync::RwLock;
 use serde::Deserialize;
 
 use super::jwks::{JwksError, KeySet};
+use super::jwks_source::Source;
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
+/// How often a URL is fetched while it responds and every token finds its key.
+const FETCH_INTERVAL: Duration = Duration::from_secs(300);
 /// The tolerated clock skew, in seconds.
 const LEEWAY_S: u64 = 60;
 
 pub(crate) struct JwtVerifier {
-    path: PathBuf,
+    source: Source,
+    /// Set when the keys may be outdated, so that a URL is fetched at the next reload.
+    is_stale: AtomicBool,
     audience: String,
     issuer: Option<String>,
     keys: RwLock<Arc<KeySet>>,
@@ -65,11 +71,25 @@ impl JwtVerifier {
     pub(crate) fn open(path: &Path, audience: &str, issuer: Option<&str>) -> Result<Self, JwksError> {
         // An embedding program may enable several crypto providers. If it has installed one, that one stays.
         let _ = jsonwebtoken::crypto::aws_lc::DEFAULT_PROVIDER.install_default();
-        let keys = KeySet::read(path)?;
-        keys.require_usable_key(path)?;
-        keys.log_problems(path, None);
+        let source = Source::new(path);
+        let name = source.name();
+        let read = KeySet::read(&source).and_then(|keys| keys.require_usable_key(&name).map(|()| keys));
+        let is_stale = AtomicBool::new(read.is_err());
+        let keys = match read {
+            Ok(keys) => {
+                keys.log_problems(&name, None);
+                keys
+            }
+            // An outage of the identity provider must not keep the database from starting.
+            Err(error) if matches!(source, Source::Url(..)) => {
+                tracing::error!(%error, "Cannot fetch the JWKS; JWTs are rejected until a retry succeeds");
+                KeySet::default()
+            }
+            Err(error) => return Err(error),
+        };
         Ok(Self {
-            path: path.to_owned(),
+            source,
+            is_stale,
             audience: audience.to_owned(),
             issuer: issuer.map(str::to_owned),
             keys: RwLock::new(Arc::new(keys)),
@@ -81,7 +101,8 @@ impl JwtVerifier {
         let token = token.expose();
         let header = decode_header(token).map_err(|error| error.to_string())?;
         let keys = Arc::clone(&self.keys.read());
-        let key = keys.find(header.kid.as_deref(), header.alg)?;
+        let key = keys.find(header.kid.as_deref(), header.alg);
+        let key = key.inspect_err(|_| self.is_stale.store(true, Ordering::Relaxed))?;
         // The key was selected only if it allows this algorithm.
         let mut validation = Validation::new(header.alg);
         validation.leeway = LEEWAY_S;
@@ -99,11 +120,16 @@ impl JwtVerifier {
     /// Reloads the file periodically and never returns. The last valid keys stay in use while it is missing or
     /// malformed.
     pub(super) async fn watch(&self) {
-        let mut is_failing = false;
+        let (mut is_failing, mut read_at) = (false, Instant::now());
         loop {
             tokio::time::sleep(RELOAD_INTERVAL).await;
-            let path = self.path.clone();
-            match tokio::task::spawn_blocking(move || KeySet::read(&path)).await {
+            let is_due = self.is_stale.swap(false, Ordering::Relaxed) || read_at.elapsed() >= FETCH_INTERVAL;
+            if matches!(self.source, Source::Url(..)) && !is_due && !is_failing {
+                continue;
+            }
+            read_at = Instant::now();
+            let source = self.source.clone();
+            match tokio::task::spawn_blocking(move || KeySet::read(&source)).await {
                 Ok(Ok(keys)) => {
                     is_failing = false;
                     self.replace_keys(keys);
@@ -123,7 +149,7 @@ impl JwtVerifier {
         let mut current = self.keys.write();
         let previous = std::mem::replace(&mut *current, Arc::clone(&keys));
         drop(current);
-        keys.log_problems(&self.path, Some(&previous));
+        keys.log_problems(&self.source.name(), Some(&previous));
     }
 }
 
@@ -213,6 +239,58 @@ mod tests {
                 .is_ok(),
             "clock skew is tolerated"
         );
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn keys_from_a_url_survive_an_outage_at_startup_and_follow_a_rotation() {
+        let served = Arc::new(RwLock::new(None::<String>));
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}/keys", listener.local_addr().unwrap());
+        let current = Arc::clone(&served);
+        let routes = axum::Router::new().fallback(move || {
+            std::future::ready(
+                current
+                    .read()
+                    .clone()
+                    .ok_or(axum::http::StatusCode::SERVICE_UNAVAILABLE),
+            )
+        });
+        let limits = crate::connections::Limits {
+            connections: 4,
+            header_timeout: RELOAD_INTERVAL,
+            send_timeout: RELOAD_INTERVAL,
+            linger: Duration::ZERO,
+        };
+        tokio::spawn(crate::connections::serve(
+            listener,
+            routes,
+            None,
+            limits,
+            None,
+            None,
+            Default::default(),
+        ));
+        let jwt = Arc::new(JwtVerifier::open(Path::new(&url), "pliantdb", None).unwrap());
+        let watched = Arc::clone(&jwt);
+        tokio::spawn(async move { watched.watch().await });
+        let claims = json!({"aud": "pliantdb", "exp": now() + 300});
+        let mut tokens = Vec::new();
+        for id in ["first", "second"] {
+            let (signing, public) = key(id);
+            let token = sign(&signing, Algorithm::ES256, Some(id), &claims);
+            assert!(jwt.verify(&token).is_err());
+            *served.write() = Some(json!({"keys": [public]}).to_string());
+            let began = Instant::now();
+            while jwt.verify(&token).is_err() {
+                assert!(
+                    began.elapsed() < FETCH_INTERVAL / 2,
+                    "the key {id} was not fetched"
+                );
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+            tokens.push(token);
+        }
+        assert!(jwt.verify(&tokens[0]).is_err(), "the withdrawn key still works");
     }
 
     #[test]
@@ -324,7 +402,7 @@ mod tests {
         };
         let rotate = |keys: &[&Value]| {
             write(file.path(), keys);
-            jwt.replace_keys(KeySet::read(file.path()).unwrap());
+            jwt.replace_keys(KeySet::read(&Source::new(file.path())).unwrap());
         };
         assert_eq!(accepted(), [true, false]);
         rotate(&[&es512(), &json!({ "kty": "AKP" }), &json!(7), &new_public]);

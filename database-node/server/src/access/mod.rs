@@ -3,6 +3,7 @@
 mod caller;
 mod delegation;
 mod jwks;
+mod jwks_source;
 mod jwt;
 mod passwords;
 mod sharing;

@@ -1,5 +1,6 @@
 //! The `serve` and `check` commands.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -63,6 +64,10 @@ pub(crate) struct ServeArgs {
     /// How many tasks this process runs at once [default: one per 256Mi of memory, or per 128Mi for a worker, up to 32]
     #[arg(long, env = "PLIANT_WORKER_CONCURRENCY", value_name = "NUMBER", value_parser = clap::value_parser!(u16).range(1..=1024))]
     worker_concurrency: Option<u16>,
+
+    /// Also serve /metrics on this address, without TLS or authentication [default: only on --admin-listen]
+    #[arg(long, env = "PLIANT_METRICS_LISTEN", value_name = "IP:PORT")]
+    metrics_listen: Option<SocketAddr>,
 
     #[command(flatten)]
     inputs: Inputs,
@@ -159,6 +164,9 @@ pub(crate) fn serve(args: ServeArgs, configure: impl FnOnce(Builder) -> Builder)
             .transfer_on_shutdown(args.transfer_on_shutdown.unwrap_or_default());
         if let Some(tasks) = args.worker_concurrency {
             builder = builder.worker_concurrency(tasks.into());
+        }
+        if let Some(address) = args.metrics_listen {
+            builder = builder.metrics_listen(address);
         }
         configure(builder.max_apply_version(args.max_apply_version.unwrap_or(u16::MAX)))
     };

@@ -9,9 +9,8 @@ use std::time::Instant;
 use pliantdb_cluster::meta::ShardMap;
 use pliantdb_cluster::routing::{Failure, MAX_BACKOFF, RETRY_TIMEOUT};
 use pliantdb_cluster::{META, NodeId};
-use pliantdb_core::protocol::BackupSummary;
 use pliantdb_core::{Consistency, DatabaseName, Error, GroupId};
-use pliantdb_storage::backup::{BackupError, BackupReport, NodeBackup};
+use pliantdb_storage::backup::{NodeBackup, PreparedBackup};
 use pliantdb_storage::group::Chunk;
 use pliantdb_storage::node::{ImportError, Inventory};
 use pliantdb_storage::shard::{ShardRead, ShardResponse};
@@ -20,16 +19,20 @@ use tokio::task::spawn_blocking;
 
 use super::ClusterNode;
 use super::backup_source::{CHUNK_BYTES, IDLE_TIMEOUT};
-use crate::backup_place;
+use crate::backup_place::backup_error;
 use crate::router::rpc::{self, Rpc};
 use crate::router::{Catalog, Purpose};
 
 impl ClusterNode {
-    /// Backs up the accounts and all databases, with every write that was acknowledged before this call.
+    /// Prepares a backup of the accounts and all databases, with every write that was acknowledged before this call.
+    /// `consume` gets it on a blocking thread.
     ///
     /// # Errors
     /// [`Error::Unavailable`] if a group has no leader or no replica can send a database; [`Error::Storage`].
-    pub(crate) async fn back_up(self: &Arc<Self>, to: String) -> Result<BackupSummary, Error> {
+    pub(crate) async fn with_backup<T: Send + 'static>(
+        self: &Arc<Self>,
+        consume: impl FnOnce(&PreparedBackup<'_>) -> Result<T, Error> + Send + 'static,
+    ) -> Result<T, Error> {
         self.router
             .replica(&self.router.groups.get(META))
             .catch_up()
@@ -58,18 +61,17 @@ impl ClusterNode {
             }
         }
         let cluster = Arc::clone(self);
-        let report = spawn_blocking(move || cluster.write_backup(inventory, &read_indexes, &to));
-        Ok(backup_place::summary(&report.await.map_err(|_| Error::Closed)??))
+        let consumed = spawn_blocking(move || cluster.prepare_backup(inventory, &read_indexes, consume));
+        consumed.await.map_err(|_| Error::Closed)?
     }
 
-    /// Blocks until the backup is in its target. `read_indexes` has the log index that each usable local replica has reached.
-    fn write_backup(
+    /// Blocks until `consume` returns. `read_indexes` has the log index that each usable local replica has reached.
+    fn prepare_backup<T>(
         self: &Arc<Self>,
         mut inventory: Inventory,
         read_indexes: &BTreeMap<GroupId, u64>,
-        to: &str,
-    ) -> Result<BackupReport, Error> {
-        let target = backup_place::open(to).map_err(backup_error)?;
+        consume: impl FnOnce(&PreparedBackup<'_>) -> Result<T, Error>,
+    ) -> Result<T, Error> {
         let source = self.member().copy_source().ok_or(Error::Closed)?;
         let mut importer = Importer {
             cluster: self,
@@ -86,7 +88,8 @@ impl ClusterNode {
             }
         }
         inventory.databases.retain(|(group, ..)| !deleted.contains(group));
-        importer.backup.finish(&inventory, &target).map_err(backup_error)
+        let prepared = importer.backup.prepare(&inventory).map_err(backup_error)?;
+        consume(&prepared)
     }
 }
 
@@ -284,13 +287,6 @@ fn no_space(error: &StorageError) -> Error {
         "no backup was made, because this node cannot store a temporary copy of the databases that it does not hold. Use a \
          node with more free space. Cause: {error}"
     ))
-}
-
-fn backup_error(error: BackupError) -> Error {
-    match error {
-        BackupError::NotHere { .. } => Error::Unavailable(error.to_string()),
-        error => Error::Storage(error.to_string()),
-    }
 }
 
 fn inventory(catalog: &Catalog) -> Inventory {

@@ -56,7 +56,8 @@ pub struct Inputs {
     #[arg(long, env = "PLIANT_TOKEN_FILE", value_name = "FILE")]
     pub token_file: Option<PathBuf>,
 
-    /// A JWKS file with the public keys that verify JWTs. Reloaded when it changes [default: JWTs are not accepted]
+    /// A JWKS file with the public keys that verify JWTs, or its https:// URL. Reloaded when it changes [default: JWTs are
+    /// not accepted]
     #[arg(long, env = "PLIANT_JWKS_FILE", value_name = "FILE")]
     pub jwks_file: Option<PathBuf>,
 

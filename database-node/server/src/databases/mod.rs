@@ -19,6 +19,7 @@ use pliantdb_core::{
     RequestId, Response, TakeSnapshot, TopicPattern,
 };
 use pliantdb_query::{Call, Writes};
+use pliantdb_storage::backup::PreparedBackup;
 use pliantdb_storage::{AsyncDatabaseSnapshot, Found, SharedAccounts, StorageError};
 
 pub(crate) use messages::Messages;
@@ -27,6 +28,7 @@ pub(crate) use standalone::Standalone;
 pub(crate) use storage_api::STORAGE_API;
 use storage_api::{StorageRequest, StorageResponse};
 
+use crate::backup_place::{self, backup_error};
 use crate::cluster_node::ClusterNode;
 use crate::executor::{MAX_PAGE_BYTES, read_snapshot, too_large};
 
@@ -403,13 +405,29 @@ impl Databases {
 
     /// Backs up all databases. The caller must have checked that the destination is allowed.
     pub(crate) async fn back_up(&self, to: String) -> Result<BackupSummary, Error> {
-        match self {
-            Self::Standalone(standalone) => standalone.back_up(to).await,
-            Self::Clustered(cluster) => cluster.back_up(to).await,
-            Self::Remote(remote) => match remote.call(StorageRequest::BackUp(to)).await? {
+        if let Self::Remote(remote) = self {
+            return match remote.call(StorageRequest::BackUp(to)).await? {
                 StorageResponse::Backup(summary) => Ok(summary),
                 _ => Err(Error::unexpected_response()),
-            },
+            };
+        }
+        let target = tokio::task::spawn_blocking(move || backup_place::open(&to)).await;
+        let target = target.map_err(|_| Error::Closed)?.map_err(backup_error)?;
+        self.with_backup(move |prepared| Ok(prepared.upload(&target).map_err(backup_error)?.summary()))
+            .await
+    }
+
+    /// Prepares a backup of all databases, and passes it to `consume` on a blocking thread.
+    pub(crate) async fn with_backup<T: Send + 'static>(
+        &self,
+        consume: impl FnOnce(&PreparedBackup<'_>) -> Result<T, Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        match self {
+            Self::Standalone(standalone) => standalone.with_backup(consume).await,
+            Self::Clustered(cluster) => cluster.with_backup(consume).await,
+            Self::Remote(_) => Err(Error::invalid(
+                "a server or worker keeps no data; pull the backup from a storage node",
+            )),
         }
     }
 

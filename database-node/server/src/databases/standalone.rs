@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use pliantdb_cluster::meta::Layout;
 use pliantdb_core::access::AccountsChange;
-use pliantdb_core::protocol::{BackupSummary, DatabaseHandle};
+use pliantdb_core::protocol::DatabaseHandle;
 use pliantdb_core::{DatabaseName, Error, StorageConnection};
-use pliantdb_storage::backup::{self, BackupError};
+use pliantdb_storage::backup::{self, PreparedBackup};
 use pliantdb_storage::{AsyncDatabase, AsyncStorage, Operation, Storage};
 
-use crate::backup_place;
+use crate::backup_place::backup_error;
 use crate::executor::Executor;
 
 pub(crate) struct Standalone {
@@ -66,13 +66,11 @@ impl Standalone {
         self.storage.run(change).await
     }
 
-    pub(super) async fn back_up(&self, to: String) -> Result<BackupSummary, Error> {
-        let back_up = move |storage: &Storage| {
-            let failed = |error: BackupError| Error::Storage(error.to_string());
-            let target = backup_place::open(&to).map_err(failed)?;
-            let report = backup::backup(storage, &target).map_err(failed)?;
-            Ok(backup_place::summary(&report))
-        };
-        self.storage.run(back_up).await
+    pub(super) async fn with_backup<T: Send + 'static>(
+        &self,
+        consume: impl FnOnce(&PreparedBackup<'_>) -> Result<T, Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        let run = move |storage: &Storage| consume(&backup::prepare(storage).map_err(backup_error)?);
+        self.storage.run(run).await
     }
 }

@@ -3,6 +3,7 @@
 mod accounts;
 mod apis;
 mod auth;
+mod backups;
 mod body;
 mod caching;
 mod cluster;
@@ -101,6 +102,9 @@ pub(crate) fn admin(app: Arc<App>) -> Router {
     let cluster = cluster::router()
         .merge(rebalance::router())
         .merge(shards::router())
+        .merge(backups::router())
+        // For the operator, which trusts only this listener's certificate.
+        .merge(accounts::routes().into_router())
         .merge(declared::admin_router())
         .merge(tasks::admin_router());
     #[cfg(feature = "test-hooks")]
@@ -116,6 +120,20 @@ pub(crate) fn admin(app: Arc<App>) -> Router {
             .fallback(problem::unknown_route),
         Arc::clone(&app.metrics),
         unprotected,
+        app,
+    )
+}
+
+/// The route of the metrics listener, which needs no credentials. `is_local` is whether it listens on loopback.
+pub(crate) fn metrics(app: Arc<App>, is_local: bool) -> Router {
+    let routes = Router::new()
+        .route("/metrics", get(health::metrics))
+        .method_not_allowed_fallback(problem::method_not_allowed)
+        .fallback(problem::unknown_route);
+    with_middleware(
+        routes,
+        Arc::clone(&app.metrics),
+        framing::Unprotected(is_local),
         app,
     )
 }

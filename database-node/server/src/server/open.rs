@@ -68,6 +68,7 @@ impl Prepared {
             transfer_on_shutdown,
             role,
             worker_concurrency,
+            metrics_listen: _,
         } = builder;
         role.check(&settings)?;
         if let Role::Worker(_) = role {

@@ -5,6 +5,7 @@
 mod access;
 mod accounts;
 mod apis;
+mod backup_pull;
 mod bad_input;
 mod certificates;
 mod cli;

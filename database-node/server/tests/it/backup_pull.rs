@@ -1,0 +1,138 @@
+//! `backup --pull`, `prune`, and the options of `restore` that the operator uses.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::process::Output;
+
+use serde_json::Value;
+
+use crate::node::{Node, command, run};
+
+const FIRST: &str = "20261227T020000Z-first";
+
+#[track_caller]
+fn json(arguments: &[&str]) -> Value {
+    let output = run(&[arguments, &["--output", "json"]].concat());
+    assert!(output.status.success(), "{output:?}");
+    serde_json::from_slice(&output.stdout).unwrap()
+}
+
+#[track_caller]
+fn error(output: Output) -> String {
+    assert!(!output.status.success(), "{output:?}");
+    String::from_utf8(output.stderr).unwrap()
+}
+
+#[test]
+fn pulls_prunes_and_restores() {
+    let root = tempfile::tempdir().unwrap();
+    let [data, to, restored, key] =
+        ["data", "backups", "restored", "key"].map(|name| root.path().join(name).display().to_string());
+    let node = Node::start(data.as_ref());
+    // Several chunks, also when compressed.
+    let large = format!(
+        "\"{}\"",
+        (0..200_000)
+            .map(|_| format!("{:016x}", rand::random::<u64>()))
+            .collect::<String>()
+    );
+    assert_eq!(node.put("/v1/default/things/large", &large).status, 201);
+    let nodes = format!("http://127.0.0.1:1,http://{}", node.admin);
+    let pull = ["backup", "--to", &to, "--pull", &nodes];
+    let named = [&pull[..], &["--name", FIRST]].concat();
+    let first = json(&named);
+    assert!(
+        first["backup"] == FIRST && first["sentBytes"].as_u64().unwrap() > 1 << 20,
+        "{first}"
+    );
+    assert!(!root.path().join("data/backup").exists());
+
+    node.put("/v1/default/things/later", "1");
+    let repeated = json(&named);
+    assert_eq!(
+        (&repeated["bytes"], &repeated["sentBytes"]),
+        (&first["bytes"], &0.into())
+    );
+    let second = json(&[&pull[..], &["--name", "20261227T030000Z"]].concat());
+    assert!(second["sentBytes"].as_u64().unwrap() < 1 << 20, "{second}");
+    assert!(error(run(&[&pull[..], &["--name", "nightly"]].concat())).contains("start with the UTC time"));
+    assert_eq!(
+        json(&["prune", "--from", &to, "--keep", "1"])["backups"],
+        serde_json::json!([FIRST])
+    );
+
+    let restore = [
+        "restore",
+        "--from",
+        &to,
+        "--data",
+        &restored,
+        "--check-master-key",
+        "--skip-existing",
+    ];
+    fs::write(&key, "a1".repeat(32)).unwrap();
+    fs::set_permissions(&key, fs::Permissions::from_mode(0o400)).unwrap();
+    let with_key = command()
+        .args(restore)
+        .env("PLIANT_MASTER_KEY_FILE", &key)
+        .output()
+        .unwrap();
+    assert!(error(with_key).contains("is not encrypted"));
+    assert_eq!(json(&restore)["backup"], second["backup"]);
+    assert_eq!(json(&restore)["restoredTo"], Value::Null);
+    let copy = Node::start(restored.as_ref());
+    assert!(
+        copy.get("/v1/default/things/large").body == large
+            && copy.get("/v1/default/things/later").body == "1"
+    );
+}
+
+#[test]
+fn download_needs_an_administrator_and_does_not_delay_shutdown() {
+    const TOKEN: &str = "a-token-of-the-administrator";
+    let root = tempfile::tempdir().unwrap();
+    let token = root.path().join("token");
+    fs::write(&token, TOKEN).unwrap();
+    let mut node = Node::start_with(
+        &root.path().join("data"),
+        &["--token-file", token.to_str().unwrap()],
+    );
+    let send = |token: &str, method: &str, path: &str, body: &str| {
+        let authorization = format!("Bearer {token}");
+        let headers = [("authorization", authorization.as_str())];
+        crate::node::http_request(&crate::node::agent(), node.admin, method, path, &headers, body).unwrap()
+    };
+    let role = send(
+        TOKEN,
+        "PUT",
+        "/v1/_roles/saver",
+        r#"{"permissions": ["backup on server"]}"#,
+    );
+    assert_eq!(role.status, 204, "{}", role.body);
+    let key = send(
+        TOKEN,
+        "POST",
+        "/v1/_keys",
+        r#"{"name": "saver", "roles": ["saver"]}"#,
+    )
+    .json();
+    let key = key["key"].as_str().unwrap();
+    assert_eq!(send(key, "POST", "/admin/v1/backups", "").status, 403);
+
+    let started = send(TOKEN, "POST", "/admin/v1/backups", "").json();
+    let path = format!("/admin/v1/backups/{}", started["id"].as_str().unwrap());
+    let manifest = std::iter::repeat_with(|| send(TOKEN, "GET", &path, "").json())
+        .find(Value::is_object)
+        .unwrap();
+    let file = format!(
+        "{path}/files/{}?offset=0",
+        manifest["files"][0]["sha256"].as_str().unwrap()
+    );
+    assert_eq!(
+        [key, TOKEN].map(|token| send(token, "GET", &file, "").status),
+        [403, 200]
+    );
+    assert_eq!(send(TOKEN, "POST", "/admin/v1/backups", "").status, 409);
+    node.stop();
+    assert!(!root.path().join("data/backup").exists());
+}
