@@ -4,8 +4,9 @@ use kube::{CustomResource, KubeSchema};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    ComputeResources, Failover, Maintenance, Mode, NodeGroup, PliantClusterStatus, PodTemplate, Promotion,
-    Rebalance, Roles, Servers, ServiceAccountTemplate, Services, Storage, Tls, Workers,
+    Bootstrap, ComputeResources, Encryption, Failover, Jwt, Maintenance, MetricsPort, Mode, NodeGroup,
+    PliantClusterStatus, PodTemplate, Promotion, Rebalance, Roles, Servers, ServiceAccountTemplate, Services,
+    Storage, Tls, Workers,
 };
 
 /// The maximum length of a cluster name. Object names and pod labels add up to 23 characters, and Kubernetes allows 63.
@@ -50,6 +51,8 @@ pub const MAX_NAME_LENGTH: usize = 40;
 )]
 #[x_kube(
     validation = Rule::new("!(has(self.version) && has(self.image))").message("set version or image, not both: the image determines the version"),
+    validation = Rule::new("has(self.encryption) == has(oldSelf.encryption)")
+        .message("encryption cannot be turned on or off in an existing cluster: create another PliantCluster and copy the documents over"),
     validation = Rule::new("!(has(self.nodes) && has(self.nodeGroups))").message("set nodes or nodeGroups, not both: each node group has its own node count"),
     validation = Rule::new("self.mode != 'Quorum' || (has(self.nodeGroups) ? self.nodeGroups.map(group, group.nodes).sum() : (has(self.nodes) ? self.nodes : 1)) >= 3")
         .message("Quorum mode needs at least 3 nodes: a smaller cluster cannot tolerate a node failure"),
@@ -157,6 +160,26 @@ pub struct PliantClusterSpec {
     /// Additions to the pods' ServiceAccount. A change does not restart the nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service_account: Option<ServiceAccountTemplate>,
+
+    /// Creates the cluster from a backup. It is ignored once the nodes exist.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bootstrap: Option<Bootstrap>,
+
+    /// Encrypts the volumes' contents and the backups. It can be set only when the cluster is created.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub encryption: Option<Encryption>,
+
+    /// Accepts JWTs from an identity provider. A change restarts the nodes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub jwt: Option<Jwt>,
+
+    /// Opens a port for Prometheus. A change restarts the nodes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub metrics: Option<MetricsPort>,
+
+    /// If true, all pods stop, and the volumes are kept. Other changes of the spec wait until it is false again.
+    #[serde(default)]
+    pub hibernated: bool,
 
     /// If true, the operator only updates the status and changes nothing else. The nodes keep running.
     #[serde(default)]

@@ -6,12 +6,16 @@
 
 #![warn(missing_docs)]
 
+mod accounts;
+mod backup;
+mod backup_schedule;
 mod cluster;
 mod database;
 mod duration;
 mod function;
 mod maintenance;
 mod mode;
+mod node_features;
 mod node_group;
 mod pod_template;
 mod quantity;
@@ -27,6 +31,18 @@ mod storage;
 mod tls;
 mod yaml;
 
+pub use accounts::{
+    AccountDeletionPolicy, PliantRole, PliantRoleSpec, PliantRoleStatus, PliantUser, PliantUserSpec,
+    PliantUserStatus, Rotation,
+};
+pub use backup::{
+    BackupLocation, BackupPhase, BackupSource, BackupVolume, Bootstrap, PliantBackup, PliantBackupSpec,
+    PliantBackupStatus,
+};
+pub use backup_schedule::{
+    BackupRetention, PliantBackupSchedule, PliantBackupScheduleSpec, PliantBackupScheduleStatus,
+    SCHEDULE_LABEL,
+};
 pub use cluster::{MAX_NAME_LENGTH, PliantCluster, PliantClusterSpec};
 pub use database::{
     DeletionPolicy, NodePlacement, Placement, PliantDatabase, PliantDatabaseSpec, PliantDatabaseStatus,
@@ -37,6 +53,7 @@ pub use maintenance::{
     Apply, ApplyPolicy, Decision, Exclusion, Maintenance, MaintenanceWindow, OperationKind,
 };
 pub use mode::{Failover, FailoverPolicy, ForceMode, Mode, Promotion};
+pub use node_features::{Encryption, Jwt, MetricsPort};
 pub use node_group::NodeGroup;
 pub use pod_template::{PodTemplate, RESERVED_LABEL_PREFIXES, RESERVED_VARIABLES};
 pub use quantity::{InvalidQuantity, Quantity};

@@ -4,7 +4,10 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomRe
 use kube::CustomResourceExt;
 use serde_json::Value;
 
-use crate::{PliantCluster, PliantDatabase, PliantRebalance};
+use crate::{
+    PliantBackup, PliantBackupSchedule, PliantCluster, PliantDatabase, PliantRebalance, PliantRole,
+    PliantUser,
+};
 
 /// The first line of every generated file.
 const HEADER: &str = "# Generated from the Rust types by `cargo run -p pliant-crds`. Do not edit.\n";
@@ -31,6 +34,10 @@ pub fn manifests() -> anyhow::Result<Vec<Manifest>> {
         PliantCluster::crd(),
         PliantDatabase::crd(),
         PliantRebalance::crd(),
+        PliantBackup::crd(),
+        PliantBackupSchedule::crd(),
+        PliantUser::crd(),
+        PliantRole::crd(),
     ]
     .iter()
     .map(manifest)

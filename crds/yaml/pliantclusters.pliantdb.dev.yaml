@@ -59,6 +59,112 @@ spec:
           spec:
             description: The desired state of the cluster.
             properties:
+              bootstrap:
+                description: Creates the cluster from a backup. It is ignored once the nodes exist.
+                nullable: true
+                properties:
+                  backup:
+                    description: The backup to restore. It must fit on the first node's volume.
+                    properties:
+                      id:
+                        description: The status.id of its PliantBackup. Defaults to the newest backup in the source.
+                        maxLength: 64
+                        nullable: true
+                        pattern: ^[A-Za-z0-9][A-Za-z0-9._-]*$
+                        type: string
+                      source:
+                        description: The destination that the backup was written to.
+                        properties:
+                          credentialsSecret:
+                            description: >-
+                              A Secret whose keys become environment variables, such as AWS_ACCESS_KEY_ID and
+                              AWS_SECRET_ACCESS_KEY, GOOGLE_SERVICE_ACCOUNT_KEY, or AZURE_STORAGE_ACCOUNT_NAME
+                              and AZURE_STORAGE_ACCOUNT_KEY. Without credentials, the workload identity of the
+                              cluster's ServiceAccount is used.
+                            maxLength: 253
+                            minLength: 1
+                            nullable: true
+                            pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                            type: string
+                          endpoint:
+                            description: >-
+                              The URL of the object store, such as https://minio.example.com:9000. Defaults
+                              to the cloud provider's.
+                            maxLength: 1024
+                            nullable: true
+                            pattern: ^https?://[^\s@$?]+$
+                            type: string
+                          region:
+                            description: The region of an S3 bucket. Defaults to us-east-1.
+                            maxLength: 63
+                            nullable: true
+                            pattern: ^[A-Za-z0-9_-]+$
+                            type: string
+                          url:
+                            description: >-
+                              s3://BUCKET/PATH for S3 and compatible stores, gs://BUCKET/PATH for Google
+                              Cloud Storage, or az://CONTAINER/PATH for Azure Blob Storage.
+                            maxLength: 1024
+                            nullable: true
+                            pattern: ^(s3|gs|az)://[A-Za-z0-9][A-Za-z0-9._/=-]*$
+                            type: string
+                          volume:
+                            description: A directory on a volume. Mutually exclusive with url.
+                            nullable: true
+                            properties:
+                              claimName:
+                                description: >-
+                                  A PersistentVolumeClaim in the same namespace. Only Jobs mount it, so
+                                  ReadWriteOnce is enough.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                                type: string
+                              path:
+                                description: A relative path on the volume. Defaults to its root.
+                                maxLength: 255
+                                nullable: true
+                                pattern: ^[A-Za-z0-9_][A-Za-z0-9._-]*(/[A-Za-z0-9_][A-Za-z0-9._-]*)*$
+                                type: string
+                            required:
+                            - claimName
+                            type: object
+                        type: object
+                        x-kubernetes-validations:
+                        - message: set exactly one of url and volume
+                          rule: has(self.url) != has(self.volume)
+                        - message: credentialsSecret, endpoint and region apply only to a url
+                          rule: >-
+                            has(self.url) || !(has(self.credentialsSecret) || has(self.endpoint) ||
+                            has(self.region))
+                    required:
+                    - source
+                    type: object
+                required:
+                - backup
+                type: object
+              encryption:
+                description: >-
+                  Encrypts the volumes' contents and the backups. It can be set only when the
+                  cluster is created.
+                nullable: true
+                properties:
+                  key:
+                    default: key
+                    description: The key of the Secret that holds the master key, as 64 hexadecimal digits.
+                    maxLength: 253
+                    minLength: 1
+                    pattern: ^[-._a-zA-Z0-9]+$
+                    type: string
+                  secretName:
+                    description: "A Secret in the cluster's namespace. Keep a copy elsewhere: neither the volumes nor the backups can be read without it."
+                    maxLength: 253
+                    minLength: 1
+                    pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                    type: string
+                required:
+                - secretName
+                type: object
               failover:
                 default:
                   delay: 30s
@@ -85,6 +191,12 @@ spec:
                     - Automatic
                     type: string
                 type: object
+              hibernated:
+                default: false
+                description: >-
+                  If true, all pods stop, and the volumes are kept. Other changes of the spec
+                  wait until it is false again.
+                type: boolean
               image:
                 description: The container image of the nodes. Mutually exclusive with version.
                 maxLength: 512
@@ -92,6 +204,30 @@ spec:
                 nullable: true
                 pattern: ^[^\s]+$
                 type: string
+              jwt:
+                description: Accepts JWTs from an identity provider. A change restarts the nodes.
+                nullable: true
+                properties:
+                  audience:
+                    description: The required audience (aud).
+                    maxLength: 512
+                    minLength: 1
+                    type: string
+                  issuer:
+                    description: The required issuer (iss). By default, any.
+                    maxLength: 512
+                    minLength: 1
+                    nullable: true
+                    type: string
+                  jwksUrl:
+                    description: The URL of the provider's public keys. Use https unless the network is trusted.
+                    maxLength: 2048
+                    pattern: ^https?://[^\s@]+$
+                    type: string
+                required:
+                - audience
+                - jwksUrl
+                type: object
               maintenance:
                 description: >-
                   Maintenance windows for non-urgent operations. If unset, all operations start
@@ -277,6 +413,17 @@ spec:
                     x-kubernetes-list-map-keys:
                     - name
                     x-kubernetes-list-type: map
+                type: object
+              metrics:
+                description: Opens a port for Prometheus. A change restarts the nodes.
+                nullable: true
+                properties:
+                  enabled:
+                    default: false
+                    description: >-
+                      If true, every pod serves /metrics on the port named metrics (6484), without
+                      TLS or authentication. The metrics include the names of databases and nodes.
+                    type: boolean
                 type: object
               mode:
                 default: OneLeader
@@ -2218,6 +2365,8 @@ spec:
             x-kubernetes-validations:
             - message: "set version or image, not both: the image determines the version"
               rule: "!(has(self.version) && has(self.image))"
+            - message: "encryption cannot be turned on or off in an existing cluster: create another PliantCluster and copy the documents over"
+              rule: has(self.encryption) == has(oldSelf.encryption)
             - message: "set nodes or nodeGroups, not both: each node group has its own node count"
               rule: "!(has(self.nodes) && has(self.nodeGroups))"
             - message: "Quorum mode needs at least 3 nodes: a smaller cluster cannot tolerate a node failure"

@@ -15,21 +15,31 @@ metadata:
   labels: {{- include "pliant-operator.labels" . | nindent 4 }}
 rules:
   - apiGroups: [pliantdb.dev]
-    resources: [pliantclusters]
+    resources: [pliantclusters, pliantbackupschedules]
     verbs: [get, list, watch]
   - apiGroups: [pliantdb.dev]
-    resources: [pliantclusters/status, pliantdatabases/status, pliantrebalances/status]
+    resources:
+      - pliantclusters/status
+      - pliantdatabases/status
+      - pliantrebalances/status
+      - pliantbackups/status
+      - pliantbackupschedules/status
+      - pliantusers/status
+      - pliantroles/status
     verbs: [patch]
   # The operator patches only the finalizers.
   - apiGroups: [pliantdb.dev]
-    resources: [pliantdatabases]
+    resources: [pliantdatabases, pliantusers, pliantroles]
     verbs: [get, list, watch, patch]
+  - apiGroups: [pliantdb.dev]
+    resources: [pliantbackups]
+    verbs: [get, list, watch, create, delete]
   - apiGroups: [pliantdb.dev]
     resources: [pliantrebalances]
     verbs: [list, create, patch, delete]
   # Needed to own objects where the admission plugin OwnerReferencesPermissionEnforcement is on.
   - apiGroups: [pliantdb.dev]
-    resources: [pliantclusters/finalizers]
+    resources: [pliantclusters/finalizers, pliantbackups/finalizers, pliantbackupschedules/finalizers, pliantusers/finalizers]
     verbs: [update]
   - apiGroups: [apps]
     resources: [statefulsets]
@@ -38,6 +48,10 @@ rules:
   - apiGroups: [apps]
     resources: [deployments]
     verbs: [get, list, create, patch, delete]
+  # Backups, retention and restores run as Jobs.
+  - apiGroups: [batch]
+    resources: [jobs]
+    verbs: [get, create, delete]
   # The operator never deletes a ServiceAccount, Service, PodDisruptionBudget, Secret or Certificate. With
   # OwnerReferencesPermissionEnforcement, it needs the delete verb to adopt those of an earlier cluster.
   - apiGroups: [""]
@@ -56,10 +70,11 @@ rules:
   - apiGroups: [""]
     resources: [pods]
     verbs: [list, watch, create, patch, delete]
-  # The operator deletes only PVCs of nodes that have left their cluster, and unbound ones whose size was reverted.
+  # The operator creates a PVC only to restore a backup. It deletes only PVCs of nodes that have left their cluster,
+  # unbound ones whose size was reverted, and those of an unfinished restore.
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
-    verbs: [get, list, patch, delete]
+    verbs: [get, list, create, patch, delete]
   # For clusters whose spec.tls.issuer is CertManager.
   - apiGroups: [cert-manager.io]
     resources: [certificates]

@@ -1,7 +1,9 @@
 //! The operator's metrics, in the OpenMetrics text format.
 
+use std::collections::HashMap;
 use std::time::Duration;
 
+use pliantdb_core::sync::Mutex;
 use prometheus_client::encoding::{EncodeLabelSet, EncodeLabelValue, text::encode};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -20,6 +22,40 @@ pub struct Metrics {
     rebalance_events: Family<EventLabel, Counter>,
     rebalance_running: Family<ClusterLabels, Gauge>,
     rebalance_remaining: Family<ClusterLabels, Gauge>,
+    rebalance_blocked: Family<ClusterLabels, Gauge>,
+    ready: Family<ClusterLabels, Gauge>,
+    hibernated: Family<ClusterLabels, Gauge>,
+    backup_missed: Family<ScheduleLabels, Gauge>,
+    backup_success: Family<ScheduleLabels, Gauge>,
+    /// The labels of each schedule, by namespace and name.
+    schedules: Mutex<HashMap<(String, String), ScheduleLabels>>,
+}
+
+/// What a cluster's status says for alerts.
+#[derive(Clone, Copy, Debug)]
+pub struct ClusterHealth {
+    /// Every node serves requests.
+    pub is_ready: bool,
+    /// `spec.hibernated` is true.
+    pub is_hibernated: bool,
+    /// A shard fits nowhere, or the pending plan fits no window.
+    pub is_rebalance_blocked: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct ScheduleLabels {
+    cluster_namespace: String,
+    cluster_name: String,
+    schedule: String,
+}
+
+fn gauges<L>(registry: &mut Registry, name: &str, help: &str) -> Family<L, Gauge>
+where
+    L: Clone + std::fmt::Debug + Eq + std::hash::Hash + EncodeLabelSet + Send + Sync + 'static,
+{
+    let family = Family::<L, Gauge>::default();
+    registry.register(name, help, family.clone());
+    family
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -147,6 +183,32 @@ impl Metrics {
             Info::new([("version", env!("CARGO_PKG_VERSION"))]),
         );
         Self {
+            rebalance_blocked: gauges(
+                &mut registry,
+                "rebalance_blocked",
+                "1 if a shard fits no node or the pending plan fits no window, else 0",
+            ),
+            ready: gauges(
+                &mut registry,
+                "cluster_ready",
+                "1 if the Ready condition is true, else 0",
+            ),
+            hibernated: gauges(
+                &mut registry,
+                "cluster_hibernated",
+                "1 if spec.hibernated is true, else 0",
+            ),
+            backup_missed: gauges(
+                &mut registry,
+                "backup_missed",
+                "1 if the schedule's last backup failed or a backup is overdue, else 0",
+            ),
+            backup_success: gauges(
+                &mut registry,
+                "backup_last_success_timestamp_seconds",
+                "When the schedule's newest backup completed",
+            ),
+            schedules: Mutex::default(),
             registry,
             reconciliations,
             reconciliation_time,
@@ -198,8 +260,67 @@ impl Metrics {
     /// Removes the series of a deleted cluster.
     pub fn forget_cluster(&self, namespace: &str, name: &str) {
         let labels = ClusterLabels::new(namespace, name);
-        self.rebalance_running.remove(&labels);
-        self.rebalance_remaining.remove(&labels);
+        for family in [
+            &self.rebalance_running,
+            &self.rebalance_remaining,
+            &self.rebalance_blocked,
+            &self.ready,
+            &self.hibernated,
+        ] {
+            family.remove(&labels);
+        }
+    }
+
+    /// Records the state of a cluster.
+    pub fn record_cluster(&self, namespace: &str, name: &str, health: ClusterHealth) {
+        let labels = ClusterLabels::new(namespace, name);
+        for (family, value) in [
+            (&self.ready, health.is_ready),
+            (&self.hibernated, health.is_hibernated),
+            (&self.rebalance_blocked, health.is_rebalance_blocked),
+        ] {
+            family.get_or_create(&labels).set(value.into());
+        }
+    }
+
+    /// Records the state of a backup schedule. `last_success` is in seconds since the Unix epoch.
+    pub fn record_schedule(
+        &self,
+        namespace: &str,
+        cluster: &str,
+        name: &str,
+        is_missed: bool,
+        last_success: Option<i64>,
+    ) {
+        let labels = ScheduleLabels {
+            cluster_namespace: namespace.into(),
+            cluster_name: cluster.into(),
+            schedule: name.into(),
+        };
+        self.backup_missed.get_or_create(&labels).set(is_missed.into());
+        if let Some(time) = last_success {
+            self.backup_success.get_or_create(&labels).set(time);
+        }
+        let replaced = self
+            .schedules
+            .lock()
+            .insert((namespace.into(), name.into()), labels.clone());
+        self.remove_schedule(replaced.filter(|replaced| *replaced != labels));
+    }
+
+    /// Removes the series of a deleted resource that refers to a cluster. Only schedules have any.
+    pub fn forget_resource(&self, kind: &str, namespace: &str, name: &str) {
+        if kind == "PliantBackupSchedule" {
+            let labels = self.schedules.lock().remove(&(namespace.into(), name.into()));
+            self.remove_schedule(labels);
+        }
+    }
+
+    fn remove_schedule(&self, labels: Option<ScheduleLabels>) {
+        if let Some(labels) = labels {
+            self.backup_missed.remove(&labels);
+            self.backup_success.remove(&labels);
+        }
     }
 
     /// All metrics as OpenMetrics text.
@@ -234,6 +355,16 @@ mod tests {
         metrics.record_write(Verb::Create, "Service");
         metrics.rebalance_event(RebalanceEvent::Started);
         metrics.rebalance_progress("default", "shop", true, 1);
+        let health = ClusterHealth {
+            is_ready: true,
+            is_hibernated: false,
+            is_rebalance_blocked: false,
+        };
+        metrics.record_cluster("default", "shop", health);
+        for name in ["nightly", "deleted"] {
+            metrics.record_schedule("default", "shop", name, false, Some(1));
+        }
+        metrics.forget_resource("PliantBackupSchedule", "default", "deleted");
         let text = metrics.text().replace(env!("CARGO_PKG_VERSION"), "VERSION");
         let lines = text
             .split_inclusive('\n')

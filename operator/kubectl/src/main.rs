@@ -5,11 +5,13 @@
 //! - `promote`, `switch`: leader and mode changes; `wait`: waiting for them to finish
 //! - `decision`, `cancel`: approving, deferring and cancelling pending operations
 //! - `rebalance`, `placement`, `shards`: replica placement and movement
+//! - `backup`: taking a backup
 //! - `restart`, `shell`, `logs`, `report`: node operations and diagnostics
 //! - `access`: the Kubernetes client; `objects`: the objects that the operator creates
 //! - `output`, `failure`, `times`: output, errors, and parsing and formatting of times
 
 mod access;
+mod backup;
 mod cancel;
 mod cli;
 mod decision;

@@ -80,7 +80,7 @@ fn progress(cluster: &PliantCluster, generation: Option<i64>) -> Result<ControlF
     match progressing.reason.as_str() {
         // The operator reports a pending load balancer only when no rollout is left.
         "UpToDate" | "WaitingForLoadBalancer" => Ok(ControlFlow::Break(())),
-        "Blocked" | "Paused" => Err(Failure::failed(format!(
+        "Blocked" | "Paused" | "Hibernated" => Err(Failure::failed(format!(
             "the restart of {} is on hold, and continues when this is resolved: {message}",
             cluster.name_any()
         ))),

@@ -5,6 +5,7 @@
 //! an opening closes. Callers pass in the current time; this crate never reads a clock.
 //!
 //! - `window`: one validated window; `maintenance`: all windows and exclusions of a cluster
+//! - `cron`: the schedules, which backups use too
 //! - `resource`: conversion from `spec.maintenance`
 //! - `opening`: computes the openings
 //!
@@ -21,6 +22,7 @@ mod opening;
 mod resource;
 mod window;
 
+pub use cron::CronSchedule;
 pub use maintenance::{Exclusion, Maintenance, MaintenanceError};
 pub use opening::{Gate, Opening};
 pub use resource::InvalidField;

@@ -2,12 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use croner::Cron;
 use jiff::tz::TimeZone;
-use jiff::{SignedDuration, Timestamp, Zoned};
+use jiff::{SignedDuration, Timestamp};
 use pliant_crds::OperationKind;
 
-use crate::cron;
+use crate::CronSchedule;
 
 /// An invalid window.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -46,9 +45,8 @@ pub enum WindowError {
 #[derive(Debug, Clone)]
 pub struct Window {
     name: String,
-    start: Cron,
+    start: CronSchedule,
     duration: SignedDuration,
-    zone: TimeZone,
     cutoff: SignedDuration,
     allowed: BTreeSet<OperationKind>,
 }
@@ -70,35 +68,26 @@ impl Window {
         cutoff: SignedDuration,
         allowed: impl IntoIterator<Item = OperationKind>,
     ) -> Result<Self, WindowError> {
-        let invalid = |problem: String| WindowError::Start {
-            start: start.to_owned(),
-            problem,
-        };
-        let cron = cron::parse(start).map_err(invalid)?;
+        let start = CronSchedule::new(start, zone)?;
         let minute = SignedDuration::from_mins(1);
         let is_whole = |duration: SignedDuration| duration.as_nanos() % minute.as_nanos() == 0;
         if duration < minute || duration > Self::MAX_DURATION || !is_whole(duration) {
             return Err(WindowError::Duration(duration));
         }
-        let zone = TimeZone::get(zone).map_err(|_| WindowError::TimeZone(zone.to_owned()))?;
         if cutoff.is_negative() || cutoff >= duration || !is_whole(cutoff) {
             return Err(WindowError::StartCutoff { cutoff, duration });
         }
         let window = Self {
             name: name.to_owned(),
-            start: cron,
+            start,
             duration,
-            zone,
             cutoff,
             allowed: allowed.into_iter().collect(),
         };
         if window.allowed.is_empty() {
             return Err(WindowError::AllowsNothing);
         }
-        match window.start_after(Timestamp::UNIX_EPOCH) {
-            Some(_) => Ok(window),
-            None => Err(invalid("no year has a matching date".to_owned())),
-        }
+        Ok(window)
     }
 
     #[must_use]
@@ -109,7 +98,7 @@ impl Window {
     /// The time zone of the schedule.
     #[must_use]
     pub fn zone(&self) -> &TimeZone {
-        &self.zone
+        self.start.zone()
     }
 
     #[must_use]
@@ -133,8 +122,6 @@ impl Window {
 
     /// The first start strictly after `time`, if there is one.
     pub(crate) fn start_after(&self, time: Timestamp) -> Option<Timestamp> {
-        let time = Zoned::new(time, self.zone.clone());
-        let next = self.start.find_next_occurrence(&time, false);
-        next.ok().map(|next| next.timestamp())
+        self.start.after(time)
     }
 }

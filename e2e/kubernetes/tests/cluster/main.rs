@@ -4,6 +4,7 @@
 
 mod a_exclusive;
 mod any_node;
+mod backups;
 mod cert_manager;
 mod certificates;
 mod control_plane;
@@ -11,6 +12,7 @@ mod custom_image;
 mod drift;
 mod explain;
 mod healing;
+mod hibernation;
 mod idle;
 mod maintenance_windows;
 mod mode_switch;
@@ -29,10 +31,12 @@ mod rolling_updates;
 mod scaling;
 mod schemas;
 mod secrets;
+mod security;
 mod shards;
 mod snapshots;
 mod spec_changes;
 mod startup_failures;
 mod survival;
+mod users;
 mod validation;
 mod volumes;

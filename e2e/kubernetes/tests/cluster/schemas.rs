@@ -137,7 +137,8 @@ pub fn run_guide(guide: &str, namespace: &str, setup: &str, timeout_seconds: &st
         .windows(2)
         .filter(|pair| !pair[0].ends_with("<!-- run: standalone -->\n"));
     let commands: String = blocks.filter_map(|pair| pair[1].split("```").next()).collect();
-    assert!(commands.contains(KUBECTL), "the guide no longer defines kubectl");
+    // A guide for the testbed defines this function again.
+    let commands = format!("kubectl() {{ {KUBECTL}; }}\n{commands}");
     let in_namespace = format!(r#"e2e/kubectl "$1" --namespace {} "${{@:2}}""#, namespace.name());
     // The trap stops the old client if a command fails.
     let script = format!(

@@ -24,14 +24,16 @@ pub const MAX_BACKOFF: Duration = Duration::from_secs(300);
 /// Shorter, because all auxiliary objects go unreconciled during this backoff.
 pub const MAX_AUXILIARY_BACKOFF: Duration = Duration::from_secs(60);
 
-// Requeues of a `PliantDatabase`. No watch reports changes inside the database cluster.
+// Requeues of the resources that refer to a cluster. No watch reports changes inside the database cluster, or of Jobs.
 
-pub const DATABASE_REQUEUE_PENDING: Duration = Duration::from_secs(5);
-pub const DATABASE_REQUEUE_IDLE: Duration = Duration::from_secs(60);
+pub const RESOURCE_REQUEUE_PENDING: Duration = Duration::from_secs(5);
+pub const RESOURCE_REQUEUE_IDLE: Duration = Duration::from_secs(60);
+/// A backup or prune Job is running.
+pub const REQUEUE_JOB: Duration = Duration::from_secs(3);
 /// A refused schema can become valid without an edit, when the user fixes the stored documents.
 pub const SCHEMA_RETRY: Duration = Duration::from_secs(300);
 /// After a failed request to the API server.
-pub const DATABASE_BACKOFF: Duration = Duration::from_secs(10);
+pub const RESOURCE_BACKOFF: Duration = Duration::from_secs(10);
 
 // Backoff after a failed watch. All watches of a controller share it (kube-runtime 5.0), so no events arrive meanwhile.
 
@@ -44,5 +46,5 @@ pub const WATCH_LONG_BACKOFF: Duration = Duration::from_secs(5);
 pub const POLL_NODES: Duration = Duration::from_secs(10);
 /// Whether PliantClusters can be listed, until the operator is ready.
 pub const POLL_READINESS: Duration = Duration::from_secs(5);
-/// Whether the `PliantDatabase` CRD has been installed.
-pub const POLL_DATABASE_CRD: Duration = Duration::from_secs(30);
+/// Whether a CRD has been installed.
+pub const POLL_CRD: Duration = Duration::from_secs(30);

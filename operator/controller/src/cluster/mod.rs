@@ -3,11 +3,15 @@
 //! [`reconcile`](reconcile::reconcile) runs observe → validate → plan → execute → status. Decisions are made by pure
 //! functions. Those that need the result of an earlier write are called during execution.
 
+mod accounts;
 mod apply;
 mod apply_cache;
+mod backups;
 mod build;
 mod certificates;
+mod connection;
 mod context;
+mod controller;
 mod credentials;
 mod databases;
 mod diagnosis;
@@ -19,10 +23,12 @@ mod failures;
 mod fencing;
 mod fetch;
 mod fingerprint;
+mod hibernation;
 mod intervals;
 mod inventory;
 mod members;
 mod names;
+mod ownership;
 mod planner;
 mod platform;
 mod pod_additions;
@@ -34,6 +40,7 @@ mod rebalance;
 mod reconcile;
 mod reconcile_result;
 mod release;
+mod resources;
 mod roles;
 mod rollout;
 #[cfg(test)]
@@ -112,6 +119,8 @@ pub async fn run(
         // Spec changes and deletion increment the generation. The operator's own status updates do not.
         .predicate_filter(predicates::generation, PredicateConfig::default());
     let databases = databases::run(Arc::clone(&context), stop.clone());
+    let backups = backups::run(Arc::clone(&context), stop.clone());
+    let accounts = accounts::run(Arc::clone(&context), stop.clone());
     let stopping = {
         let context = Arc::clone(&context);
         stop.cancelled_owned()
@@ -146,7 +155,7 @@ pub async fn run(
             }
             std::future::ready(())
         });
-    tokio::join!(clusters, databases);
+    tokio::join!(clusters, databases, backups, accounts);
     drop(polling);
 }
 

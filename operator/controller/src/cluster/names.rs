@@ -100,6 +100,13 @@ pub fn stateless_labels(cluster: &str, component: Component) -> BTreeMap<String,
     labels
 }
 
+/// The labels of the pods that back up, prune and restore. Like [`stateless_labels`], they match no node selector.
+pub fn job_labels(cluster: &str) -> BTreeMap<String, String> {
+    let mut labels = stateless_labels(cluster, Component::Worker);
+    labels.insert(COMPONENT_LABEL.to_string(), "backup".to_string());
+    labels
+}
+
 /// Annotations for objects that can be without an owner. With label tracking, Argo CD takes such an object for part of the
 /// Application that its instance label names, and would prune it.
 pub fn no_prune_annotations() -> BTreeMap<String, String> {

@@ -44,6 +44,8 @@ pub enum Activity {
     UpdateHeld,
     /// `spec.paused` is true.
     Paused,
+    /// `spec.hibernated` is true.
+    Hibernation { is_stopping: bool },
     /// Waiting for human intervention.
     Blocked,
     /// This pod was deleted to apply the current template.
@@ -74,6 +76,8 @@ pub enum Problem {
     LeaderLost(String),
     /// The volumes are all empty, or their contents conflict.
     DataLost(String),
+    /// `spec.bootstrap` cannot be restored.
+    RestoreFailed(String),
     /// A transient failure keeps recurring.
     Failing(String),
 }

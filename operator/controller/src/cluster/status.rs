@@ -186,6 +186,15 @@ fn is_serving(pod: &Pod) -> bool {
 fn ready(cluster: &PliantCluster, observed: &Observed, result: &ReconcileResult) -> ConditionUpdate {
     let (desired, ready) = (cluster.spec.total_nodes(), ready_desired_nodes(cluster, observed));
     let type_ = ConditionType::Ready;
+    if let Activity::Hibernation { is_stopping } = result.activity {
+        let (reason, message) = hibernation(is_stopping);
+        return ConditionUpdate {
+            type_,
+            status: false,
+            reason,
+            message: message.into(),
+        };
+    }
     if ready >= desired && observed.roles.lacks_servers() {
         let message = format!(
             "no server is ready; see kubectl describe deployment {}-servers",
@@ -232,6 +241,20 @@ fn ready(cluster: &PliantCluster, observed: &Observed, result: &ReconcileResult)
         status: false,
         reason,
         message,
+    }
+}
+
+fn hibernation(is_stopping: bool) -> (&'static str, &'static str) {
+    if is_stopping {
+        (
+            "Hibernating",
+            "the pods are stopping because spec.hibernated is true",
+        )
+    } else {
+        (
+            "Hibernated",
+            "all pods have stopped, and the volumes are kept; set spec.hibernated to false to resume",
+        )
     }
 }
 
@@ -428,6 +451,13 @@ fn progressing(cluster: &PliantCluster, observed: &Observed, result: &ReconcileR
                 "reconciliation is suspended because spec.paused is true",
             );
         }
+        Activity::Hibernation { is_stopping } => {
+            let (reason, message) = hibernation(*is_stopping);
+            return ConditionUpdate {
+                status: *is_stopping,
+                ..inactive(reason, message)
+            };
+        }
         Activity::Blocked => return inactive("Blocked", "blocked by a problem; see the Degraded condition"),
         Activity::Retrying(message) => return active("Retrying", message.clone()),
         Activity::Waiting(message) => return active("Waiting", message.clone()),
@@ -505,6 +535,7 @@ fn degraded(cluster: &PliantCluster, observed: &Observed, result: &ReconcileResu
         Problem::NoCertificate(message) => ("NoCertificate", message.clone()),
         Problem::LeaderLost(message) => ("LeaderLost", message.clone()),
         Problem::DataLost(message) => ("DataLost", message.clone()),
+        Problem::RestoreFailed(message) => ("RestoreFailed", message.clone()),
         Problem::Failing(message) => ("Failing", message.clone()),
     });
     let diagnosis = &observed.diagnosis;
@@ -518,7 +549,8 @@ fn degraded(cluster: &PliantCluster, observed: &Observed, result: &ReconcileResu
             ))
         })
         .or_else(|| Some(("LoadBalancerFailed", diagnosis.load_balancers.first()?.clone())));
-    match (unreachable_leader(cluster, observed), failure) {
+    let leader = unreachable_leader(cluster, observed).filter(|_| !cluster.spec.hibernated);
+    match (leader, failure) {
         // These already describe the leader's failure in more detail.
         (_, Some((reason @ ("LeaderLost" | "DataLost"), message))) => found(reason, message),
         // Another persistent problem must not hide an unreachable leader.

@@ -10,8 +10,8 @@ use k8s_openapi::api::core::v1::ResourceRequirements;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::{Resource, ResourceExt};
 use pliant_crds::{
-    ComputeResources, Failover, FailoverPolicy, Issuer, IssuerRef, MAX_NAME_LENGTH, Mode, NodeGroup,
-    PliantCluster, PliantClusterSpec, PodTemplate, Promotion, Quantity, RESERVED_LABEL_PREFIXES,
+    ComputeResources, Encryption, Failover, FailoverPolicy, Issuer, IssuerRef, Jwt, MAX_NAME_LENGTH, Mode,
+    NodeGroup, PliantCluster, PliantClusterSpec, PodTemplate, Promotion, Quantity, RESERVED_LABEL_PREFIXES,
     RESERVED_VARIABLES, Retention, Roles, ServiceAccountTemplate, Services, Tls, Workers,
 };
 
@@ -70,6 +70,9 @@ pub struct ValidCluster {
     /// The schemaless fields of `pod_template`, parsed.
     pub pod_additions: PodAdditions,
     pub service_account: ServiceAccountTemplate,
+    pub encryption: Option<Encryption>,
+    pub jwt: Option<Jwt>,
+    pub has_metrics_port: bool,
     pub termination_grace_period_seconds: i64,
     /// Whether pods are replaced without a dry run.
     pub skips_dry_run: bool,
@@ -190,6 +193,7 @@ pub fn validate(cluster: &PliantCluster, settings: &Settings) -> Result<ValidClu
         Names::default()
     });
     check_pod_template(&pod_template, &mut errors);
+    check_feature_variables(spec, &pod_template, &mut errors);
     let pod_additions = pod_additions::parse(&pod_template, &mut errors);
     errors
         .0
@@ -262,6 +266,9 @@ pub fn validate(cluster: &PliantCluster, settings: &Settings) -> Result<ValidClu
         pod_template,
         pod_additions,
         service_account: spec.service_account.clone().unwrap_or_default(),
+        encryption: spec.encryption.clone(),
+        jwt: spec.jwt.clone(),
+        has_metrics_port: has_metrics_port(spec),
         skips_dry_run: cluster
             .annotations()
             .get(names::SKIP_DRY_RUN_ANNOTATION)
@@ -305,8 +312,7 @@ fn check_nodes(name: &str, spec: &PliantClusterSpec, errors: &mut Errors) {
     let nodes = spec.total_nodes();
     errors.check("spec.nodes", spec.nodes.is_none_or(|nodes| nodes > 0), || {
         format!(
-            "{nodes} must be at least 1; to stop a database and keep its data, delete the PliantCluster with \
-             storage.retention set to Retain"
+            "{nodes} must be at least 1; to stop a database and keep its data, set spec.hibernated to true"
         )
     });
     errors.check(
@@ -480,10 +486,35 @@ fn spec_fingerprint(
         names: Vec::new(),
         ..tls
     });
-    match (&tls, group, is_multi_node) {
+    let base = match (&tls, group, is_multi_node) {
         (None, None, false) => fingerprint(&parts),
         (Some(tls), None, false) => fingerprint(&(parts, tls)),
         (tls, group, is_multi_node) => fingerprint(&(parts, tls, group, is_multi_node)),
+    };
+    match (&spec.encryption, &spec.jwt, has_metrics_port(spec)) {
+        (None, None, false) => base,
+        features => fingerprint(&(base, features)),
+    }
+}
+
+fn has_metrics_port(spec: &PliantClusterSpec) -> bool {
+    spec.metrics.as_ref().is_some_and(|metrics| metrics.enabled)
+}
+
+/// A feature can be configured by its field or by variables, but not by both.
+fn check_feature_variables(spec: &PliantClusterSpec, template: &PodTemplate, errors: &mut Errors) {
+    let features = [
+        ("spec.encryption", spec.encryption.is_some(), "PLIANT_MASTER_KEY"),
+        ("spec.jwt", spec.jwt.is_some(), "PLIANT_JW"),
+        ("spec.metrics", has_metrics_port(spec), "PLIANT_METRICS_LISTEN"),
+    ];
+    for (index, variable) in template.env.iter().enumerate() {
+        for (field, is_set, prefix) in features {
+            let is_free = !is_set || !variable.name.starts_with(prefix);
+            errors.check(&format!("spec.podTemplate.env[{index}].name"), is_free, || {
+                format!("{} conflicts with {field}; remove the variable", variable.name)
+            });
+        }
     }
 }
 

@@ -8,6 +8,7 @@
 //! Connections are not pooled: an idle cluster is polled only every ten seconds, and open connections to hundreds of
 //! clusters would cost memory. The message types are in [`pliantdb_core::admin`].
 
+mod accounts;
 mod client;
 mod error;
 mod exchange;
@@ -20,6 +21,7 @@ mod schema;
 #[cfg(test)]
 mod tests;
 
+pub use accounts::{ListedKey, ListedUser};
 pub use client::{InvalidCredentials, NodeClient};
 pub use error::{NodeError, single_line};
 pub use exchange::Address;

@@ -8,7 +8,8 @@ use super::super::names::Component;
 use super::super::validate::{ClientCertificate, Group};
 use super::pod::{self, CONFIG_VOLUME, variable};
 use super::{
-    ADMIN_PORT, HTTP_PORT, QUIC_PORT, ValidCluster, config_map, metadata, names, scheduling, selector,
+    ADMIN_PORT, HTTP_PORT, METRICS_PORT, QUIC_PORT, ValidCluster, config_map, metadata, names, scheduling,
+    selector,
 };
 
 /// `None` unless the topology has Deployments.
@@ -62,6 +63,7 @@ fn make_stateless(spec: &mut PodSpec, cluster: &ValidCluster, component: Compone
     let affinity = spec.affinity.get_or_insert_default();
     affinity.pod_anti_affinity = None;
     scheduling::prefer_separate_hosts(affinity, names::stateless_labels(&cluster.name, component));
+    pod::remove_volumes(spec, &[pod::MASTER_KEY_VOLUME]);
     let volumes = spec.volumes.get_or_insert_default();
     volumes.retain(|volume| volume.name != CONFIG_VOLUME);
     // The data directory holds only a self-signed certificate. A sidecar may mount either volume.
@@ -80,25 +82,18 @@ fn make_stateless(spec: &mut PodSpec, cluster: &ValidCluster, component: Compone
     let is_server = component == Component::Server;
     let ports = container.ports.get_or_insert_default();
     ports.retain(|port| {
-        port.container_port == i32::from(ADMIN_PORT)
+        [ADMIN_PORT.into(), METRICS_PORT].contains(&port.container_port)
             || (is_server && [HTTP_PORT, QUIC_PORT].contains(&port.container_port))
     });
     container.lifecycle = container.lifecycle.take().filter(|_| is_server);
 }
 
 fn environment(cluster: &ValidCluster, component: Component) -> Vec<EnvVar> {
-    let (service, namespace, domain) = (
-        names::nodes_service(&cluster.name),
-        &cluster.namespace,
-        &cluster.domain,
-    );
     let pods = cluster
         .groups
         .iter()
         .flat_map(|group| (0..group.nodes).map(|ordinal| names::pod(&group.set, ordinal)));
-    let storage: Vec<_> = pods
-        .map(|pod| format!("https://{pod}.{service}.{namespace}.svc.{domain}:{ADMIN_PORT}"))
-        .collect();
+    let storage: Vec<_> = pods.map(|pod| pod::admin_url(cluster, &pod)).collect();
     let mut own = vec![
         ("PLIANT_STORAGE", storage.join(",")),
         ("PLIANT_STORAGE_CA_FILE", pod::NODES_AUTHORITY_FILE.into()),
@@ -134,6 +129,7 @@ fn environment(cluster: &ValidCluster, component: Component) -> Vec<EnvVar> {
     own.retain(|(name, _)| added.iter().all(|added| added.name != *name));
     own.into_iter()
         .map(|(name, value)| variable(name, value))
+        .chain(pod::feature_variables(cluster))
         .chain(added.iter().cloned())
         .collect()
 }

@@ -2,6 +2,7 @@
 
 mod config_map;
 mod deployment;
+mod job;
 mod pod;
 mod pod_disruption_budget;
 mod scheduling;
@@ -22,10 +23,11 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 
 pub use config_map::{RECORD_KEY, config_map, record};
 pub use deployment::deployment;
+pub use job::{Task, job};
 pub use pod::{CONTAINER, RESERVED_FOLDERS, RESERVED_VOLUMES, is_storage};
 pub use secret::{TOKEN_KEY, admin_secret};
-pub use services::{awaits_address, endpoint};
-pub use stateful_set::{StatefulSetParams, stateful_set};
+pub use services::{awaits_address, client_urls, endpoint};
+pub use stateful_set::{StatefulSetParams, first_pvc, stateful_set};
 
 use super::names;
 use super::release::Release;
@@ -38,6 +40,9 @@ const QUIC_PORT: i32 = 6481;
 const NODES_PORT: i32 = 6482;
 /// The port of administration and metrics.
 pub const ADMIN_PORT: u16 = 6483;
+
+/// The optional port for Prometheus.
+const METRICS_PORT: i32 = 6484;
 
 /// The objects that can change without restarting a node.
 pub struct AuxiliaryObjects {

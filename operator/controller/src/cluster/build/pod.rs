@@ -1,9 +1,9 @@
 //! The nodes' pod template.
 
 use k8s_openapi::api::core::v1::{
-    ConfigMapVolumeSource, Container, ContainerPort, EnvVar, EnvVarSource, HTTPGetAction, Lifecycle,
-    LifecycleHandler, ObjectFieldSelector, PodSpec, PodTemplateSpec, Probe, SecretVolumeSource, SleepAction,
-    Volume, VolumeMount,
+    ConfigMapVolumeSource, Container, ContainerPort, EnvVar, EnvVarSource, HTTPGetAction, KeyToPath,
+    Lifecycle, LifecycleHandler, ObjectFieldSelector, PodSpec, PodTemplateSpec, Probe, SecretVolumeSource,
+    SleepAction, Volume, VolumeMount,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
@@ -11,7 +11,8 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use super::super::names::{REGION_LABEL, ZONE_LABEL};
 use super::super::validate::{ClientCertificate, Group};
 use super::{
-    ADMIN_PORT, HTTP_PORT, NODES_PORT, QUIC_PORT, ValidCluster, config_map, names, scheduling, security,
+    ADMIN_PORT, HTTP_PORT, METRICS_PORT, NODES_PORT, QUIC_PORT, ValidCluster, config_map, names, scheduling,
+    security,
 };
 
 pub const CONTAINER: &str = "node";
@@ -21,20 +22,23 @@ const VOLUME_FOLDER: &str = "/var/lib/pliantdb";
 pub(super) const DATA_FOLDER: &str = "/var/lib/pliantdb/data";
 pub(super) const CONFIG_VOLUME: &str = "config";
 const CONFIG_FOLDER: &str = "/etc/pliantdb/config";
-const ADMIN_VOLUME: &str = "admin";
+pub(super) const ADMIN_VOLUME: &str = "admin";
 const ADMIN_FOLDER: &str = "/etc/pliantdb/admin";
 pub(super) const TOKEN_FILE: &str = "/etc/pliantdb/admin/token";
 
-const TLS_VOLUME: &str = "tls";
+pub(super) const TLS_VOLUME: &str = "tls";
 const TLS_FOLDER: &str = "/etc/pliantdb/tls";
 pub(super) const CERTIFICATE_FILE: &str = "/etc/pliantdb/tls/tls.crt";
 pub(super) const KEY_FILE: &str = "/etc/pliantdb/tls/tls.key";
 
-const NODES_VOLUME: &str = "nodes";
+pub(super) const NODES_VOLUME: &str = "nodes";
 const NODES_FOLDER: &str = "/etc/pliantdb/nodes";
 pub(super) const NODES_CERTIFICATE_FILE: &str = "/etc/pliantdb/nodes/tls.crt";
 pub(super) const NODES_KEY_FILE: &str = "/etc/pliantdb/nodes/tls.key";
 pub(super) const NODES_AUTHORITY_FILE: &str = "/etc/pliantdb/nodes/ca.crt";
+
+pub(super) const MASTER_KEY_VOLUME: &str = "pliantdb-master-key";
+const MASTER_KEY_FOLDER: &str = "/etc/pliantdb/encryption";
 
 /// The volumes that the operator adds, or may add later.
 pub const RESERVED_VOLUMES: [&str; 5] = [
@@ -111,6 +115,15 @@ pub(super) fn template(cluster: &ValidCluster, group: &Group, config: &str) -> P
 }
 
 fn container(cluster: &ValidCluster, group: &Group) -> Container {
+    let ports = [
+        port("http", HTTP_PORT, "TCP"),
+        port("quic", QUIC_PORT, "UDP"),
+        port("nodes", NODES_PORT, "UDP"),
+        port("admin", ADMIN_PORT.into(), "TCP"),
+    ];
+    let metrics = cluster
+        .has_metrics_port
+        .then(|| port("metrics", METRICS_PORT, "TCP"));
     Container {
         name: CONTAINER.into(),
         image: Some(cluster.image.clone()),
@@ -120,12 +133,7 @@ fn container(cluster: &ValidCluster, group: &Group) -> Container {
             format!("{CONFIG_FOLDER}/{}", config_map::FILE),
         ]),
         env: Some(environment(cluster, group)),
-        ports: Some(vec![
-            port("http", HTTP_PORT, "TCP"),
-            port("quic", QUIC_PORT, "UDP"),
-            port("nodes", NODES_PORT, "UDP"),
-            port("admin", ADMIN_PORT.into(), "TCP"),
-        ]),
+        ports: Some(ports.into_iter().chain(metrics).collect()),
         resources: Some(group.resources.clone()),
         security_context: Some(security::node()),
         lifecycle: Some(Lifecycle {
@@ -188,10 +196,61 @@ fn environment(cluster: &ValidCluster, group: &Group) -> Vec<EnvVar> {
         .filter(|name| added.iter().all(|added| added.name != *name));
     own.into_iter()
         .chain(certificate)
+        .chain(master_key_variable(cluster))
+        .chain(feature_variables(cluster))
         .chain(cluster.topology.has_storage_nodes.then(storage_role))
         .chain(defaults.map(|name| variable(name, "true".into())))
         .chain(added.iter().cloned())
         .collect()
+}
+
+pub(super) fn master_key_variable(cluster: &ValidCluster) -> Option<EnvVar> {
+    let file = || variable("PLIANT_MASTER_KEY_FILE", format!("{MASTER_KEY_FOLDER}/key"));
+    cluster.encryption.is_some().then(file)
+}
+
+/// The settings of `spec.jwt` and `spec.metrics`, which also apply to servers and workers.
+pub(super) fn feature_variables(cluster: &ValidCluster) -> impl Iterator<Item = EnvVar> {
+    let jwt = cluster.jwt.as_ref();
+    let settings = [
+        ("PLIANT_JWKS_FILE", jwt.map(|jwt| jwt.jwks_url.clone())),
+        ("PLIANT_JWT_AUDIENCE", jwt.map(|jwt| jwt.audience.clone())),
+        ("PLIANT_JWT_ISSUER", jwt.and_then(|jwt| jwt.issuer.clone())),
+        (
+            "PLIANT_METRICS_LISTEN",
+            cluster
+                .has_metrics_port
+                .then(|| format!("0.0.0.0:{METRICS_PORT}")),
+        ),
+    ];
+    // The kubelet would expand `$(NAME)`.
+    settings
+        .into_iter()
+        .filter_map(|(name, value)| Some(variable(name, value?.replace('$', "$$"))))
+}
+
+/// The URL of a node's admin listener.
+pub(super) fn admin_url(cluster: &ValidCluster, pod: &str) -> String {
+    let (service, namespace, domain) = (
+        names::nodes_service(&cluster.name),
+        &cluster.namespace,
+        &cluster.domain,
+    );
+    format!("https://{pod}.{service}.{namespace}.svc.{domain}:{ADMIN_PORT}")
+}
+
+/// Removes volumes from a pod, and their mounts from its first container.
+pub(super) fn remove_volumes(spec: &mut PodSpec, names: &[&str]) {
+    spec.volumes
+        .get_or_insert_default()
+        .retain(|volume| !names.contains(&volume.name.as_str()));
+    if let Some(mounts) = spec
+        .containers
+        .first_mut()
+        .and_then(|container| container.volume_mounts.as_mut())
+    {
+        mounts.retain(|mount| !names.contains(&mount.name.as_str()));
+    }
 }
 
 /// Whether the node of a pod runs no tasks.
@@ -239,8 +298,12 @@ fn mounts(cluster: &ValidCluster) -> Vec<VolumeMount> {
         mount(ADMIN_VOLUME, ADMIN_FOLDER, true),
         mount(NODES_VOLUME, NODES_FOLDER, true),
     ];
+    let key = cluster
+        .encryption
+        .as_ref()
+        .map(|_| mount(MASTER_KEY_VOLUME, MASTER_KEY_FOLDER, true));
     let added = cluster.pod_additions.volume_mounts.iter().cloned();
-    always.into_iter().chain(tls).chain(added).collect()
+    always.into_iter().chain(tls).chain(key).chain(added).collect()
 }
 
 fn volumes(cluster: &ValidCluster, config: &str) -> Vec<Volume> {
@@ -268,8 +331,22 @@ fn volumes(cluster: &ValidCluster, config: &str) -> Vec<Volume> {
     ];
     let tls = cluster.client_certificate.secret(&cluster.name);
     let tls = tls.map(|name| secret(TLS_VOLUME, name));
+    let key = cluster.encryption.as_ref().map(|encryption| {
+        let mut volume = secret(MASTER_KEY_VOLUME, encryption.secret_name.clone());
+        project(&mut volume, &encryption.key, "key");
+        volume
+    });
     let added = cluster.pod_additions.volumes.iter().cloned();
-    always.into_iter().chain(tls).chain(added).collect()
+    always.into_iter().chain(tls).chain(key).chain(added).collect()
+}
+
+/// Restricts a Secret volume to one key.
+pub(super) fn project(volume: &mut Volume, key: &str, path: &str) {
+    volume.secret.get_or_insert_default().items = Some(vec![KeyToPath {
+        key: key.into(),
+        path: path.into(),
+        mode: None,
+    }]);
 }
 
 fn probe(path: &str, period_seconds: i32, failure_threshold: i32) -> Probe {
@@ -297,7 +374,7 @@ fn port(name: &str, port: i32, protocol: &str) -> ContainerPort {
     }
 }
 
-fn mount(name: &str, path: &str, read_only: bool) -> VolumeMount {
+pub(super) fn mount(name: &str, path: &str, read_only: bool) -> VolumeMount {
     VolumeMount {
         name: name.into(),
         mount_path: path.into(),

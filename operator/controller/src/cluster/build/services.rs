@@ -60,6 +60,17 @@ pub fn endpoint(cluster: &PliantCluster, domain: &str) -> String {
     format!("{scheme}://{service}.{namespace}.svc.{domain}:{HTTP_PORT}")
 }
 
+/// The URL of each protocol, by its key in a user's Secret. Without `spec.tls`, QUIC has no certificate to verify.
+pub fn client_urls(cluster: &PliantCluster, domain: &str) -> Vec<(&'static str, String)> {
+    let http = endpoint(cluster, domain);
+    let host = http
+        .strip_prefix("https://")
+        .and_then(|address| address.split(':').next());
+    let quic = host.map(|host| ("quic-url", format!("pliant://{host}:{QUIC_PORT}")));
+    let websocket = ("websocket-url", http.replacen("http", "ws", 1));
+    [("url", http), websocket].into_iter().chain(quic).collect()
+}
+
 /// A Service that routes to the ready pods matching `selector`.
 fn client_service(
     cluster: &ValidCluster,

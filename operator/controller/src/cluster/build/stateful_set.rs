@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use pliant_crds::{Quantity, Retention};
 
+use super::super::validate::Group;
 use super::{ValidCluster, metadata, names, selector};
 
 /// The parameters that differ between a cluster's StatefulSets.
@@ -64,6 +65,17 @@ pub fn stateful_set(cluster: &ValidCluster, params: StatefulSetParams<'_>) -> St
             ..StatefulSetSpec::default()
         }),
         status: None,
+    }
+}
+
+/// The PVC that the StatefulSet would create for the first node of a group, but owned by the cluster.
+pub fn first_pvc(cluster: &ValidCluster, group: &Group) -> PersistentVolumeClaim {
+    PersistentVolumeClaim {
+        metadata: ObjectMeta {
+            labels: Some(names::group_labels(&cluster.name, group.name.as_deref())),
+            ..metadata(cluster, names::pvc(&names::pod(&group.set, 0)))
+        },
+        ..claim_template(cluster, &group.volume_size, group.storage_class_name.as_deref())
     }
 }
 

@@ -8,7 +8,8 @@ use pliant_crds::{Function, FunctionStatus, PliantDatabase};
 use pliantdb_core::ApiName;
 use pliantdb_queue::{Command, Deployment, Version};
 
-use super::reconcile::{Connection, Target};
+use super::reconcile::Target;
+use crate::cluster::connection::Connection;
 use crate::cluster::context::Context;
 use crate::cluster::error::api_message;
 use crate::nodes::{NodeError, single_line};

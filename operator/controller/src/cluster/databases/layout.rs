@@ -104,7 +104,7 @@ mod tests {
 
     fn reason(spec: &PliantDatabaseSpec, mode: Mode, status: &ClusterStatus) -> Option<&'static str> {
         let outcome = creation_obstacle(spec, mode, status)?;
-        assert_eq!(outcome.requeue(), intervals::DATABASE_REQUEUE_PENDING);
+        assert_eq!(outcome.requeue(), intervals::RESOURCE_REQUEUE_PENDING);
         match outcome {
             Outcome::NotReady(reason, _) => Some(reason),
             _ => Some("unexpected"),

@@ -3,36 +3,25 @@
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Pod;
-use kube::api::{ListParams, Patch, PatchParams};
+use kube::ResourceExt;
+use kube::api::ListParams;
 use kube::runtime::controller::Action;
-use kube::{Resource, ResourceExt};
 use pliant_crds::{DeletionPolicy, Mode, PliantCluster, PliantDatabase, PliantDatabaseSpec};
 use pliantdb_core::DatabaseName;
-use pliantdb_core::admin::ClusterStatus;
 use pliantdb_core::admin::placement::{Explanation, Placement};
-use serde_json::json;
 
 use super::status::{Outcome, status};
-use super::{DatabaseContext, functions, layout, ownership, schema};
+use super::{DatabaseContext, functions, layout, schema};
+use crate::cluster::connection::{self, Connection, NotReady};
 use crate::cluster::context::Context;
-use crate::cluster::credentials::AdminCredentials;
-use crate::cluster::error::{Error, is_not_found};
-use crate::cluster::steps::Nodes;
-use crate::cluster::{intervals, names, pods, rebalance};
-use crate::metrics::Verb;
-use crate::nodes::{Address, Layout, NodeClient, NodeError, NodeReport};
+use crate::cluster::error::Error;
+use crate::cluster::resources::{self, has_finalizer, read_cluster, set_finalizer};
+use crate::cluster::{intervals, ownership, rebalance};
+use crate::nodes::{Layout, NodeError};
 
 const KIND: &str = "PliantDatabase";
 /// Only the resource that manages a database has this finalizer, and only with the deletion policy `Delete`.
 const FINALIZER: &str = "pliantdb.dev/delete-database";
-
-/// A node that accepts changes.
-pub(super) struct Connection {
-    pub(super) client: NodeClient,
-    pub(super) node: Address,
-    pub(super) status: Box<ClusterStatus>,
-}
 
 /// A database that this resource manages, in a reachable cluster. It may not exist yet.
 pub(super) struct Target {
@@ -55,16 +44,15 @@ pub(super) async fn reconcile(
     cached: Arc<PliantDatabase>,
     context: Arc<DatabaseContext>,
 ) -> Result<Action, Error> {
-    let (shared, name) = (&context.shared, cached.name_any());
-    let api = shared.api::<PliantDatabase>(&cached.namespace().unwrap_or_default());
-    let database = api.get_opt(&name).await;
-    let Some(database) = database.map_err(Error::api(format!("read the {KIND} {name}")))? else {
+    let shared = &context.shared;
+    let Some(database) = resources::read::<PliantDatabase>(shared, &*cached, &cached.name_any()).await?
+    else {
         return Ok(Action::await_change());
     };
     let mut functions = None;
     let (outcome, schema) = if database.metadata.deletion_timestamp.is_some() {
         let Some(blocked) = delete(shared, &database).await? else {
-            set_finalizer(shared, &database, false).await?;
+            set_finalizer(shared, &database, FINALIZER, false).await?;
             return Ok(Action::await_change());
         };
         let message = format!("{blocked}. To delete only this resource, set spec.deletionPolicy to Retain");
@@ -88,16 +76,10 @@ pub(super) async fn reconcile(
         functions.as_ref(),
         Timestamp::now(),
     );
-    if database.status.as_ref() != Some(&status) {
-        let patch = json!({"apiVersion": PliantDatabase::api_version(&()), "kind": KIND, "status": status});
-        let params = PatchParams::apply(names::FIELD_MANAGER).force();
-        shared.metrics.record_write(Verb::Patch, KIND);
-        let written = api.patch_status(&name, &params, &Patch::Apply(patch)).await;
-        written.map_err(Error::api(format!("write the status of the {KIND} {name}")))?;
-    }
+    resources::write_status(shared, &database, database.status.as_ref(), &status).await?;
     let is_deploying = functions.is_some_and(|report| report.obstacle.is_some());
     let requeue = if is_deploying {
-        intervals::DATABASE_REQUEUE_PENDING
+        intervals::RESOURCE_REQUEUE_PENDING
     } else {
         outcome.requeue()
     };
@@ -114,7 +96,7 @@ async fn prepare(
 ) -> Result<Result<Target, Outcome>, Error> {
     let deletes = other_owner.is_none() && database.spec.deletion_policy == DeletionPolicy::Delete;
     if !deletes {
-        set_finalizer(context, database, false).await?;
+        set_finalizer(context, database, FINALIZER, false).await?;
     }
     if let Some(owner) = other_owner {
         let name = database.database_name();
@@ -126,11 +108,8 @@ async fn prepare(
         Ok(desired) => desired,
         Err(message) => return Ok(Err(Outcome::NotReady("InvalidSpec", message))),
     };
-    let Some(cluster) = read_cluster(context, database).await? else {
-        let message = format!(
-            "spec.cluster: there is no PliantCluster {} in this namespace",
-            database.spec.cluster
-        );
+    let Some(cluster) = read_cluster(context, database, &database.spec.cluster).await? else {
+        let message = resources::cluster_not_found(&database.spec.cluster);
         return Ok(Err(Outcome::NotReady("ClusterNotFound", message)));
     };
     Ok(match connect(context, &cluster).await? {
@@ -162,7 +141,7 @@ async fn apply(context: &Context, database: &PliantDatabase, target: &Target) ->
     // Only an accepted resource may delete its database. The finalizer precedes the creation, so that deleting the
     // resource cannot leave the database behind.
     if spec.deletion_policy == DeletionPolicy::Delete {
-        set_finalizer(context, database, true).await?;
+        set_finalizer(context, database, FINALIZER, true).await?;
     }
     let applied = async {
         let explanation = match current {
@@ -238,11 +217,12 @@ async fn check(
 
 /// Deletes the database if the resource asks for that. Returns the reason if the finalizer must stay.
 async fn delete(context: &Context, database: &PliantDatabase) -> Result<Option<String>, Error> {
-    let deletes = has_finalizer(database) && database.spec.deletion_policy == DeletionPolicy::Delete;
+    let deletes =
+        has_finalizer(database, FINALIZER) && database.spec.deletion_policy == DeletionPolicy::Delete;
     let (true, Ok(name)) = (deletes, database.database_name().parse::<DatabaseName>()) else {
         return Ok(None);
     };
-    let Some(cluster) = read_cluster(context, database).await? else {
+    let Some(cluster) = read_cluster(context, database, &database.spec.cluster).await? else {
         return Ok(None);
     };
     // Not from the cache: a resource that was created a moment ago also protects the data.
@@ -263,98 +243,14 @@ async fn delete(context: &Context, database: &PliantDatabase) -> Result<Option<S
     })
 }
 
-/// The resource's cluster, unless it is missing or being deleted.
-async fn read_cluster(context: &Context, database: &PliantDatabase) -> Result<Option<PliantCluster>, Error> {
-    let name = &database.spec.cluster;
-    let api = context.api::<PliantCluster>(&database.namespace().unwrap_or_default());
-    let cluster = api.get_opt(name).await;
-    let cluster = cluster.map_err(Error::api(format!("read the PliantCluster {name}")))?;
-    Ok(cluster.filter(|cluster| cluster.metadata.deletion_timestamp.is_none()))
-}
-
-/// Finds a node that accepts changes, or returns the reason and message of the condition `Ready`.
-async fn connect(
-    context: &Context,
-    cluster: &PliantCluster,
-) -> Result<Result<Connection, (&'static str, String)>, Error> {
-    let name = cluster.name_any();
-    if cluster.spec.paused {
-        return Ok(Err((
-            "ClusterPaused",
-            format!("spec.paused of the PliantCluster {name} is true"),
-        )));
-    }
-    let unavailable = (
-        "ClusterUnavailable",
-        format!("no node of the PliantCluster {name} accepts changes; see kubectl pliant status {name}"),
-    );
-    let Some(id) = cluster
-        .status
-        .as_ref()
-        .and_then(|status| status.cluster.as_deref())
-    else {
-        return Ok(Err(unavailable));
-    };
-    let credentials = AdminCredentials::read(context, cluster).await?;
-    let api = context.api::<Pod>(&cluster.namespace().unwrap_or_default());
-    let listed = api
-        .list(&ListParams::default().labels(&names::cluster_selector(&name)))
-        .await;
-    let listed = listed.map_err(Error::api("list the Pods"))?;
-    let ready = listed.iter().filter(|pod| pods::is_ready(pod));
-    let Some(Nodes { client, addresses }) = Nodes::find(context, cluster, ready, &credentials) else {
-        return Ok(Err(unavailable));
-    };
-    for node in addresses.into_values() {
-        if let NodeReport::Member(status) = client.report(&node).await.check_cluster_id(Some(id))
-            && status.supervised
-        {
-            return Ok(if rebalance::is_supported(&status) {
-                Ok(Connection { client, node, status })
-            } else {
-                Err((
-                    "UpgradeRequired",
-                    format!("PliantCluster {name}: {}", rebalance::UNAVAILABLE),
-                ))
-            });
+async fn connect(context: &Context, cluster: &PliantCluster) -> Result<Result<Connection, NotReady>, Error> {
+    Ok(match connection::connect(context, cluster).await? {
+        Ok(connection) if !rebalance::is_supported(&connection.status) => {
+            let message = format!("PliantCluster {}: {}", cluster.name_any(), rebalance::UNAVAILABLE);
+            Err(("UpgradeRequired", message))
         }
-    }
-    Ok(Err(unavailable))
-}
-
-fn has_finalizer(database: &PliantDatabase) -> bool {
-    database
-        .finalizers()
-        .iter()
-        .any(|finalizer| finalizer == FINALIZER)
-}
-
-async fn set_finalizer(context: &Context, database: &PliantDatabase, is_present: bool) -> Result<(), Error> {
-    if has_finalizer(database) == is_present {
-        return Ok(());
-    }
-    let others = database
-        .finalizers()
-        .iter()
-        .map(String::as_str)
-        .filter(|finalizer| *finalizer != FINALIZER);
-    let finalizers: Vec<&str> = others.chain(is_present.then_some(FINALIZER)).collect();
-    // The resource version protects the finalizers of other controllers.
-    let patch =
-        json!({"metadata": {"resourceVersion": database.resource_version(), "finalizers": finalizers}});
-    let name = database.name_any();
-    let api = context.api::<PliantDatabase>(&database.namespace().unwrap_or_default());
-    context.metrics.record_write(Verb::Patch, KIND);
-    match api
-        .patch(&name, &PatchParams::default(), &Patch::Merge(patch))
-        .await
-    {
-        Ok(_) => Ok(()),
-        Err(error) if is_not_found(&error) && !is_present => Ok(()),
-        Err(error) => Err(Error::api(format!("change the finalizers of the {KIND} {name}"))(
-            error,
-        )),
-    }
+        connection => connection,
+    })
 }
 
 #[cfg(test)]
@@ -362,7 +258,7 @@ mod tests {
     use super::*;
     use crate::cluster::samples::{self, api::Api};
     use kube::runtime::reflector;
-    use serde_json::Value;
+    use serde_json::{Value, json};
 
     const GROUP: &str = "/apis/pliantdb.dev/v1alpha1/namespaces/store";
 
@@ -385,7 +281,7 @@ mod tests {
         let context = DatabaseContext {
             shared: samples::context(&api),
             cached: reflector::store().0,
-            attempts: schema::Attempts::default(),
+            state: schema::Attempts::default(),
         };
         let database = serde_json::from_value(database).expect("a PliantDatabase");
         reconcile(Arc::new(database), Arc::new(context))

@@ -3,12 +3,11 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use pliant_crds::{NodePlacement, PliantDatabase, PliantDatabaseStatus};
 use pliantdb_core::admin::placement::Explanation;
 
 use super::{functions, layout, schema};
-use crate::cluster::intervals;
+use crate::cluster::{intervals, resources};
 
 /// The result of a reconciliation.
 #[derive(Debug, PartialEq)]
@@ -26,8 +25,8 @@ pub(super) enum Outcome {
 impl Outcome {
     pub(super) fn requeue(&self) -> Duration {
         match self {
-            Self::Applied(explanation) if explanation.satisfied => intervals::DATABASE_REQUEUE_IDLE,
-            _ => intervals::DATABASE_REQUEUE_PENDING,
+            Self::Applied(explanation) if explanation.satisfied => intervals::RESOURCE_REQUEUE_IDLE,
+            _ => intervals::RESOURCE_REQUEUE_PENDING,
         }
     }
 }
@@ -74,18 +73,12 @@ pub(super) fn status(
         }
         Outcome::NotReady(reason, message) => (("False", *reason, message.as_str()), unknown, None),
     };
-    let condition = |type_: &str, (status, reason, message): (&str, &str, &str)| {
-        let mut before = database.status.iter().flat_map(|status| &status.conditions);
-        let unchanged = before.find(|condition| condition.type_ == type_ && condition.status == status);
-        Condition {
-            type_: type_.into(),
-            status: status.into(),
-            reason: reason.into(),
-            message: message.into(),
-            observed_generation: database.metadata.generation,
-            last_transition_time: unchanged.map_or(Time(now), |before| before.last_transition_time.clone()),
-        }
-    };
+    let before = database
+        .status
+        .as_ref()
+        .map_or(&[][..], |status| &status.conditions);
+    let condition =
+        |type_: &str, update: (&str, &str, &str)| resources::condition(database, before, type_, update, now);
     let mut conditions = vec![condition("Ready", ready), condition("Placed", placed)];
     if database.spec.schema.is_some() {
         let not_applied = (

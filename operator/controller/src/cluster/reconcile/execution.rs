@@ -17,8 +17,8 @@ use crate::cluster::reconcile_result::{Activity, ClusterReport, Problem, Reconci
 use crate::cluster::schedule::Operations;
 use crate::cluster::validate::ValidCluster;
 use crate::cluster::{
-    certificates, dry_run, events, eviction, members, pvcs, rebalance, rollout, stateful_sets, token,
-    topology, windows,
+    backups, certificates, dry_run, events, eviction, hibernation, members, pvcs, rebalance, rollout,
+    stateful_sets, token, topology, windows,
 };
 use crate::metrics::Verb;
 use crate::nodes::NodeError;
@@ -36,6 +36,10 @@ impl Reconciliation<'_> {
         let auxiliary = auxiliary::reconcile(context, cluster, valid, &self.observed, label_error).await?;
         token::ensure(context, valid, self.credentials.admin.as_ref()).await?;
         let issued = certificates::ensure(context, valid, self.credentials.certificate.as_ref(), now).await?;
+        if let Some(restoring) = backups::restore(context, cluster, valid, &self.observed).await? {
+            return Ok(restoring);
+        }
+        hibernation::leave(context, &mut self.observed).await?;
         let mut operations = Operations::default();
         operations.pending.extend(issued.pending);
         operations.pending.extend(plan.pending.take());

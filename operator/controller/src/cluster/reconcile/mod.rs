@@ -30,7 +30,7 @@ use super::planner::{self, PlannerInput};
 use super::roles::Topology;
 use super::steps::Nodes;
 use super::validate::{FieldError, ValidCluster, validate};
-use super::{fencing, platform};
+use super::{fencing, hibernation, platform};
 use crate::metrics::Outcome;
 
 pub use requeue::record_failure;
@@ -95,6 +95,10 @@ async fn reconcile_once(context: &Context, namespace: &str, name: &str) -> Resul
         run.label_error = run.label_pods().await.err();
         run.check_backoff()?;
         let valid = run.validate().await?;
+        // Orphaned pods can be stopped only through their new StatefulSet.
+        if cluster.spec.hibernated && !run.observed.sets.values().any(|set| set.is_being_recreated()) {
+            return Ok(hibernation::enter(context, &run.observed).await?);
+        }
         let running =
             fencing::possibly_running(context, &valid, cluster.status.as_ref(), &run.observed).await?;
         let now = Timestamp::now();

@@ -10,7 +10,7 @@ use super::{EarlyExit, Reconciliation};
 use crate::cluster::error::Error;
 use crate::cluster::failures::{ActiveBackoff, FailureKey, Failures};
 use crate::cluster::fetch::Observed;
-use crate::cluster::reconcile_result::{Activity, ReconcileResult};
+use crate::cluster::reconcile_result::{Activity, Problem, ReconcileResult};
 use crate::cluster::{diagnosis, intervals, planner, windows};
 use crate::metrics::Outcome;
 use crate::nodes::NodeReport;
@@ -105,11 +105,13 @@ fn requeue_interval(result: &ReconcileResult, observed: &Observed) -> Duration {
     }
     // A node without data stays unready until it is joined, so no watch reports when it starts to answer.
     let is_silent = |report| matches!(report, &NodeReport::Starting(_) | &NodeReport::Unreachable(_));
-    let idle = if diagnosis::has_suspects(observed) || observed.nodes.values().any(is_silent) {
-        intervals::REQUEUE_STUCK
-    } else {
-        intervals::REQUEUE_IDLE
-    };
+    let is_restore_stuck = matches!(result.problem, Some(Problem::RestoreFailed(_)));
+    let idle =
+        if is_restore_stuck || diagnosis::has_suspects(observed) || observed.nodes.values().any(is_silent) {
+            intervals::REQUEUE_STUCK
+        } else {
+            intervals::REQUEUE_IDLE
+        };
     let Some(cluster_report) = &result.cluster else {
         return idle;
     };

@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use kube::ResourceExt;
 use kube::api::{Patch, PatchParams};
-use pliant_crds::{PliantCluster, PliantClusterStatus};
+use pliant_crds::{ConditionType, OperationKind, PliantCluster, PliantClusterStatus};
 use serde_json::json;
 
 use super::Reconciliation;
@@ -12,7 +12,7 @@ use crate::cluster::error::{Error, is_not_found, is_unknown_field};
 use crate::cluster::reconcile_result::ReconcileResult;
 use crate::cluster::status::{status, without_rebalancing};
 use crate::cluster::{build, events, names};
-use crate::metrics::Verb;
+use crate::metrics::{ClusterHealth, Verb};
 
 impl Reconciliation<'_> {
     /// Writes the status if it has changed, and publishes events. Returns whether anything other than rebalancing
@@ -21,6 +21,11 @@ impl Reconciliation<'_> {
         let Self { context, cluster, .. } = *self;
         let endpoint = build::endpoint(cluster, &context.settings.cluster_domain);
         let now = status(cluster, &self.observed, result, endpoint, Timestamp::now());
+        context.metrics.record_cluster(
+            &cluster.namespace().unwrap_or_default(),
+            &cluster.name_any(),
+            health(cluster, &now),
+        );
         if cluster.status.as_ref() == Some(&now) {
             return Ok(false);
         }
@@ -42,6 +47,22 @@ impl Reconciliation<'_> {
             }
         }
         Ok(has_changed)
+    }
+}
+
+fn health(cluster: &PliantCluster, status: &PliantClusterStatus) -> ClusterHealth {
+    let is_true = |type_: ConditionType| {
+        let mut conditions = status.conditions.iter();
+        conditions.any(|condition| condition.type_ == type_.to_string() && condition.status == "True")
+    };
+    let mut pending = status.pending_operations.iter();
+    let has_plan =
+        pending.any(|operation| operation.kind == OperationKind::Rebalance && !operation.cancelled);
+    ClusterHealth {
+        is_ready: is_true(ConditionType::Ready),
+        is_hibernated: cluster.spec.hibernated,
+        is_rebalance_blocked: is_true(ConditionType::ShardsBlocked)
+            || (has_plan && is_true(ConditionType::WindowTooShort)),
     }
 }
 

@@ -18,7 +18,8 @@ pub(super) use self::attempts::Attempts;
 use self::planner::{Attempt, Desired, Observed};
 pub(super) use self::report::Report;
 use super::DatabaseContext;
-use super::reconcile::{Connection, Target};
+use super::reconcile::Target;
+use crate::cluster::connection::Connection;
 use crate::cluster::fingerprint::fingerprint;
 use crate::nodes::NodeError;
 
@@ -55,7 +56,7 @@ async fn converge(
 ) -> Result<Report, NodeError> {
     let (Connection { client, node, .. }, name) = (&target.connection, &target.name);
     let desired = Desired::of(schema);
-    let mut last = context.attempts.get(database);
+    let mut last = context.state.get(database);
     let mut observed = observe(database, target).await?;
     for _ in 0..MAX_CHANGES {
         let now = Timestamp::now();
@@ -73,9 +74,7 @@ async fn converge(
                 at: now,
                 errors,
             };
-            context
-                .attempts
-                .record(database, attempt.clone(), &context.cached);
+            context.state.record(database, attempt.clone(), &context.cached);
             last = Some(attempt);
         }
     }

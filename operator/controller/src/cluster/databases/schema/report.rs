@@ -12,7 +12,7 @@ use pliantdb_query::admin::{Progress, State, Status, ViewState};
 use super::APPLY_VERSION;
 use super::permit::Permit;
 use super::planner::Desired;
-use crate::cluster::intervals::{DATABASE_REQUEUE_IDLE, DATABASE_REQUEUE_PENDING};
+use crate::cluster::intervals::{RESOURCE_REQUEUE_IDLE, RESOURCE_REQUEUE_PENDING};
 use crate::nodes::NodeError;
 
 /// How many errors or builds a message names.
@@ -54,14 +54,14 @@ impl Report {
         };
         let requeue = match (permit, status.state) {
             (_, State::Building) | (Permit::Unlimited | Permit::Until(_), State::Converting) => {
-                DATABASE_REQUEUE_PENDING
+                RESOURCE_REQUEUE_PENDING
             }
-            _ if reason == Reason::Retrying => DATABASE_REQUEUE_PENDING,
+            _ if reason == Reason::Retrying => RESOURCE_REQUEUE_PENDING,
             (Permit::NotBefore(opens), _) => opens
                 .duration_since(now)
                 .unsigned_abs()
-                .min(DATABASE_REQUEUE_IDLE),
-            _ => DATABASE_REQUEUE_IDLE,
+                .min(RESOURCE_REQUEUE_IDLE),
+            _ => RESOURCE_REQUEUE_IDLE,
         };
         Self {
             reason,
@@ -79,7 +79,7 @@ impl Report {
                  PLIANT_MAX_APPLY_VERSION from spec.podTemplate.env if it is set"
             ),
             status: None,
-            requeue: DATABASE_REQUEUE_PENDING,
+            requeue: RESOURCE_REQUEUE_PENDING,
         }
     }
 
@@ -88,7 +88,7 @@ impl Report {
             reason: Reason::Retrying,
             message: format!("cannot reconcile the schema; retrying: {error}"),
             status: None,
-            requeue: DATABASE_REQUEUE_PENDING,
+            requeue: RESOURCE_REQUEUE_PENDING,
         }
     }
 

@@ -1,0 +1,211 @@
+//! `PliantBackup`: one backup of a cluster. Also where backups are stored, and restoring from one.
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::{CustomResource, KubeSchema};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::Duration;
+
+/// The backup to take. Immutable.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, CustomResource, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+#[kube(
+    group = "pliantdb.dev",
+    version = "v1alpha1",
+    kind = "PliantBackup",
+    namespaced,
+    derive = "PartialEq",
+    doc = "One backup of a PliantCluster. Deleting this resource cancels a running backup, and never deletes a stored one.",
+    status = "PliantBackupStatus",
+    shortname = "plb",
+    category = "pliant",
+    printcolumn(name = "Cluster", type_ = "string", json_path = ".spec.cluster", description = "The PliantCluster"),
+    printcolumn(name = "Phase", type_ = "string", json_path = ".status.phase", description = "Pending, Running, Completed or Failed"),
+    printcolumn(name = "Size", type_ = "string", json_path = ".status.size", description = "The size of the backup"),
+    printcolumn(name = "Duration", type_ = "string", json_path = ".status.duration", description = "How long it took"),
+    printcolumn(name = "ID", type_ = "string", json_path = ".status.id", description = "The name of the backup in its destination"),
+    printcolumn(name = "Message", type_ = "string", json_path = ".status.message", description = "Why it waits or has failed", priority = 1),
+    printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
+    validation = Rule::new("size(self.metadata.name) <= 56")
+        .message("metadata.name must have at most 56 characters, because the name of a Job is derived from it")
+)]
+#[x_kube(validation = Rule::new("self == oldSelf").message("spec is immutable: create another PliantBackup"))]
+pub struct PliantBackupSpec {
+    /// The PliantCluster, in the same namespace.
+    #[schemars(length(min = 1, max = 40), regex(pattern = r"^[a-z]([-a-z0-9]*[a-z0-9])?$"))]
+    pub cluster: String,
+
+    /// Where the backup is stored. Backups in one destination share unchanged files.
+    pub destination: BackupLocation,
+
+    /// The backup fails if it has not completed this long after its creation.
+    #[serde(default = "default_timeout")]
+    pub timeout: Duration,
+}
+
+pub(crate) fn default_timeout() -> Duration {
+    Duration("12h".into())
+}
+
+impl PliantBackupSpec {
+    /// A backup with the default timeout.
+    pub fn new(cluster: String, destination: BackupLocation) -> Self {
+        Self {
+            cluster,
+            destination,
+            timeout: default_timeout(),
+        }
+    }
+}
+
+impl PliantBackup {
+    /// The name of the Job that takes the backup.
+    pub fn job_name(&self) -> String {
+        format!("{}-backup", self.metadata.name.as_deref().unwrap_or_default())
+    }
+
+    /// The phase, which is `Pending` until the operator has reported one.
+    pub fn phase(&self) -> BackupPhase {
+        self.status
+            .as_ref()
+            .map_or(BackupPhase::Pending, |status| status.phase)
+    }
+}
+
+/// A path in an object store, or a directory on a volume.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+#[x_kube(
+    validation = Rule::new("has(self.url) != has(self.volume)").message("set exactly one of url and volume"),
+    validation = Rule::new("has(self.url) || !(has(self.credentialsSecret) || has(self.endpoint) || has(self.region))")
+        .message("credentialsSecret, endpoint and region apply only to a url")
+)]
+pub struct BackupLocation {
+    /// s3://BUCKET/PATH for S3 and compatible stores, gs://BUCKET/PATH for Google Cloud Storage, or az://CONTAINER/PATH
+    /// for Azure Blob Storage.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(
+        length(max = 1024),
+        regex(pattern = r"^(s3|gs|az)://[A-Za-z0-9][A-Za-z0-9._/=-]*$")
+    )]
+    pub url: Option<String>,
+
+    /// A Secret whose keys become environment variables, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY,
+    /// GOOGLE_SERVICE_ACCOUNT_KEY, or AZURE_STORAGE_ACCOUNT_NAME and AZURE_STORAGE_ACCOUNT_KEY. Without credentials,
+    /// the workload identity of the cluster's ServiceAccount is used.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(
+        length(min = 1, max = 253),
+        regex(pattern = r"^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$")
+    )]
+    pub credentials_secret: Option<String>,
+
+    /// The URL of the object store, such as https://minio.example.com:9000. Defaults to the cloud provider's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 1024), regex(pattern = r"^https?://[^\s@$?]+$"))]
+    pub endpoint: Option<String>,
+
+    /// The region of an S3 bucket. Defaults to us-east-1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 63), regex(pattern = r"^[A-Za-z0-9_-]+$"))]
+    pub region: Option<String>,
+
+    /// A directory on a volume. Mutually exclusive with url.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub volume: Option<BackupVolume>,
+}
+
+/// A directory on a volume.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct BackupVolume {
+    /// A PersistentVolumeClaim in the same namespace. Only Jobs mount it, so ReadWriteOnce is enough.
+    #[schemars(
+        length(min = 1, max = 253),
+        regex(pattern = r"^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$")
+    )]
+    pub claim_name: String,
+
+    /// A relative path on the volume. Defaults to its root.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(
+        length(max = 255),
+        regex(pattern = r"^[A-Za-z0-9_][A-Za-z0-9._-]*(/[A-Za-z0-9_][A-Za-z0-9._-]*)*$")
+    )]
+    pub path: Option<String>,
+}
+
+/// How far a backup has come.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum BackupPhase {
+    /// It waits for its cluster, or for an earlier backup.
+    #[default]
+    Pending,
+    /// Its Job exists.
+    Running,
+    /// It is stored in full.
+    Completed,
+    /// It has failed, and is not retried.
+    Failed,
+}
+
+impl BackupPhase {
+    /// Whether the phase is final.
+    pub fn is_finished(self) -> bool {
+        matches!(self, Self::Completed | Self::Failed)
+    }
+}
+
+/// The observed state of the backup.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct PliantBackupStatus {
+    /// Pending, Running, Completed or Failed.
+    pub phase: BackupPhase,
+    /// Why the backup waits or has failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub message: Option<String>,
+    /// The name of the backup in its destination, for spec.bootstrap.backup.id of a PliantCluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<String>,
+    /// When its Job was created. The backup has every write that was acknowledged before.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub started_at: Option<Time>,
+    /// When it completed or failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub finished_at: Option<Time>,
+    /// The time between startedAt and finishedAt.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub duration: Option<String>,
+    /// The size of the backup in bytes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bytes: Option<i64>,
+    /// The same size with a unit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub size: Option<String>,
+    /// The bytes that the last attempt uploaded, because the destination lacked them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub uploaded_bytes: Option<i64>,
+}
+
+/// The initial data of a new cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Bootstrap {
+    /// The backup to restore. It must fit on the first node's volume.
+    pub backup: BackupSource,
+}
+
+/// A stored backup.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct BackupSource {
+    /// The destination that the backup was written to.
+    pub source: BackupLocation,
+
+    /// The status.id of its PliantBackup. Defaults to the newest backup in the source.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 64), regex(pattern = r"^[A-Za-z0-9][A-Za-z0-9._-]*$"))]
+    pub id: Option<String>,
+}

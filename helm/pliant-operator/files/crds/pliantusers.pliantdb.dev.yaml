@@ -1,0 +1,220 @@
+# Generated from the Rust types by `cargo run -p pliant-crds`. Do not edit.
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: pliantusers.pliantdb.dev
+spec:
+  group: pliantdb.dev
+  names:
+    categories:
+    - pliant
+    kind: PliantUser
+    plural: pliantusers
+    shortNames:
+    - plu
+    singular: pliantuser
+  scope: Namespaced
+  versions:
+  - additionalPrinterColumns:
+    - description: The PliantCluster
+      jsonPath: .spec.cluster
+      name: Cluster
+      type: string
+    - description: Whether the user and its Secret exist
+      jsonPath: .status.conditions[?(@.type=="Ready")].status
+      name: Ready
+      type: string
+    - description: The reason of the Ready condition
+      jsonPath: .status.conditions[?(@.type=="Ready")].reason
+      name: Status
+      type: string
+    - description: The Secret with the credentials
+      jsonPath: .status.secretName
+      name: Secret
+      type: string
+    - description: The age of the current API key
+      jsonPath: .status.keyIssuedAt
+      name: Key age
+      type: date
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    name: v1alpha1
+    schema:
+      openAPIV3Schema:
+        description: >-
+          A user of a PliantCluster. The operator writes its URLs, API key and CA to a
+          Secret that an application can mount.
+        properties:
+          spec:
+            description: The desired state of the user.
+            properties:
+              cluster:
+                description: The PliantCluster, in the same namespace. Immutable.
+                maxLength: 40
+                minLength: 1
+                pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?$
+                type: string
+              deletionPolicy:
+                description: >-
+                  What deleting this resource does. Delete removes the user, its API keys and the
+                  Secret. Retain keeps all of them.
+                enum:
+                - Retain
+                - Delete
+                type: string
+              name:
+                description: >-
+                  The name of the user. Defaults to metadata.name. An existing user is adopted.
+                  Immutable.
+                maxLength: 63
+                minLength: 1
+                nullable: true
+                pattern: ^[A-Za-z0-9][A-Za-z0-9._-]*$
+                type: string
+              roles:
+                description: "The user's roles: administrator, writer, reader, or the names of other roles in the cluster."
+                items:
+                  maxLength: 63
+                  minLength: 1
+                  pattern: ^[A-Za-z0-9][A-Za-z0-9._-]*$
+                  type: string
+                maxItems: 100
+                type: array
+                x-kubernetes-list-type: set
+              rotation:
+                default:
+                  gracePeriod: 10m
+                  revision: 0
+                description: When the API key is replaced. By default, never.
+                properties:
+                  gracePeriod:
+                    default: 10m
+                    description: >-
+                      How long the previous key stays valid, so that applications can reread the
+                      Secret. 0s revokes it at once.
+                    maxLength: 18
+                    minLength: 2
+                    pattern: ^([0-9]{1,5}h)?([0-9]{1,5}m)?([0-9]{1,5}s)?$
+                    type: string
+                  interval:
+                    description: >-
+                      The age at which the key is replaced, such as 720h. It must be at least 2m
+                      longer than gracePeriod.
+                    maxLength: 18
+                    minLength: 2
+                    nullable: true
+                    pattern: ^([0-9]{1,5}h)?([0-9]{1,5}m)?([0-9]{1,5}s)?$
+                    type: string
+                  revision:
+                    default: 0
+                    description: Change this number to replace the key now.
+                    format: int64
+                    type: integer
+                type: object
+              secretName:
+                description: >-
+                  The Secret to write. Defaults to metadata.name followed by -credentials.
+                  Immutable.
+                maxLength: 253
+                minLength: 1
+                nullable: true
+                pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                type: string
+            required:
+            - cluster
+            - deletionPolicy
+            - roles
+            type: object
+            x-kubernetes-validations:
+            - message: "cluster is immutable: create another PliantUser"
+              rule: self.cluster == oldSelf.cluster
+            - message: "name is immutable: create another PliantUser"
+              rule: >-
+                has(self.name) == has(oldSelf.name) && (!has(self.name) || self.name ==
+                oldSelf.name)
+            - message: "secretName is immutable: create another PliantUser"
+              rule: >-
+                has(self.secretName) == has(oldSelf.secretName) && (!has(self.secretName) ||
+                self.secretName == oldSelf.secretName)
+          status:
+            description: The observed state of the user.
+            nullable: true
+            properties:
+              conditions:
+                description: Ready. docs/conditions.md lists its reasons.
+                items:
+                  description: >-
+                    Condition contains details for one aspect of the current state of this API
+                    Resource.
+                  properties:
+                    lastTransitionTime:
+                      description: >-
+                        lastTransitionTime is the last time the condition transitioned from one status
+                        to another. This should be when the underlying condition changed.  If that is not
+                        known, then using the time when the API field changed is acceptable.
+                      format: date-time
+                      type: string
+                    message:
+                      description: >-
+                        message is a human readable message indicating details about the transition.
+                        This may be an empty string.
+                      type: string
+                    observedGeneration:
+                      description: >-
+                        observedGeneration represents the .metadata.generation that the condition was
+                        set based upon. For instance, if .metadata.generation is currently 12, but the
+                        .status.conditions[x].observedGeneration is 9, the condition is out of date with
+                        respect to the current state of the instance.
+                      format: int64
+                      type: integer
+                    reason:
+                      description: >-
+                        reason contains a programmatic identifier indicating the reason for the
+                        condition's last transition. Producers of specific condition types may define expected
+                        values and meanings for this field, and whether the values are considered a
+                        guaranteed API. The value should be a CamelCase string. This field may not be empty.
+                      type: string
+                    status:
+                      description: status of the condition, one of True, False, Unknown.
+                      type: string
+                    type:
+                      description: type of condition in CamelCase or in foo.example.com/CamelCase.
+                      type: string
+                  required:
+                  - lastTransitionTime
+                  - message
+                  - reason
+                  - status
+                  - type
+                  type: object
+                type: array
+                x-kubernetes-list-map-keys:
+                - type
+                x-kubernetes-list-type: map
+              keyIssuedAt:
+                description: When the key in the Secret was issued.
+                format: date-time
+                nullable: true
+                type: string
+              observedGeneration:
+                description: The generation of the spec that this status describes.
+                format: int64
+                nullable: true
+                type: integer
+              secretName:
+                description: The Secret with the credentials.
+                nullable: true
+                type: string
+            type: object
+        required:
+        - spec
+        title: PliantUser
+        type: object
+        x-kubernetes-validations:
+        - message: metadata.name must have at most 63 characters
+          rule: size(self.metadata.name) <= 63
+    served: true
+    storage: true
+    subresources:
+      status: {}
