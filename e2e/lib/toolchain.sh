@@ -111,6 +111,28 @@ need_mongodb() {
     MONGOD=$directory/bin/mongod
 }
 
+# Puts Debian's promtool on PATH; conda-forge has none. The package is only unpacked, because installing it starts a server.
+need_promtool() {
+    local directory=$CACHE/tools/promtool
+    if [[ ! -x $directory/promtool ]]; then
+        log "unpacking promtool from Debian's package prometheus"
+        rm -rf "$directory"
+        mkdir -p "$directory"
+        (cd "$directory" && { apt-get download prometheus || { apt-get update && apt-get download prometheus; }; } &&
+            dpkg-deb --extract prometheus_*.deb package && mv package/usr/bin/promtool . && rm -r package prometheus_*.deb) \
+            >"$directory/log" 2>&1 || fail "could not unpack promtool: see $directory/log"
+    fi
+    PATH=$directory:$PATH
+}
+
+# Installs conda-forge's Prometheus for the monitoring test. Debian's build lacks Kubernetes service discovery.
+need_prometheus() {
+    local directory=$CACHE/tools/prometheus-2.34.0
+    need_packages /usr/bin/yq:yq
+    need_conda "$directory" prometheus
+    export PLIANT_E2E_PROMETHEUS=$directory/bin/prometheus
+}
+
 # conda_install DIRECTORY SPEC: fails, and leaves nothing behind, if micromamba or the package is unavailable.
 conda_install() {
     command -v micromamba >/dev/null || return

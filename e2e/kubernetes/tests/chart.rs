@@ -1,9 +1,14 @@
 //! Tests of the Helm chart that need no Kubernetes cluster. Run by `e2e/test chart`.
 
+mod alerts;
+mod rendering;
+
 use std::collections::BTreeSet;
 
 use e2e::{Output, Testbed, run};
-use serde_json::Value;
+use serde_json::{Value, json};
+
+use crate::rendering::{render, with_kind};
 
 fn helm(command: &str, values: &[&str]) -> Output {
     let mut helm = Testbed::command("helm");
@@ -44,7 +49,7 @@ fn chart_passes_helm_lint() {
 fn crds_are_kept_on_uninstall() {
     let objects = objects(&[]);
     let definitions = of_kind(&objects, "CustomResourceDefinition");
-    assert_eq!(definitions.len(), 3);
+    assert_eq!(definitions.len(), 7);
     for definition in definitions {
         assert!(
             definition.contains("helm.sh/resource-policy: keep"),
@@ -110,6 +115,60 @@ fn operator_pod_names_no_user_unless_configured() {
 }
 
 #[test]
+fn monitoring_and_network_policies_are_optional() {
+    let kinds = ["PodMonitor", "PrometheusRule", "ConfigMap", "NetworkPolicy"];
+    // `helm upgrade --reuse-values` from an older chart leaves these values unset.
+    let unset = "podMonitor=null,prometheusRule=null,grafanaDashboard=null,networkPolicy=null";
+    for objects in [objects(&[]), objects(&[unset])] {
+        assert!(kinds.iter().all(|kind| of_kind(&objects, kind).is_empty()));
+    }
+}
+
+#[test]
+fn network_policies_admit_only_the_configured_peers() {
+    let objects = render(&[
+        "networkPolicy.enabled=true",
+        r#"networkPolicy.namespaces=["sales", "123"]"#,
+    ]);
+    let policies = with_kind(&objects, "NetworkPolicy");
+    let namespaces = Vec::from_iter(policies.iter().map(|policy| &policy["metadata"]["namespace"]));
+    assert_eq!(namespaces, [Testbed::OPERATOR_NAMESPACE, "sales", "123"]);
+
+    let namespace = |name| json!({"matchLabels": {"kubernetes.io/metadata.name": name}});
+    let port = |protocol, port| json!({"protocol": protocol, "port": port});
+    let operator = &with_kind(&objects, "Deployment")[0]["spec"]["selector"];
+    let scrapers = json!([{"namespaceSelector": namespace("monitoring")}]);
+    let internal = json!({
+        "ports": [port("UDP", 6482), port("TCP", 6483)],
+        "from": [
+            {"podSelector": {"matchLabels": {"app.kubernetes.io/name": "pliantdb"}}},
+            {"namespaceSelector": namespace(Testbed::OPERATOR_NAMESPACE), "podSelector": operator},
+        ],
+    });
+    assert_eq!(policies[0]["spec"]["podSelector"], *operator);
+    assert_eq!(
+        policies[0]["spec"]["ingress"],
+        json!([{"ports": [port("TCP", 8080)], "from": scrapers}])
+    );
+    assert_eq!(
+        policies[1]["spec"]["ingress"],
+        json!([
+            internal,
+            {"ports": [port("TCP", 6480), port("UDP", 6481)], "from": [{"podSelector": {}}]},
+            {"ports": [port("TCP", 6484)], "from": scrapers},
+        ])
+    );
+
+    // A rule with an empty list of peers would admit everyone.
+    let objects = render(&[
+        r#"networkPolicy={"enabled": true, "namespaces": ["sales"], "clients": [], "scrapers": []}"#,
+    ]);
+    let policies = with_kind(&objects, "NetworkPolicy");
+    assert_eq!(policies[0]["spec"]["ingress"], Value::Null);
+    assert_eq!(policies[1]["spec"]["ingress"], json!([internal]));
+}
+
+#[test]
 fn invalid_values_are_rejected_by_name() {
     let cases = [
         ("replicas=many", "replicas"),
@@ -127,6 +186,12 @@ fn invalid_values_are_rejected_by_name() {
         ("resources.limit.memory=1Gi", "resources"),
         ("log.format=xml", "format"),
         ("replica=2", "replica"),
+        ("podMonitor.interval=30", "interval"),
+        ("networkPolicy.clients[0].matchLabels.app=shop", "matchLabels"),
+        (
+            "prometheusRule.enabled=true,prometheusRule.disabledAlerts={QuorumLost}",
+            "unknown alerts: QuorumLost",
+        ),
     ];
     for (value, named) in cases {
         let refused = helm("template", &[value]).refused();

@@ -16,6 +16,7 @@ mod hibernation;
 mod idle;
 mod maintenance_windows;
 mod mode_switch;
+mod monitoring;
 mod namespaces;
 mod node_groups;
 mod node_outages;
