@@ -10,8 +10,8 @@ use crate::access::AccessArgs;
 use crate::failure::{EXIT_CODES, Failure};
 use crate::output::{Format, Output};
 use crate::{
-    backup, cancel, decision, logs, placement, promote, rebalance, report, restart, shards, shell, status,
-    switch, windows,
+    backup, cancel, dashboard, decision, logs, placement, promote, rebalance, report, restart, shards, shell,
+    status, switch, windows,
 };
 
 pub(crate) const GLOBAL_OPTIONS: &str = "Global options";
@@ -70,6 +70,9 @@ enum Command {
     Cancel(decision::OperationArgs),
     /// Back up a cluster now, and show the progress
     Backup(backup::BackupArgs),
+    /// Open the dashboard in a browser
+    #[command(after_help = dashboard::ABOUT)]
+    Dashboard(dashboard::DashboardArgs),
     /// Open the interactive database shell on a ready node
     Shell(shell::ShellArgs),
     /// List, retry and cancel the calls of queued endpoints
@@ -117,6 +120,7 @@ async fn run(command: Command, access: AccessArgs, format: Format) -> Result<(),
         Command::Defer(args) => decision::defer(&args, &access, out).await,
         Command::Cancel(args) => cancel::run(&args, &access, out).await,
         Command::Backup(args) => backup::run(&args, &access, out).await,
+        Command::Dashboard(args) => dashboard::run(args, access, out).await,
         Command::Shell(args) => shell::run(&args, &access).await,
         Command::Tasks(command) => shell::tasks(command, &access, format).await,
         Command::Logs(args) => logs::run(&args, &access, out).await,

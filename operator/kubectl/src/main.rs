@@ -7,6 +7,7 @@
 //! - `rebalance`, `placement`, `shards`: replica placement and movement
 //! - `backup`: taking a backup
 //! - `restart`, `shell`, `logs`, `report`: node operations and diagnostics
+//! - `dashboard`: a loopback proxy for a node's dashboard
 //! - `access`: the Kubernetes client; `objects`: the objects that the operator creates
 //! - `output`, `failure`, `times`: output, errors, and parsing and formatting of times
 
@@ -14,6 +15,7 @@ mod access;
 mod backup;
 mod cancel;
 mod cli;
+mod dashboard;
 mod decision;
 mod failure;
 mod logs;

@@ -38,6 +38,7 @@ mod tasks;
 #[cfg(feature = "test-hooks")]
 mod test_hooks;
 mod transactions;
+mod ui;
 mod unread_body;
 mod upgrade;
 mod views;
@@ -79,6 +80,7 @@ pub(crate) fn api(app: Arc<App>) -> Router {
             .merge(health())
             .merge(websocket())
             .merge(tasks)
+            .merge(ui::router(app.access().clone()))
             .merge(routes::login().method_not_allowed_fallback(problem::method_not_allowed)),
         Arc::clone(&app.metrics),
         unprotected,

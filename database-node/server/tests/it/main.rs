@@ -11,6 +11,7 @@ mod certificates;
 mod cli;
 mod cluster;
 mod compatibility;
+mod dashboard;
 mod databases;
 mod declared;
 mod documents;

@@ -1,0 +1,144 @@
+// The JSON that the node sends. The cluster types mirror the module `admin` of pliantdb-core.
+
+export interface Identity {
+  name: string;
+  user: string | null;
+}
+
+/** `GET /ui/api/topology` */
+export type Topology = { version: string } & ({ kind: "Standalone" | "Server" } | ({ kind: "Cluster" } & Cluster));
+
+export interface Cluster {
+  status: ClusterStatus;
+  shards: Shard[];
+  /** Null if no meta leader responded. */
+  rebalance: Rebalance | null;
+}
+
+export type Mode = "OneLeader" | "Quorum";
+
+export interface ClusterStatus {
+  node: string | null;
+  mode: Mode;
+  leader: string | null;
+  supervised: boolean;
+  switch: { to: Mode; leader: string | null; phase: "Running" | "Aborting" } | null;
+  groups: number;
+  settled: number;
+  replicationFactor: number;
+  diskFull: boolean;
+  nodes: NodeStatus[];
+}
+
+export interface NodeStatus {
+  name: string;
+  state: "Active" | "Draining";
+  version: string | null;
+  attributes: Record<string, string>;
+  silentSeconds: number | null;
+  lag: number | null;
+  halted: { database: string | null; reason: string }[];
+}
+
+export interface Shard {
+  database: string;
+  firstSlot: number;
+  lastSlot: number;
+  leader: string | null;
+  voters: string[];
+  learners: string[];
+  settled: boolean;
+  bytes: number | null;
+  writesPerSecond: number | null;
+}
+
+export interface Rebalance {
+  state: "Unavailable" | "Inactive" | "Waiting" | "Planned" | "Balanced" | "Blocked";
+  message: string;
+  settings: { approval: "Automatic" | "Manual"; bandwidth: number; maxConcurrentMoves: number };
+  plan: Plan | null;
+  history: Plan[];
+  requiredMoves: Move[];
+  blocked: { database: string; message: string }[];
+  bytesPerSecond: number;
+  nodes: { name: string; freeBytes: number | null }[];
+}
+
+export interface Plan {
+  id: number;
+  phase: "Proposed" | "Scheduled" | "Running" | "Paused" | "Completed" | "Cancelled" | "Superseded" | "Failed";
+  reason: string;
+  message: string | null;
+  created: string;
+  permit: Permit | null;
+  moves: Move[];
+  bytesTotal: number;
+  bytesMoved: number;
+  remainingSeconds: number;
+  nodes: { name: string; bytesBefore: number; bytesAfter: number }[];
+}
+
+export interface Permit {
+  notBefore?: string;
+  startCutoff?: string;
+  closes?: string;
+}
+
+export interface Move {
+  database: string;
+  /** Such as `4-7`. Absent for the whole database. */
+  slots?: string;
+  kind: "MoveReplica" | "AddReplica" | "RemoveReplica" | "TransferLeader" | "Split" | "Merge";
+  from: string | null;
+  to: string | null;
+  reason: string;
+  state: "Pending" | "Copying" | "Finishing" | "Done" | "Skipped" | "Failed";
+  message: string | null;
+  bytes: number;
+  bytesMoved: number;
+}
+
+/** `GET /ui/api/maintenance` through `kubectl pliant dashboard`. A node itself responds with null. */
+export interface Maintenance {
+  cluster: string;
+  namespace: string;
+  windows: { name: string; start: string; duration: string; timeZone: string; allow: string[] }[];
+  exclusions: { from: string; to: string; reason?: string }[];
+  openings: { opens: string | null; closes: string | null; windows: string[] }[];
+  /** Whether the requested period has more openings than are listed. */
+  truncated: boolean;
+  operations: {
+    name: string;
+    reason: string;
+    expectedSeconds: number;
+    nextWindow?: string;
+    message?: string;
+    cancelled?: boolean;
+  }[];
+  errors: string[];
+}
+
+export interface Definition {
+  version: number;
+  endpoints?: Record<string, Endpoint>;
+}
+
+export interface Endpoint {
+  description?: string;
+  parameters?: Record<string, Parameter>;
+  from?: string;
+  where?: string;
+  sort?: string[];
+  write?: unknown[];
+  function?: string;
+  cache?: string;
+  queued?: boolean;
+}
+
+export interface Parameter {
+  type: "string" | "integer" | "number" | "boolean" | "timestamp" | "array" | "object";
+  description?: string;
+  required?: boolean;
+  default?: unknown;
+  enum?: unknown[];
+}

@@ -1,0 +1,70 @@
+import { getJson, segment } from "../../api/client";
+import { NamePicker, TextFilter, useDatabases } from "../../components/name-picker";
+import { Empty, LoadState } from "../../components/notice";
+import { useResource } from "../../lib/resource";
+import { navigate } from "../../lib/route";
+import type { PageProps } from "..";
+import { DocumentList } from "./list";
+import { DocumentViewer } from "./viewer";
+
+interface Description {
+  collections: { name: string }[];
+  /** Whether collections may be missing. */
+  partial?: boolean;
+}
+
+export function DocumentsPage({ query }: PageProps) {
+  const { names, database } = useDatabases(query.get("database"));
+  const description = useResource(database ?? null, (signal) =>
+    getJson<Description>(`v1/${segment(database ?? "")}`, signal),
+  );
+  if (!database) return <LoadState resource={{}} />;
+  const collections = description.data?.collections.map(({ name }) => name) ?? [];
+  const collection = query.get("collection") ?? collections[0] ?? "";
+  const [prefix, id] = [query.get("prefix") ?? "", query.get("id")];
+  return (
+    <>
+      <div class="toolbar">
+        <NamePicker
+          label="Database"
+          value={database}
+          names={names}
+          onChange={(database) => navigate("documents", { database })}
+        />
+        <NamePicker
+          label="Collection"
+          value={collection}
+          names={description.data?.partial ? undefined : collections}
+          onChange={(collection) => navigate("documents", { database, collection })}
+        />
+        <TextFilter
+          key={`${database}/${collection}`}
+          label="Id prefix"
+          value={prefix}
+          placeholder="Prefix, then Enter"
+          onChange={(prefix) => navigate("documents", { database, collection, prefix })}
+        />
+      </div>
+      <LoadState resource={description} />
+      {description.data && !collection && (
+        <Empty title="No collections">The database {database} has no documents that you can access.</Empty>
+      )}
+      {description.data && collection && (
+        <div class="columns">
+          <DocumentList
+            key={`${database}/${collection}/${prefix}`}
+            database={database}
+            collection={collection}
+            prefix={prefix}
+            selected={id}
+          />
+          {id ? (
+            <DocumentViewer database={database} collection={collection} id={id} />
+          ) : (
+            <Empty title="No document selected">Choose one from the list.</Empty>
+          )}
+        </div>
+      )}
+    </>
+  );
+}

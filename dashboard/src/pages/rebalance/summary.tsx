@@ -1,0 +1,47 @@
+import type { Plan, Rebalance } from "../../api/types";
+import { Badge } from "../../components/badge";
+import { Card, Stats } from "../../components/card";
+import { Notice } from "../../components/notice";
+import { bytes, dateTime, duration } from "../../lib/format";
+import { badgeOf } from "./tones";
+
+export function Summary({ plan, rebalance }: { plan: Plan; rebalance: Rebalance }) {
+  const done = plan.moves.filter((move) => move.state === "Done").length;
+  // Splits, merges and leader transfers copy nothing.
+  const progress = plan.bytesTotal ? plan.bytesMoved / plan.bytesTotal : done / Math.max(plan.moves.length, 1);
+  return (
+    <Card
+      title={`Plan ${plan.id}`}
+      extra={
+        <span role="status">
+          <Badge {...badgeOf(plan.phase)} />
+        </span>
+      }
+    >
+      <p>
+        {plan.reason}. <span class="muted">{schedule(plan, rebalance)}</span>
+      </p>
+      {plan.message && <Notice tone="warning">{plan.message}</Notice>}
+      <div class="row">
+        <progress aria-label="Progress of the plan" value={progress} />
+        <strong class="numeric">{Math.floor(100 * progress)}%</strong>
+      </div>
+      <Stats
+        items={[
+          ["Copied", bytes(plan.bytesMoved), `of ${bytes(plan.bytesTotal)}`],
+          ["Steps done", `${done}`, `of ${plan.moves.length}`],
+          ["Transfer rate", `${bytes(rebalance.bytesPerSecond)}/s`, `Limit ${bytes(rebalance.settings.bandwidth)}/s`],
+          ["Remaining", duration(plan.remainingSeconds), "Expected running time"],
+        ]}
+      />
+    </Card>
+  );
+}
+
+function schedule({ permit, phase }: Plan, { settings }: Rebalance): string {
+  if (phase === "Cancelled") return "It moves nothing until it is approved again.";
+  if (!permit) return settings.approval === "Manual" ? "It waits for an approval or a maintenance window." : "";
+  const from = permit.notBefore ? ` from ${dateTime(permit.notBefore)}` : "";
+  const until = permit.closes ? ` until ${dateTime(permit.closes)}` : "";
+  return from || until ? `Permitted${from}${until}.` : "Approved without a time limit.";
+}
