@@ -2,7 +2,7 @@
 
 mod pull;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use pliantdb_core::protocol::{BackupSummary, Reply, ServerRequest};
 use pliantdb_core::{Error, shorten};
@@ -204,6 +204,14 @@ fn check_master_key(backup: &BackupInfo) -> Result<(), Failure> {
 }
 
 pub(crate) fn prune(args: &PruneArgs, out: Output) -> Result<(), Failure> {
+    // Opening the location would create it.
+    if !args.from.contains("://") && !Path::new(&args.from).is_dir() {
+        let message = format!(
+            "--from: there is no directory {:?}; pass the destination of the backups",
+            args.from
+        );
+        return Err(Failure::usage(message));
+    }
     let location = BackupTarget::from_env(&args.from).map_err(failed)?;
     let mut ids = args.backup.clone();
     if let Some(keep) = args.keep {

@@ -22,6 +22,7 @@ const ROOT: &str = "/admin/v1/backups";
 const RENEW_INTERVAL: Duration = Duration::from_secs(5);
 /// How long to wait for a node that is busy with another backup. It outlasts the lease of a killed client.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(90);
+const MAX_CLOCK_SKEW: jiff::SignedDuration = jiff::SignedDuration::from_mins(10);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Debug, clap::Args)]
@@ -48,13 +49,19 @@ impl PullArgs {
 
 /// The newest backup is the last by name.
 fn parse_name(name: &str) -> Result<String, &'static str> {
-    let has_time = name
+    let time = name
         .get(..15)
-        .is_some_and(|time| jiff::civil::DateTime::strptime("%Y%m%dT%H%M%S", time).is_ok());
+        .and_then(|time| jiff::civil::DateTime::strptime("%Y%m%dT%H%M%S", time).ok());
+    let now = jiff::tz::Offset::UTC.to_datetime(jiff::Timestamp::now());
+    if time.is_some_and(|time| time.duration_since(now) > MAX_CLOCK_SKEW) {
+        return Err(
+            "its time is in the future, so later backups would count as older; use the current time in UTC",
+        );
+    }
     let is_plain = name
         .bytes()
         .all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
-    (has_time && is_plain && name.len() <= 64)
+    (time.is_some() && is_plain && name.len() <= 64)
         .then(|| name.to_owned())
         .ok_or("use up to 64 letters, digits, '.', '_' and '-' that start with the UTC time, such as 20261227T020000Z-nightly")
 }

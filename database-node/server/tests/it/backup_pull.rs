@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::node::{Node, command, run};
 
-const FIRST: &str = "20261227T020000Z-first";
+const FIRST: &str = "20200101T020000Z-first";
 
 #[track_caller]
 fn json(arguments: &[&str]) -> Value {
@@ -53,9 +53,11 @@ fn pulls_prunes_and_restores() {
         (&repeated["bytes"], &repeated["sentBytes"]),
         (&first["bytes"], &0.into())
     );
-    let second = json(&[&pull[..], &["--name", "20261227T030000Z"]].concat());
+    let second = json(&[&pull[..], &["--name", "20200101T030000Z"]].concat());
     assert!(second["sentBytes"].as_u64().unwrap() < 1 << 20, "{second}");
     assert!(error(run(&[&pull[..], &["--name", "nightly"]].concat())).contains("start with the UTC time"));
+    assert!(error(run(&[&pull[..], &["--name", "29990101T000000Z"]].concat())).contains("in the future"));
+    assert!(error(run(&["prune", "--from", &restored])).contains("there is no directory"));
     assert_eq!(
         json(&["prune", "--from", &to, "--keep", "1"])["backups"],
         serde_json::json!([FIRST])

@@ -6,6 +6,7 @@ use std::{fs, io};
 
 use super::lock::Lock;
 use super::manifest::is_checksum;
+use super::restore::check_complete;
 use super::{BackupError, BackupTarget, StorageError};
 
 /// What [`prune`] deleted.
@@ -26,9 +27,15 @@ pub struct PruneReport {
 ///
 /// # Errors
 /// [`BackupError::Target`], or the error of a remaining manifest that cannot be read. No file is deleted in that case.
+/// Nothing at all is deleted if the newest remaining backup is unreadable or lacks a file.
 pub fn prune(target: &BackupTarget, ids: &[String]) -> Result<PruneReport, BackupError> {
     let mut report = PruneReport::default();
-    for id in target.backups()?.into_iter().filter(|id| ids.contains(id)) {
+    let (doomed, kept): (Vec<_>, Vec<_>) = target.backups()?.into_iter().partition(|id| ids.contains(id));
+    // Older backups must not make way for one that cannot be restored.
+    if let Some(newest) = kept.last().filter(|_| !doomed.is_empty()) {
+        check_complete(target, &target.read_info(newest.clone())?)?;
+    }
+    for id in doomed {
         target.delete(&target.manifest_path(&id))?;
         report.backups.push(id);
     }

@@ -74,6 +74,26 @@ fn prunes_s3() {
 }
 
 #[test]
+fn keeps_older_backups_if_the_newest_is_incomplete() {
+    let root = tempfile::tempdir().unwrap();
+    let location = root.path().join("backups");
+    let (target, storage) = (local(&location), open(&root.path().join("data"), None).unwrap());
+    let older = backup(&storage, &target).unwrap().backup;
+    put(&storage, "ada", "1815");
+    let newest = backup(&storage, &target).unwrap().backup;
+    let is_own = |file: &&BackupFile| older.files.iter().all(|other| other.sha256 != file.sha256);
+    fs::remove_file(
+        location
+            .join("files")
+            .join(&newest.files.iter().find(is_own).unwrap().sha256),
+    )
+    .unwrap();
+    let refused = prune(&target, std::slice::from_ref(&older.id));
+    assert!(matches!(refused, Err(BackupError::Missing { .. })), "{refused:?}");
+    verify(&target, Some(&older.id)).unwrap();
+}
+
+#[test]
 fn leftovers_of_killed_processes_expire() {
     let root = tempfile::tempdir().unwrap();
     let (location, unfinished) = (root.path().join("backups"), format!("files/{}#1", "a".repeat(64)));

@@ -19,6 +19,33 @@ fn hibernation_page_works_as_written() {
 }
 
 #[test]
+fn broken_image_that_is_set_during_hibernation_reaches_only_one_node() {
+    let _shared = TESTBED_LOCK.read();
+    let namespace = Namespace::new("hibernation-upgrade");
+    let cluster = Database::create(&namespace, "db", &json!({"nodes": 3, "mode": "Quorum"}));
+    cluster.put("ada", &json!(1815));
+    namespace.patch("db", &json!({"spec": {"hibernated": true}})).ok();
+    namespace.await_condition("db", "Ready", "False", "Hibernated");
+    namespace
+        .patch(
+            "db",
+            &json!({"spec": {"hibernated": false, "version": "missing"}}),
+        )
+        .ok();
+    namespace.await_condition("db", "Degraded", "True", "NodesFailing");
+    let images = namespace
+        .kubectl(&[
+            "get",
+            "pods",
+            "-o",
+            "jsonpath={.items[*].spec.containers[0].image}",
+        ])
+        .ok();
+    assert_eq!(images.matches(":missing").count(), 1, "{images}");
+    cluster.await_document("ada", &json!(1815));
+}
+
+#[test]
 fn all_members_resume_before_a_scale_in() {
     let _shared = TESTBED_LOCK.read();
     let namespace = Namespace::new("hibernation");

@@ -139,4 +139,19 @@ fn keys_are_revoked_and_deletion_policies_are_followed() {
         .kubectl(&["delete", "pliantrole", "clerk", "--wait=false"])
         .ok();
     assert!(ready("pliantrole/clerk", "DeletionBlocked").contains("kept"));
+
+    // The policy can still change while the deletion waits for the cluster.
+    user("late", "Delete", json!({}));
+    ready("pliantuser/late", "Applied");
+    namespace.patch("db", &json!({"spec": {"paused": true}})).ok();
+    namespace
+        .kubectl(&["delete", "pliantuser", "late", "--wait=false"])
+        .ok();
+    ready("pliantuser/late", "DeletionBlocked");
+    user("late", "Retain", json!({}));
+    namespace
+        .kubectl(&["wait", "pliantuser/late", "--for=delete", "--timeout=2m"])
+        .ok();
+    assert!(namespace.get("secret", "late-credentials")["metadata"]["ownerReferences"].is_null());
+    read(&token("late")).ok();
 }

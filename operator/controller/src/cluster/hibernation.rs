@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use super::context::Context;
 use super::error::Error;
 use super::fetch::Observed;
+use super::pods;
 use super::reconcile_result::{Activity, ReconcileResult};
 use super::resources::Namespaced;
 use crate::metrics::Verb;
@@ -49,18 +50,37 @@ pub async fn enter(context: &Context, observed: &Observed) -> Result<ReconcileRe
     Ok(ReconcileResult::new(Activity::Hibernation { is_stopping }))
 }
 
-/// Starts the nodes of a cluster that was hibernated. The Deployments are scaled by their regular reconciliation.
-pub async fn leave(context: &Context, observed: &mut Observed) -> Result<(), Error> {
-    for live in observed
-        .sets
-        .values_mut()
-        .filter_map(|set| set.stateful_set.as_mut())
-    {
-        if let Some(replicas) = recorded_replicas(live) {
-            *live = scale(context, &*live, replicas, json!({REPLICAS_ANNOTATION: null})).await?;
+/// Starts the nodes of a cluster that was hibernated, and returns the result to report until they run. A new pod template
+/// must wait for that, or it would reach all pods at once. The Deployments are scaled by their regular reconciliation.
+pub async fn leave(context: &Context, observed: &mut Observed) -> Result<Option<ReconcileResult>, Error> {
+    let mut is_starting = false;
+    for (name, set) in &mut observed.sets {
+        let Some((live, replicas)) = set
+            .stateful_set
+            .as_ref()
+            .and_then(|live| Some((live, recorded_replicas(live)?)))
+        else {
+            continue;
+        };
+        // A change of the spec may be what fixes a failing pod.
+        let is_failing = observed.diagnosis.pods.contains_key(name)
+            || set.pods.iter().any(|pod| pods::failure_message(pod).is_some());
+        let running = set
+            .pods
+            .iter()
+            .filter(|pod| pods::is_running(pod) && !pods::is_terminating(pod));
+        if set.replicas() != replicas {
+            scale(context, live, replicas, json!({})).await?;
+            is_starting = true;
+        } else if is_failing || i32::try_from(running.count()).is_ok_and(|running| running >= replicas) {
+            set.stateful_set =
+                Some(scale(context, live, replicas, json!({REPLICAS_ANNOTATION: null})).await?);
+        } else {
+            is_starting = true;
         }
     }
-    Ok(())
+    Ok(is_starting
+        .then(|| ReconcileResult::new(Activity::Changing("starting the nodes after hibernation".into()))))
 }
 
 fn recorded_replicas(set: &StatefulSet) -> Option<i32> {

@@ -12,8 +12,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt;
 use kube::api::{Patch, PatchParams};
 use kube::runtime::controller::Action;
-use pliant_crds::{PliantCluster, PliantUser, PliantUserStatus};
+use pliant_crds::{AccountDeletionPolicy, PliantCluster, PliantUser, PliantUserStatus};
 use pliantdb_core::UserName;
+use serde_json::json;
 
 use super::secret::{self, IssuedKey};
 use super::{Blocked, conclude, parse, prepare};
@@ -57,6 +58,11 @@ pub(super) async fn reconcile(
 
 /// Returns when the current key was issued.
 async fn apply(context: &KindContext<PliantUser>, user: &PliantUser) -> Result<Timestamp, Blocked> {
+    if user.metadata.deletion_timestamp.is_some()
+        && user.spec.deletion_policy == AccountDeletionPolicy::Retain
+    {
+        release_secret(&context.shared, user).await?;
+    }
     let (cluster, Connection { client, node, .. }) =
         prepare(context, user, user.spec.deletion_policy, "users").await?;
     let (context, rotation, now) = (&*context.shared, &user.spec.rotation, resources::now());
@@ -122,6 +128,29 @@ async fn apply(context: &KindContext<PliantUser>, user: &PliantUser) -> Result<T
         }
     }
     Ok(key.issued_at)
+}
+
+/// Keeps the Secret from being garbage-collected, if the policy changed to `Retain` during the deletion.
+async fn release_secret(context: &Context, user: &PliantUser) -> Result<(), Error> {
+    let name = user.secret_name();
+    let owner = json!({"$patch": "delete", "uid": user.uid()});
+    let patch = Patch::Strategic(json!({"metadata": {"ownerReferences": [owner]}}));
+    let is_owned = |secret: Secret| {
+        secret
+            .owner_references()
+            .iter()
+            .any(|owner| Some(&owner.uid) == user.metadata.uid.as_ref())
+    };
+    if resources::read::<Secret>(context, user, &name)
+        .await?
+        .is_some_and(is_owned)
+    {
+        context.metrics.record_write(Verb::Patch, "Secret");
+        let api = context.api::<Secret>(&user.namespace().unwrap_or_default());
+        let patched = api.patch(&name, &PatchParams::default(), &patch).await;
+        patched.map_err(Error::api(format!("release the Secret {name}")))?;
+    }
+    Ok(())
 }
 
 /// The CA of the certificate that the cluster presents to clients, if its Secret has one.

@@ -25,7 +25,7 @@ pub(super) enum ClusterState {
 pub(super) struct Plan<'a> {
     /// The scheduled time to create a backup for. `status` assumes that this succeeds.
     pub(super) due: Option<Timestamp>,
-    /// Completed backups to delete from the destination, oldest first.
+    /// Completed backups to delete from the destination, oldest first. Empty while a backup is unfinished.
     pub(super) expired: Vec<&'a PliantBackup>,
     /// Failed backups, whose resources can simply be deleted.
     pub(super) discarded: Vec<&'a PliantBackup>,
@@ -122,6 +122,7 @@ pub(super) fn plan<'a>(
     Plan {
         due,
         expired: running
+            .filter(|_| is_idle)
             .map(|_| expired(schedule, &completed, now))
             .unwrap_or_default(),
         discarded: in_phase(BackupPhase::Failed).skip(FAILED_HISTORY).collect(),

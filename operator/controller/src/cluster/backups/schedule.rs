@@ -72,24 +72,26 @@ pub(super) async fn reconcile(
         last_success,
     );
 
-    // A failure here must not keep the status from reporting the missed backup.
-    let created = match plan.due {
-        Some(due) => create_backup(context, &schedule, due).await,
-        None => Ok(()),
-    };
-    if created.is_err() {
-        plan.status
-            .last_schedule_time
-            .clone_from(&before.last_schedule_time);
-    }
     let pruning = match &cluster {
         Some(cluster) => prune(context, &schedule, cluster, &backups, &plan.expired).await,
         None => Ok(Pruning::Idle),
     };
     let pruning = pruning.unwrap_or_else(|error| Pruning::Failed(error.to_string()));
+    // A backup would make a running prune leave its files, and could need its volume on another Kubernetes node.
+    let due = plan.due.filter(|_| !matches!(pruning, Pruning::Running));
+    // A failure here must not keep the status from reporting the missed backup.
+    let created = match due {
+        Some(due) => create_backup(context, &schedule, due).await,
+        None => Ok(()),
+    };
+    if due.is_none() || created.is_err() {
+        plan.status
+            .last_schedule_time
+            .clone_from(&before.last_schedule_time);
+    }
     if schedule.spec.retention.is_some() {
         let update = match &pruning {
-            Pruning::Idle => ("False", "UpToDate", "no backup has expired"),
+            Pruning::Idle => ("False", "UpToDate", "no deletion is in progress"),
             Pruning::Running => ("False", "Pruning", "deleting expired backups"),
             Pruning::Failed(error) => ("True", "PruneFailed", error.as_str()),
         };

@@ -25,6 +25,9 @@ const BACKUP_TTL: i32 = 3600;
 /// A failed prune or restore is repeated once its Job has expired after this many seconds.
 const RETRY_TTL: i32 = 300;
 
+/// In seconds. Scheduled backups wait for a prune.
+const PRUNE_DEADLINE: i64 = 1800;
+
 /// What a Job does.
 pub enum Task<'a> {
     /// Stores the backup `id` from the first available of `nodes`.
@@ -96,6 +99,7 @@ pub fn job(
         },
         spec: Some(JobSpec {
             backoff_limit: Some(RETRIES),
+            active_deadline_seconds: matches!(task, Task::Prune { .. }).then_some(PRUNE_DEADLINE),
             ttl_seconds_after_finished: Some(match task {
                 Task::Backup { .. } => BACKUP_TTL,
                 Task::Prune { .. } | Task::Restore { .. } => RETRY_TTL,

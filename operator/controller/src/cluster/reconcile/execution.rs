@@ -39,7 +39,9 @@ impl Reconciliation<'_> {
         if let Some(restoring) = backups::restore(context, cluster, valid, &self.observed).await? {
             return Ok(restoring);
         }
-        hibernation::leave(context, &mut self.observed).await?;
+        if let Some(starting) = hibernation::leave(context, &mut self.observed).await? {
+            return Ok(starting);
+        }
         let mut operations = Operations::default();
         operations.pending.extend(issued.pending);
         operations.pending.extend(plan.pending.take());
