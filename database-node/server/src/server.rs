@@ -483,9 +483,9 @@ pub struct Embedded {
 }
 
 impl Embedded {
-    /// The HTTP and WebSocket routes, to merge into the program's router.
+    /// The HTTP and WebSocket routes, to merge into the program's router. They do not include the dashboard.
     pub fn routes(&self) -> Router {
-        http::api(Arc::clone(&self.running.app))
+        http::embedded_api(Arc::clone(&self.running.app))
     }
 
     /// The address of the QUIC listener.

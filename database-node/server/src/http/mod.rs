@@ -63,6 +63,16 @@ pub(crate) use problem::Problem;
 
 /// The routes of the client listener.
 pub(crate) fn api(app: Arc<App>) -> Router {
+    let dashboard = ui::router(app.access().clone());
+    api_with(app, dashboard)
+}
+
+/// The routes for an embedding program. They lack the dashboard, because the program may have its own `/ui`.
+pub(crate) fn embedded_api(app: Arc<App>) -> Router {
+    api_with(app, Router::new())
+}
+
+fn api_with(app: Arc<App>, more: Router<Arc<App>>) -> Router {
     let protected = routes::router()
         .method_not_allowed_fallback(problem::method_not_allowed)
         .fallback(problem::unknown_route)
@@ -80,7 +90,7 @@ pub(crate) fn api(app: Arc<App>) -> Router {
             .merge(health())
             .merge(websocket())
             .merge(tasks)
-            .merge(ui::router(app.access().clone()))
+            .merge(more)
             .merge(routes::login().method_not_allowed_fallback(problem::method_not_allowed)),
         Arc::clone(&app.metrics),
         unprotected,

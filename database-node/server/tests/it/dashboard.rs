@@ -105,3 +105,20 @@ fn endpoint_named_ui_stays_reachable_below_api() {
     }
     assert!(node.get("/ui/").body.starts_with("<!doctype html>"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn embedding_program_keeps_its_own_ui_route() {
+    use pliantdb_server::config::{Inputs, Settings};
+    let data = tempfile::tempdir().unwrap();
+    let inputs = Inputs {
+        data: Some(data.path().to_owned()),
+        quic_listen: Some("127.0.0.1:0".to_owned()),
+        ..Inputs::default()
+    };
+    let server = pliantdb_server::Server::builder(Settings::load(inputs, None).unwrap());
+    let server = server.embed().await.unwrap();
+    // Merging panics if both routers have a path.
+    let own = axum::Router::new().route("/ui", axum::routing::get(async || "own"));
+    assert!(own.merge(server.routes()).has_routes());
+    server.stop().await;
+}
