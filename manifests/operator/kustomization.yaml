@@ -10,7 +10,7 @@ resources:
   - ../../crds
 images:
   - name: docker.io/pliantdb/pliant-operator
-    newTag: 0.1.0
+    newTag: 0.1.1
 patches:
   - patch: |
       apiVersion: apps/v1
@@ -27,4 +27,4 @@ patches:
                   - name: PLIANT_OPERATOR_NODE_IMAGE
                     value: docker.io/pliantdb/pliant-node
                   - name: PLIANT_OPERATOR_NODE_VERSION
-                    value: 0.1.0
+                    value: 0.1.1

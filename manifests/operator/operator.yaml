@@ -10,9 +10,9 @@ metadata:
     app.kubernetes.io/name: pliant-operator
     app.kubernetes.io/instance: pliant-operator
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.1.1"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pliant-operator-0.1.0
+    helm.sh/chart: pliant-operator-0.1.1
 automountServiceAccountToken: false
 
 ---
@@ -28,9 +28,9 @@ metadata:
     app.kubernetes.io/name: pliant-operator
     app.kubernetes.io/instance: pliant-operator
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.1.1"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pliant-operator-0.1.0
+    helm.sh/chart: pliant-operator-0.1.1
 rules:
   - apiGroups: [pliantdb.dev]
     resources: [pliantclusters, pliantbackupschedules]
@@ -119,9 +119,9 @@ metadata:
     app.kubernetes.io/name: pliant-operator
     app.kubernetes.io/instance: pliant-operator
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.1.1"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pliant-operator-0.1.0
+    helm.sh/chart: pliant-operator-0.1.1
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -143,9 +143,9 @@ metadata:
     app.kubernetes.io/name: pliant-operator
     app.kubernetes.io/instance: pliant-operator
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.1.1"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pliant-operator-0.1.0
+    helm.sh/chart: pliant-operator-0.1.1
 rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
@@ -166,9 +166,9 @@ metadata:
     app.kubernetes.io/name: pliant-operator
     app.kubernetes.io/instance: pliant-operator
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.1.1"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pliant-operator-0.1.0
+    helm.sh/chart: pliant-operator-0.1.1
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -189,9 +189,9 @@ metadata:
     app.kubernetes.io/name: pliant-operator
     app.kubernetes.io/instance: pliant-operator
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.1.1"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pliant-operator-0.1.0
+    helm.sh/chart: pliant-operator-0.1.1
 spec:
   replicas: 1
   selector:
@@ -205,9 +205,9 @@ spec:
         app.kubernetes.io/name: pliant-operator
         app.kubernetes.io/instance: pliant-operator
         app.kubernetes.io/component: operator
-        app.kubernetes.io/version: "0.1.0"
+        app.kubernetes.io/version: "0.1.1"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: pliant-operator-0.1.0
+        helm.sh/chart: pliant-operator-0.1.1
     spec:
       serviceAccountName: pliant-operator
       automountServiceAccountToken: true
@@ -218,7 +218,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: operator
-          image: "docker.io/pliantdb/pliant-operator:0.1.0"
+          image: "docker.io/pliantdb/pliant-operator:0.1.1"
           imagePullPolicy: IfNotPresent
           env:
             - name: PLIANT_OPERATOR_IDENTITY
@@ -230,7 +230,7 @@ spec:
             - name: PLIANT_OPERATOR_NODE_IMAGE
               value: "docker.io/pliantdb/pliant-node"
             - name: PLIANT_OPERATOR_NODE_VERSION
-              value: "0.1.0"
+              value: "0.1.1"
             - name: PLIANT_OPERATOR_CLUSTER_DOMAIN
               value: "cluster.local"
             - name: PLIANT_OPERATOR_LOG_FORMAT

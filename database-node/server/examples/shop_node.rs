@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 /// glibc's allocator retains much more memory under load.
 #[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+static ALLOCATOR: pliantdb_allocator::Jemalloc = pliantdb_allocator::Jemalloc;
 
 #[derive(Schema)]
 #[schema(name = "shop", collections = [Order])]

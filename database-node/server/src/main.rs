@@ -3,9 +3,9 @@
 use std::process::ExitCode;
 
 /// RocksDB uses this allocator too. glibc's allocator retains large blocks in each arena, so six concurrent 16 MiB
-/// writes get a 256 MiB container OOM-killed. The jemalloc options are in .cargo/config.toml.
+/// writes get a 256 MiB container OOM-killed.
 #[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+static ALLOCATOR: pliantdb_allocator::Jemalloc = pliantdb_allocator::Jemalloc;
 
 fn main() -> ExitCode {
     pliantdb_server::main(|server| server)

@@ -22,7 +22,7 @@ use tempfile::TempDir;
 
 #[cfg(feature = "jemalloc")]
 #[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+static ALLOCATOR: pliantdb_allocator::Jemalloc = pliantdb_allocator::Jemalloc;
 
 const USAGE: &str =
     "usage: benchmarks cluster|engine|nodes|operator-scale|server|server-memory|soak ARGUMENT...";

@@ -7,7 +7,7 @@ use pliant_operator::{logging, run, settings::Settings};
 
 // jemalloc returns the memory of large API responses to the OS; the default allocator keeps it as fragments.
 #[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+static ALLOCATOR: pliantdb_allocator::Jemalloc = pliantdb_allocator::Jemalloc;
 
 // The operator mostly waits for I/O, and a single thread keeps its idle memory small.
 #[tokio::main(flavor = "current_thread")]

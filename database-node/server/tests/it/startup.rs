@@ -193,6 +193,18 @@ fn checks_and_explains_settings() {
 }
 
 #[test]
+fn allocator_settings_are_built_in_and_can_be_overridden() {
+    let statistics = |settings| {
+        let output = command().arg("--version").env("MALLOC_CONF", settings).output();
+        String::from_utf8(output.unwrap().stderr).unwrap()
+    };
+    let built_in = statistics("stats_print:true");
+    assert!(built_in.contains("opt.narenas: 2\n"), "{built_in}");
+    assert!(built_in.contains("opt.dirty_decay_ms: 500 "), "{built_in}");
+    assert!(statistics("stats_print:true,narenas:3").contains("opt.narenas: 3\n"));
+}
+
+#[test]
 fn prints_version() {
     let expected = format!("pliant-node {}\n", env!("CARGO_PKG_VERSION"));
     for argument in ["version", "--version"] {
