@@ -75,7 +75,7 @@ test("a user sees only what its roles allow", () =>
     await typePassword(page, "alan", PASSWORD);
     await seeText(page, "This page needs the monitor permission");
     await openPage(page, "Documents");
-    await seeText(page, "Permission denied");
+    await seeText(page, "Enter a database name");
     await page.getByLabel("Database").fill("shop");
     await page.keyboard.press("Enter");
     await seeText(card(page, "customers"), "c-1000");
@@ -98,6 +98,8 @@ test("the keyboard pages, filters and opens documents", () =>
     await page.keyboard.type("c-105\n");
     await seeText(page, "c-1059");
     assert.equal(await card(page, "customers").getByRole("link").count(), 10);
+    await page.goBack();
+    await until("the earlier prefix", async () => (await page.getByLabel("Id prefix").inputValue()) === "");
   }));
 
 test("documents and their ids are shown as text, with exact numbers", async () => {
@@ -152,6 +154,19 @@ test("a write endpoint reports an invalid parameter, and then writes", () =>
       await seeText(page, result);
     }
     assert.deepEqual(await node.send("GET", "/v1/shop/customers/new"), { name: "Radia Perlman", credit: 7 });
+  }));
+
+test("a write whose response is lost is reported as possibly applied", () =>
+  asAdministrator("endpoints?database=shop&endpoint=register", async (page) => {
+    await page.route("**/api/shop/register", async (route) => {
+      await route.fetch();
+      await route.abort();
+    });
+    await page.getByLabel(/^id/).fill("lost");
+    await page.getByLabel(/^name/).fill("Leslie Lamport");
+    await page.getByRole("button", { name: "Send write" }).click();
+    await seeText(page, "The write may have been applied");
+    assert.equal((await node.send<{ name: string }>("GET", "/v1/shop/customers/lost")).name, "Leslie Lamport");
   }));
 
 test("the charts show requests and latency, and the keyboard reads earlier values", () =>

@@ -18,6 +18,7 @@ use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::{Registry, Unit};
 
 use crate::VERSION;
+use crate::databases::STORAGE_API;
 use crate::queue::QueueMetrics;
 
 /// The content type of [`Metrics::text`].
@@ -402,6 +403,8 @@ pub(crate) fn operation(command: &ServerRequest) -> &'static str {
             Request::ChangeKey { .. } => "change_key",
             Request::Publish(_) => "publish",
             Request::Changes { .. } => "changes",
+            // A server or worker has already counted the client's request, and its heartbeats are long polls.
+            Request::Call { api, .. } if api.as_str() == STORAGE_API => "internal",
             Request::Call { .. } => "call",
         },
     }

@@ -62,18 +62,28 @@ groups:
           description: The Ready condition of ${cluster} has been False for 15 minutes.
           runbook_url: unavailable-node.md
 
+      # During an outage, clients often time out first. Such an abandoned request has no duration. The excluded operations
+      # wait by design, or repeat a request that a server has counted.
       - alert: PliantDBRequestsFailing
         expr: |
           sum by (cluster_namespace, cluster_name) (rate(pliantdb_operation_errors_total{
-            job="${podJob}", error=~"busy|corrupt|disconnected|disk_full|storage|timed_out|unavailable|unknown_outcome"
+            job="${podJob}", operation!~"backup|changes|internal|subscribe|task",
+            error=~"abandoned|busy|corrupt|disconnected|disk_full|storage|timed_out|unavailable|unknown_outcome"
           }[5m]))
-          / sum by (cluster_namespace, cluster_name) (rate(pliantdb_operation_duration_seconds_count{job="${podJob}"}[5m]))
+          / sum by (cluster_namespace, cluster_name) (
+            rate(pliantdb_operation_duration_seconds_count{
+              job="${podJob}", operation!~"backup|changes|internal|subscribe|task"
+            }[5m])
+            or rate(pliantdb_operation_errors_total{
+              job="${podJob}", operation!~"backup|changes|internal|subscribe|task", error="abandoned"
+            }[5m])
+          )
           > ${failedRequestPercent} / 100
         for: 10m
         labels: {severity: critical}
         annotations:
           summary: Requests fail with server errors.
-          description: '{{ $value | humanizePercentage }} of the requests to ${cluster} fail with a server error.'
+          description: '{{ $value | humanizePercentage }} of the requests to ${cluster} fail with a server error, or time out.'
           runbook_url: failing-requests.md
 
       - alert: PliantDBReplicationLag

@@ -1,5 +1,5 @@
 import { getJson, segment } from "../../api/client";
-import { NamePicker, TextFilter, useDatabases } from "../../components/name-picker";
+import { NamePicker, NoDatabase, TextFilter, useDatabases } from "../../components/name-picker";
 import { Empty, LoadState } from "../../components/notice";
 import { useResource } from "../../lib/resource";
 import { navigate } from "../../lib/route";
@@ -15,10 +15,10 @@ interface Description {
 
 export function DocumentsPage({ query }: PageProps) {
   const { names, database } = useDatabases(query.get("database"));
-  const description = useResource(database ?? null, (signal) =>
+  const description = useResource(database || null, (signal) =>
     getJson<Description>(`v1/${segment(database ?? "")}`, signal),
   );
-  if (!database) return <LoadState resource={{}} />;
+  if (!database) return <NoDatabase page="documents" isLoading={database === undefined} />;
   const collections = description.data?.collections.map(({ name }) => name) ?? [];
   const collection = query.get("collection") ?? collections[0] ?? "";
   const [prefix, id] = [query.get("prefix") ?? "", query.get("id")];

@@ -1,3 +1,4 @@
+import { useEffect, useRef } from "preact/hooks";
 import { request, segment } from "../../api/client";
 import { Card } from "../../components/card";
 import { JsonView } from "../../components/json-view";
@@ -11,10 +12,15 @@ export function DocumentViewer({ database, collection, id }: { database: string;
     const text = await request(`v1/${names.map(segment).join("/")}`, { signal });
     return { text, size: new Blob([text]).size };
   });
+  const top = useRef<HTMLDivElement>(null);
+  // In a narrow window, the viewer is below the list.
+  useEffect(() => {
+    if (document.data) top.current?.scrollIntoView({ block: "nearest" });
+  }, [document.data]);
   return (
     <Card title={id} extra={document.data && <small>{bytes(document.data.size)}</small>}>
       <LoadState resource={document} />
-      {document.data && <JsonView text={document.data.text} label="Document" />}
+      <div ref={top}>{document.data && <JsonView text={document.data.text} label="Document" />}</div>
     </Card>
   );
 }

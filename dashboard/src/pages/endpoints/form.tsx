@@ -1,6 +1,6 @@
 import type { TargetedSubmitEvent } from "preact";
 import { useState } from "preact/hooks";
-import { segment, send, url } from "../../api/client";
+import { ApiError, segment, send, toError, url } from "../../api/client";
 import { credentials } from "../../api/credentials";
 import type { Endpoint } from "../../api/types";
 import { Card } from "../../components/card";
@@ -8,6 +8,9 @@ import { Notice } from "../../components/notice";
 import { methodOf, toCall, toCurl } from "./call";
 import { ParameterField } from "./parameter-field";
 import { type Outcome, ResponseCard } from "./response";
+
+/** With these statuses, the request may have reached the database. */
+const GATEWAY_ERRORS = [502, 504];
 
 interface Props {
   database: string;
@@ -32,11 +35,15 @@ export function EndpointForm({ database, version, name, endpoint }: Props) {
       // During a migration, a call without this header would get the older version.
       const headers = { "Schema-Version": `${version}` };
       const reply = await send(path + call.query, { method: call.method, body: call.body, headers });
+      if (isWrite && GATEWAY_ERRORS.includes(reply.status)) throw toError(reply);
       const curl = toCurl(call, url(path + call.query), version, credentials() !== null);
       setOutcome({ ...reply, values, curl, seconds: (performance.now() - started) / 1000 });
     } catch (thrown) {
       setOutcome(undefined);
-      setError((thrown as Error).message);
+      const isUnknown = isWrite && thrown instanceof ApiError && [0, ...GATEWAY_ERRORS].includes(thrown.status);
+      setError(
+        `${isUnknown ? "The write may have been applied: check before you repeat it. " : ""}${(thrown as Error).message}`,
+      );
     }
     setBusy(false);
   };

@@ -1,9 +1,10 @@
-import { getJson, segment } from "../../api/client";
+import { request, segment } from "../../api/client";
 import type { Definition } from "../../api/types";
 import { Badge } from "../../components/badge";
 import { Card } from "../../components/card";
-import { NamePicker, useDatabases } from "../../components/name-picker";
+import { NamePicker, NoDatabase, useDatabases } from "../../components/name-picker";
 import { Empty, LoadState } from "../../components/notice";
+import { parseExactly } from "../../lib/json";
 import { useResource } from "../../lib/resource";
 import { href, navigate } from "../../lib/route";
 import type { PageProps } from "..";
@@ -12,10 +13,12 @@ import { EndpointForm } from "./form";
 
 export function EndpointsPage({ query }: PageProps) {
   const { names, database } = useDatabases(query.get("database"));
-  const schema = useResource(database ?? null, (signal) =>
-    getJson<Definition>(`v1/${segment(database ?? "")}/_schema/definition`, signal),
-  );
-  if (!database) return <LoadState resource={{}} />;
+  const schema = useResource(database || null, async (signal) => {
+    const text = await request(`v1/${segment(database ?? "")}/_schema/definition`, { signal });
+    // The parameters' choices and defaults must keep their digits.
+    return { ...parseExactly<Definition>(text), version: (JSON.parse(text) as Definition).version };
+  });
+  if (!database) return <NoDatabase page="endpoints" isLoading={database === undefined} />;
   const endpoints = Object.entries(schema.data?.endpoints ?? {});
   const selected = endpoints.find(([name]) => name === query.get("endpoint")) ?? endpoints[0];
   const hasNone = schema.error?.code === "no-declared-schema" || (schema.data && !selected);

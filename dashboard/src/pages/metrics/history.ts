@@ -8,7 +8,7 @@ const STALE_MS = 10_000;
 
 const DURATION = "pliantdb_operation_duration_seconds";
 /** These wait for an event or run long by design, so their duration is not a latency. */
-const WAITING = ["changes", "subscribe", "backup", "task"];
+const WAITING = ["changes", "subscribe", "backup", "task", "internal"];
 const READS = ["get", "list", "count", "query", "reduce", "reduce_grouped", "get_key", "list_keys"];
 const WRITES = ["transact", "patch", "delete_matching", "change_key"];
 const CALLS = ["endpoint", "call"];

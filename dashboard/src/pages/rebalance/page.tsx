@@ -49,7 +49,7 @@ function Rebalancing({ cluster: { rebalance, shards } }: { cluster: Cluster }) {
           <Moves title="Steps" moves={plan.moves} />
         </>
       ) : (
-        <Empty title={WITHOUT_PLAN[rebalance.state]}>{rebalance.message}</Empty>
+        <Empty title={WITHOUT_PLAN[rebalance.state]}>{rebalance.state !== "Balanced" && rebalance.message}</Empty>
       )}
       {requiredMoves.length > 0 && <Moves title="Required moves" moves={requiredMoves} />}
       {history.length > 0 && (

@@ -77,6 +77,20 @@
       pliantdb_operation_errors_total{error="denied"}: 0+50x12
   firing: {10m: [], 11m: [PliantDBRequestsFailing a/db]}
 
+- name: clients time out during an outage, and cancelled long polls do not count
+  targets:
+    - cluster: a/db
+      pod: db-0
+      pliantdb_operation_duration_seconds_count{operation="internal"}: 0+1000x12
+      pliantdb_operation_errors_total{operation="transact", error="abandoned"}: 0+5x12
+    - cluster: b/db
+      pod: db-0
+      pliantdb_operation_duration_seconds_count{operation="transact"}: 0+100x12
+      pliantdb_operation_errors_total{operation="transact", error="abandoned"}: 0+5x12
+      pliantdb_operation_errors_total{operation="changes", error="abandoned"}: 0+50x12
+      pliantdb_operation_errors_total{operation="internal", error="abandoned"}: 0+50x12
+  firing: {10m: [], 11m: [PliantDBRequestsFailing a/db]}
+
 - name: a replica lags while the meta leader changes, and another halts
   targets:
     - cluster: a/db

@@ -60,6 +60,12 @@ fn servers_share_accounts_sessions_and_invalidations() {
         |status| *status == 401,
     );
 
+    let metrics = storage.admin_get("/metrics", &[]).body;
+    assert!(
+        metrics.contains(r#"door="websocket",operation="internal""#),
+        "{metrics}"
+    );
+
     send(&storage, "POST /api/default/pliantdb.storage", r#""Aw==""#).problem(404, "unknown-api");
 }
 
