@@ -13,7 +13,8 @@ IMAGE_PROFILE=debug
 build_programs() {
     log "building the operator, the node and the kubectl plugin ($IMAGE_PROFILE)"
     if [[ $IMAGE_PROFILE == release ]]; then
-        build_release -p pliant-operator -p pliantdb-server -p pliant-kubectl --features pliantdb-server/functions
+        build_release_node
+        build_release_operator
     else
         build_dev --bin pliant-operator --bin pliant-node --bin kubectl-pliant
     fi

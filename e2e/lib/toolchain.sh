@@ -62,6 +62,11 @@ build_release() {
         fail "the build failed: see the messages above"
 }
 
+# Builds the node on its own, so that its dependencies have the same features as with `cargo install`.
+build_release_node() { build_release -p pliantdb-server --features functions; }
+
+build_release_operator() { build_release -p pliant-operator -p pliant-kubectl; }
+
 # need_cargo_tool NAME VERSION: puts a tool from crates.io on PATH. Installs conda-forge's build if possible, else compiles it.
 need_cargo_tool() {
     local directory=$CACHE/tools/$1-$2
@@ -111,6 +116,23 @@ need_mongodb() {
     MONGOD=$directory/bin/mongod
 }
 
+# Installs mongoimport, mongodump and mongorestore, and sets MONGO_TOOLS to their directory.
+need_mongo_tools() {
+    local directory=$CACHE/tools/mongo-tools-100.13.0
+    need_conda "$directory" mongoimport
+    MONGO_TOOLS=$directory/bin
+}
+
+need_go() { command -v go >/dev/null || fail "Go is missing: install Go 1.26 or newer (https://go.dev/dl)"; }
+
+# build_go_peers PROGRAM...: builds programs of e2e/peers/go into GO_PROGRAMS.
+GO_PROGRAMS=$CARGO_TARGET_DIR/peers/go
+build_go_peers() {
+    need_go
+    go -C "$ROOT/e2e/peers/go" build -buildvcs=false -trimpath -o "$GO_PROGRAMS/" "${@/#/./}" ||
+        fail "could not build $*: see the messages above"
+}
+
 # Puts Debian's promtool on PATH; conda-forge has none. The package is only unpacked, because installing it starts a server.
 need_promtool() {
     local directory=$CACHE/tools/promtool
@@ -144,7 +166,7 @@ conda_install() {
 
 # Builds the linearizability checker and the network emulator of the chaos tests.
 build_checker() {
-    command -v go >/dev/null || fail "Go is missing: install Go 1.26 or newer (https://go.dev/dl)"
+    need_go
     export PLIANT_CHAOS_CHECKER=$CARGO_TARGET_DIR/chaos/checker
     mkdir -p "$CARGO_TARGET_DIR/chaos"
     (cd "$ROOT/e2e/chaos-runner/go" && go build -buildvcs=false -trimpath -o "$CARGO_TARGET_DIR/chaos/" ./...) ||

@@ -93,6 +93,27 @@ impl Samples {
     }
 }
 
+/// Formats a JSON line for a metric in which less is better. `rounds` has PliantDB's value and the peer's. The ratio, and
+/// its `goal`, is the peer's value divided by PliantDB's.
+#[must_use]
+pub fn cost_line(
+    bench: &str,
+    metric: &str,
+    peer: &str,
+    rounds: &[(f64, f64)],
+    goal: Option<f64>,
+) -> Option<String> {
+    let (ours, theirs): (Vec<f64>, Vec<f64>) = rounds.iter().copied().unzip();
+    let ratios: Vec<f64> = rounds.iter().map(|(ours, theirs)| theirs / ours).collect();
+    let ratio = median(&ratios)?;
+    let line = serde_json::json!({
+        "bench": bench, "metric": metric, "pliantdb": median(&ours).map(round),
+        "peer": median(&theirs).map(round), "peer_name": peer, "ratio": round(ratio), "spread": spread(&ratios),
+        "goal": goal, "met": goal.map(|goal| ratio >= goal),
+    });
+    Some(line.to_string())
+}
+
 /// The median, or `None` if there are no values.
 #[must_use]
 pub fn median(values: &[f64]) -> Option<f64> {

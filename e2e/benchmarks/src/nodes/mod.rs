@@ -4,14 +4,16 @@
 //!
 //! `e2e/bench nodes` passes the part to run and the binaries, and lists the environment variables.
 //!
-//! `e2e/bench rebalance` and `e2e/bench shards` run the other parts, and list their variables.
+//! `e2e/bench backup`, `e2e/bench rebalance` and `e2e/bench shards` run the other parts, and list their variables.
 
 mod admin;
+mod backup;
 mod clients;
 mod cluster;
 mod documents;
 mod etcd;
 mod failover;
+mod foreground;
 mod metrics;
 mod mongodb;
 mod open_loop;
@@ -31,6 +33,7 @@ use crate::data_directory;
 
 const USAGE: &str = "usage: benchmarks nodes quorum PLIANT-NODE GO-PROGRAMS POSTGRES-PROGRAMS, \
      benchmarks nodes documents|scale-out PLIANT-NODE GO-PROGRAMS MONGOD, \
+     benchmarks nodes backup PLIANT-NODE GO-PROGRAMS MONGOD MONGO-TOOLS, \
      or benchmarks nodes one-leader|failover|switch|rebalance|shards|stalls PLIANT-NODE";
 
 pub fn run(arguments: &[&str]) -> Result<(), Failure> {
@@ -49,6 +52,16 @@ pub fn run(arguments: &[&str]) -> Result<(), Failure> {
         ("shards", [node]) => shards::run(&runtime, node, directory),
         ("stalls", [node]) => shards::stalls::run(&runtime, node, directory),
         ("scale-out", [node, go, mongod]) => shards::scale_out::run(&runtime, node, go, mongod, directory),
+        ("backup", &[node, go, mongod, mongo_tools]) => backup::run(
+            &runtime,
+            &backup::Programs {
+                node,
+                go,
+                mongod,
+                mongo_tools,
+            },
+            directory,
+        ),
         _ => Err(USAGE.into()),
     }?;
     for line in lines {

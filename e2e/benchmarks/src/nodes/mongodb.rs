@@ -14,8 +14,9 @@ use load::Failure;
 
 use super::peer::Members;
 
-/// A replica set. Dropping this kills its members.
+/// A replica set or a standalone server. Dropping this kills its members.
 pub struct MongoDb {
+    /// Empty for a standalone server.
     name: &'static str,
     members: Members,
     addresses: Vec<String>,
@@ -49,6 +50,10 @@ impl MongoDb {
         Self::start_set(mongod, directory, "bench", 3, &[])
     }
 
+    pub fn standalone(mongod: &Path, directory: &Path) -> Result<Self, Failure> {
+        Self::start_set(mongod, directory, "", 1, &[])
+    }
+
     /// Like [`MongoDb::start`], with a name, a number of members and further arguments.
     pub fn start_set(
         mongod: &Path,
@@ -62,10 +67,10 @@ impl MongoDb {
             let data = directory.join(format!("mongod-{number}"));
             std::fs::create_dir_all(&data)?;
             let (mut command, address) = server(mongod)?;
-            command
-                .args(arguments)
-                .args(["--replSet", name, "--dbpath"])
-                .arg(&data);
+            command.args(arguments).arg("--dbpath").arg(&data);
+            if !name.is_empty() {
+                command.args(["--replSet", name]);
+            }
             members.spawn(&mut command, &data.with_extension("log"))?;
             addresses.push(address);
         }
@@ -77,7 +82,11 @@ impl MongoDb {
     }
 
     pub fn url(&self) -> String {
-        format!("mongodb://{}/?replicaSet={}", self.addresses.join(","), self.name)
+        let hosts = self.addresses.join(",");
+        match self.name {
+            "" => format!("mongodb://{hosts}"),
+            name => format!("mongodb://{hosts}/?replicaSet={name}"),
+        }
     }
 
     /// The form in which `addShard` and `--configdb` take a replica set.

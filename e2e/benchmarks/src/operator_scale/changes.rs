@@ -48,7 +48,10 @@ impl<'a> Changes<'a> {
 
     /// Runs `rounds` rounds of sequential changes, then as many of simultaneous changes.
     pub async fn run(&mut self, operator: &Operator, audit: &mut Audit, rounds: u64) -> Result<(), Failure> {
-        for (pattern, spacing) in [("steadily", SEQUENTIAL_INTERVAL), ("all_at_once", Duration::ZERO)] {
+        for (pattern, spacing, goal) in [
+            ("steadily", SEQUENTIAL_INTERVAL, Goal::Below(1000.0)),
+            ("all_at_once", Duration::ZERO, Goal::None),
+        ] {
             let (mut p50, mut p99) = (Vec::new(), Vec::new());
             let (mut reads, mut writes, mut reconciliations) = (Vec::new(), Vec::new(), Vec::new());
             for _ in 0..rounds {
@@ -67,7 +70,11 @@ impl<'a> Changes<'a> {
                 print_metric(&format!("changed_{pattern}_{suffix}"), rounds, Goal::None);
             };
             print("ms_to_the_statefulset_p50", &p50);
-            print("ms_to_the_statefulset_p99", &p99);
+            print_metric(
+                &format!("changed_{pattern}_ms_to_the_statefulset_p99"),
+                &p99,
+                goal,
+            );
             print("api_reads_each", &reads);
             print("api_writes_each", &writes);
             print("reconciliations_each", &reconciliations);

@@ -11,5 +11,5 @@ pub fn print_metric(metric: &str, rounds: &[f64], goal: Goal) {
 
 /// Prints the operator's resident memory in MiB, with its goal.
 pub fn print_memory(metric: &str, bytes: u64) {
-    print_metric(metric, &[bytes as f64 / f64::from(1 << 20)], Goal::Below(40.0));
+    print_metric(metric, &[bytes as f64 / f64::from(1 << 20)], Goal::Below(64.0));
 }

@@ -56,7 +56,7 @@ async fn measure(
 ) -> Result<(), Failure> {
     let operator = start()?;
     let mut audit = Audit::open(log)?;
-    let clusters = env_number("SCALE_CLUSTERS", 200)?;
+    let clusters = env_number("SCALE_CLUSTERS", 500)?;
     let fleet = Fleet::create(client.clone(), usize::try_from(clusters)?).await?;
     let mut changes = Changes::new(client, &fleet);
     changes

@@ -4,27 +4,25 @@
 
 use std::net::Ipv4Addr;
 
-/// A /24 network.
+/// A /20 network.
 #[derive(Debug, Clone, Copy)]
 pub struct Network(Ipv4Addr);
 
 impl Network {
-    /// The network that contains `first`.
+    /// The network that starts at `first`.
     pub fn new(first: Ipv4Addr) -> Self {
         Self(first)
     }
 
     pub fn operator(self) -> Ipv4Addr {
-        self.address(0)
+        self.0
     }
 
     /// The address of the database node with this zero-based number, or `None` if the network is full.
     pub fn node(self, number: usize) -> Option<Ipv4Addr> {
-        Some(self.address(u8::try_from(number + 1).ok()?))
-    }
-
-    fn address(self, last: u8) -> Ipv4Addr {
-        let [a, b, c, _] = self.0.octets();
-        Ipv4Addr::new(a, b, c, last)
+        let offset = u32::try_from(number + 1)
+            .ok()
+            .filter(|offset| *offset < 1 << 12)?;
+        Some(Ipv4Addr::from_bits(self.0.to_bits() + offset))
     }
 }

@@ -1,0 +1,194 @@
+//! Backs up a database under write load and restores it, beside mongodump and mongorestore.
+//!
+//! Both write to an empty local directory, and a backup ends when its files are synced. Both restore to one standalone
+//! server, and a restore ends when that server has the data on disk and accepts requests. mongodump runs without
+//! `--oplog`, so unlike PliantDB's backup, its result is not a snapshot.
+
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use load::comparison::cost_line;
+use load::metric::{Goal, json_line};
+use load::{Failure, env_number};
+use pliantdb_testkit::NodeProcess;
+use tokio::runtime::Runtime;
+
+use super::admin::Admin;
+use super::cluster::{Cluster, Mode};
+use super::foreground::{Measured, WARM_UP_AFTER_FILL, Workload, timed};
+use super::mongodb::MongoDb;
+
+const BENCH: &str = "backup";
+const MONGODB: &str = "mongodump and mongorestore";
+const SHARDS: usize = 4;
+/// How long the latency at rest is measured.
+const REST: Duration = Duration::from_secs(5);
+const WARM_UP: Duration = Duration::from_secs(1);
+
+pub struct Programs<'p> {
+    pub node: &'p Path,
+    pub go: &'p Path,
+    pub mongod: &'p Path,
+    pub mongo_tools: &'p Path,
+}
+
+struct Setup<'s> {
+    programs: &'s Programs<'s>,
+    workload: Workload<'s>,
+    rounds: u64,
+    /// Holds the backup and the restored data of one round.
+    scratch: &'s Path,
+}
+
+#[derive(Debug)]
+struct Round {
+    backup: Measured<()>,
+    p99_ms_at_rest: f64,
+    restore_seconds: f64,
+}
+
+pub fn run(runtime: &Runtime, programs: &Programs<'_>, directory: &Path) -> Result<Vec<String>, Failure> {
+    let setup = Setup {
+        programs,
+        workload: Workload {
+            go_programs: programs.go,
+            mib: env_number("BACKUP_MIB", 1024)?.max(1),
+            writes_per_second: env_number("BACKUP_WRITES", 200)?.max(1),
+        },
+        rounds: env_number("BACKUP_ROUNDS", 3)?.max(1),
+        scratch: &directory.join("scratch"),
+    };
+    let mut lines = {
+        let node = NodeProcess::start(programs.node, &directory.join("standalone"), &[])?;
+        let mongodb = MongoDb::standalone(programs.mongod, &directory.join("mongodb"))?;
+        setup.compare("standalone", &node, &mongodb)?
+    };
+    let cluster = Cluster::bootstrap(programs.node, &directory.join("cluster"), Mode::Quorum)?;
+    for _ in 1..SHARDS {
+        runtime.block_on(Admin::new(cluster.admin()?).split("default"))?;
+    }
+    let (_, node) = cluster.nodes().next().ok_or("no node is running")?;
+    let mongodb = MongoDb::start(programs.mongod, &directory.join("replica-set"))?;
+    setup.workload.client(&mongodb.url()).run("initiate", &[])?;
+    lines.extend(setup.compare("sharded", node, &mongodb)?);
+    Ok(lines)
+}
+
+impl Setup<'_> {
+    fn compare(&self, name: &str, node: &NodeProcess, mongodb: &MongoDb) -> Result<Vec<String>, Failure> {
+        let (our_url, their_url) = (format!("http://{}", node.address), mongodb.url());
+        self.workload.fill(&our_url)?;
+        self.workload.fill(&their_url)?;
+        std::thread::sleep(WARM_UP_AFTER_FILL);
+        let (backup, admin) = (self.scratch.join("backup"), format!("http://{}", node.admin));
+        let mut pull = Command::new(self.programs.node);
+        pull.args(["backup", "--pull", &admin, "--to"]).arg(&backup);
+        let mut dump = Command::new(self.programs.mongo_tools.join("mongodump"));
+        dump.args(["--uri", &their_url, "--db", "bench", "--out"])
+            .arg(&backup);
+        let mut rounds = Vec::new();
+        for _ in 0..self.rounds {
+            let ours = self.round(&our_url, &mut pull, || self.restore_pliantdb(&backup))?;
+            let theirs = self.round(&their_url, &mut dump, || self.restore_mongodb(&backup))?;
+            eprintln!("{name}: PliantDB {ours:?}, MongoDB {theirs:?}");
+            rounds.push((ours, theirs));
+        }
+        Ok(lines(name, &rounds))
+    }
+
+    fn round(
+        &self,
+        url: &str,
+        backup: &mut Command,
+        restore: impl FnOnce() -> Result<f64, Failure>,
+    ) -> Result<Round, Failure> {
+        let at_rest = self.workload.measure(url, WARM_UP, || {
+            std::thread::sleep(REST);
+            Ok(())
+        })?;
+        let round = Round {
+            p99_ms_at_rest: at_rest.p99_ms,
+            backup: self.workload.measure(url, WARM_UP, || run_and_sync(backup))?,
+            restore_seconds: restore()?,
+        };
+        std::fs::remove_dir_all(self.scratch)?;
+        Ok(round)
+    }
+
+    fn restore_pliantdb(&self, backup: &Path) -> Result<f64, Failure> {
+        let data = self.scratch.join("restored");
+        let mut restore = Command::new(self.programs.node);
+        restore
+            .args(["restore", "--from"])
+            .arg(backup)
+            .arg("--data")
+            .arg(&data);
+        let (node, seconds) = timed(|| {
+            run_and_sync(&mut restore)?;
+            NodeProcess::start(self.programs.node, &data, &[])
+        })?;
+        self.read_sample(&format!("http://{}", node.address))?;
+        Ok(seconds)
+    }
+
+    fn restore_mongodb(&self, backup: &Path) -> Result<f64, Failure> {
+        let mongodb = MongoDb::standalone(self.programs.mongod, &self.scratch.join("restored"))?;
+        // Loading no document only waits for the server.
+        self.workload
+            .client(&mongodb.url())
+            .run("fill", &["-documents", "0"])?;
+        let mut restore = Command::new(self.programs.mongo_tools.join("mongorestore"));
+        restore
+            .args(["--uri", &mongodb.url(), "--writeConcern", "{w: 1}", "--dir"])
+            .arg(backup);
+        let ((), seconds) = timed(|| run_and_sync(&mut restore))?;
+        self.read_sample(&mongodb.url())?;
+        Ok(seconds)
+    }
+
+    /// Fails if one of many random documents is missing.
+    fn read_sample(&self, url: &str) -> Result<(), Failure> {
+        self.workload.client(url).measure("get", 4, 500).map(drop)
+    }
+}
+
+fn run_and_sync(command: &mut Command) -> Result<(), Failure> {
+    let output = command.output()?;
+    if !output.status.success() {
+        return Err(format!("{command:?} failed: {}", String::from_utf8_lossy(&output.stderr)).into());
+    }
+    Command::new("sync").status()?;
+    Ok(())
+}
+
+fn lines(name: &str, rounds: &[(Round, Round)]) -> Vec<String> {
+    let compare = |metric: &str, value: fn(&Round) -> f64, goal| {
+        let pairs: Vec<_> = rounds
+            .iter()
+            .map(|(ours, theirs)| (value(ours), value(theirs)))
+            .collect();
+        cost_line(BENCH, &format!("{name}.{metric}"), MONGODB, &pairs, goal)
+    };
+    let growth = |round: &Round| round.backup.p99_ms / round.p99_ms_at_rest;
+    let (ours, theirs): (Vec<_>, Vec<_>) = rounds
+        .iter()
+        .map(|(ours, theirs)| (growth(ours), growth(theirs)))
+        .unzip();
+    [
+        compare("backup_s", |round| round.backup.seconds, Some(1.0)),
+        compare("restore_s", |round| round.restore_seconds, Some(1.0)),
+        compare("p99_ms_at_rest", |round| round.p99_ms_at_rest, None),
+        compare("p99_ms_during_backup", |round| round.backup.p99_ms, None),
+        json_line(BENCH, &format!("{name}.p99_growth"), &ours, Goal::Below(2.0)),
+        json_line(
+            BENCH,
+            &format!("{name}.p99_growth_of_mongodb"),
+            &theirs,
+            Goal::None,
+        ),
+    ]
+    .into_iter()
+    .flatten()
+    .collect()
+}
