@@ -1,0 +1,27 @@
+name: Set up
+description: Installs Go and micromamba in the Rust container, and restores the slowest parts of the build cache.
+runs:
+  using: composite
+  steps:
+    - shell: bash
+      run: |
+        git config --global --add safe.directory "$GITHUB_WORKSPACE"
+        rustup component add clippy rustfmt
+    - uses: actions/setup-go@v6
+      with:
+        go-version: "1.26"
+        cache: false
+    - uses: mamba-org/setup-micromamba@v2
+      with:
+        micromamba-binary-path: /usr/local/bin/micromamba
+        init-shell: none
+    # The cargo target directory exceeds GitHub's cache limit.
+    - uses: actions/cache@v4
+      with:
+        path: |
+          /cache/ccache
+          /cache/rocksdb
+          /cache/testbed
+          /cache/tools
+        key: ${{ github.job }}-${{ hashFiles('Cargo.lock', 'e2e/lib/toolchain.sh', 'e2e/testbed/**/go.sum') }}
+        restore-keys: ${{ github.job }}-
