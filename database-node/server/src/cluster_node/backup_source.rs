@@ -12,8 +12,8 @@ use tokio::task::spawn_blocking;
 
 use super::ClusterNode;
 
-/// The approximate size of a chunk. A backup has one chunk in flight.
-pub(super) const CHUNK_BYTES: usize = 1 << 20;
+/// The approximate size of a chunk. A backup has one chunk in flight. The allocator does not reuse buffers of 1 MiB or more.
+pub(super) const CHUNK_BYTES: usize = 384 << 10;
 /// A snapshot pins disk space, so it is released if no chunk is read for this long.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 

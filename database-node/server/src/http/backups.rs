@@ -22,8 +22,9 @@ use crate::app::App;
 use crate::backup_export::{self, Export, Files};
 use crate::cluster::AdminError;
 
-/// The most bytes of a file in one response.
-const CHUNK_SIZE: u64 = 1 << 20;
+/// The most bytes of a file in one response. Growing buffers stay below 1 MiB, the size from which the allocator does not
+/// reuse them.
+const CHUNK_SIZE: u64 = 480 << 10;
 /// How long a request for the manifest waits for the preparation.
 const MANIFEST_WAIT: Duration = Duration::from_secs(5);
 

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use aws_lc_rs::digest::{Context, SHA256};
 use futures::{StreamExt, stream};
-use object_store::{ObjectStoreExt, PutPayload, WriteMultipart};
+use object_store::{ObjectStoreExt, PutPayload, PutPayloadMut, WriteMultipart};
 
 use super::manifest::{BackupFile, hex};
 use super::{BackupError, BackupTarget, StorageError};
@@ -13,6 +13,8 @@ use crate::memory;
 
 /// S3 requires parts of at least 5 MiB, and at most 10,000 of them.
 const PART_SIZE: u64 = 8 << 20;
+/// An uploaded part consists of blocks that the allocator reuses. It returns those of 1 MiB or more to the kernel at once.
+const BLOCK_SIZE: usize = 256 << 10;
 
 /// Why a file could not be fetched intact.
 pub(super) enum FetchError {
@@ -36,16 +38,21 @@ struct Parts<'a, R> {
 }
 
 impl<R: Read> Parts<'_, R> {
-    fn next(&mut self) -> Result<Vec<u8>, BackupError> {
+    fn next(&mut self) -> Result<PutPayload, BackupError> {
         let failed = |error| StorageError::io("read", Path::new(&self.file.path), error);
-        let mut part = vec![0; (self.file.size - self.read).min(PART_SIZE) as usize];
-        self.source.read_exact(&mut part).map_err(failed)?;
-        self.hash.update(&part);
-        self.read += part.len() as u64;
+        let end = self.file.size.min(self.read + PART_SIZE);
+        let (mut part, mut block) = (PutPayloadMut::new().with_block_size(BLOCK_SIZE), Vec::new());
+        while self.read < end {
+            block.resize(BLOCK_SIZE.min((end - self.read) as usize), 0);
+            self.source.read_exact(&mut block).map_err(failed)?;
+            self.hash.update(&block);
+            part.extend_from_slice(&block);
+            self.read += block.len() as u64;
+        }
         if self.read == self.file.size && hex(self.hash.clone().finish().as_ref()) != self.file.sha256 {
             return Err(failed(io::Error::other("its content does not match its checksum")).into());
         }
-        Ok(part)
+        Ok(part.freeze())
     }
 }
 
@@ -66,7 +73,7 @@ impl BackupTarget {
             read: 0,
         };
         if file.size <= PART_SIZE {
-            let put = self.block_on(self.store.put(&object, PutPayload::from(parts.next()?)));
+            let put = self.block_on(self.store.put(&object, parts.next()?));
             return put.map(drop).map_err(failed);
         }
         let in_flight = parts_in_flight(memory::limit());
@@ -77,7 +84,7 @@ impl BackupTarget {
                 while parts.read < file.size {
                     let part = parts.next()?;
                     upload.wait_for_capacity(in_flight).await.map_err(failed)?;
-                    upload.put(part.into());
+                    part.into_iter().for_each(|block| upload.put(block));
                     progress(parts.read);
                 }
                 upload.wait_for_capacity(0).await.map_err(failed)
