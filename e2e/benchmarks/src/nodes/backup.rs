@@ -4,6 +4,7 @@
 //! server, and a restore ends when that server has the data on disk and accepts requests. mongodump runs without
 //! `--oplog`, so unlike PliantDB's backup, its result is not a snapshot.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
@@ -16,15 +17,24 @@ use tokio::runtime::Runtime;
 
 use super::admin::Admin;
 use super::cluster::{Cluster, Mode};
-use super::foreground::{Measured, WARM_UP_AFTER_FILL, Workload, timed};
+use super::foreground::{Measured, Workload, timed};
 use super::mongodb::MongoDb;
+use super::rounds::wait_until_idle;
 
 const BENCH: &str = "backup";
 const MONGODB: &str = "mongodump and mongorestore";
 const SHARDS: usize = 4;
 /// How long the latency at rest is measured.
 const REST: Duration = Duration::from_secs(5);
-const WARM_UP: Duration = Duration::from_secs(1);
+const WARM_UP: Duration = Duration::from_secs(2);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Layout {
+    Standalone,
+    /// Three nodes in quorum mode, beside a replica set of three members.
+    Sharded,
+}
 
 pub struct Programs<'p> {
     pub node: &'p Path,
@@ -48,7 +58,12 @@ struct Round {
     restore_seconds: f64,
 }
 
-pub fn run(runtime: &Runtime, programs: &Programs<'_>, directory: &Path) -> Result<Vec<String>, Failure> {
+pub fn run(
+    runtime: &Runtime,
+    layout: Layout,
+    programs: &Programs<'_>,
+    directory: &Path,
+) -> Result<Vec<String>, Failure> {
     let setup = Setup {
         programs,
         workload: Workload {
@@ -59,28 +74,41 @@ pub fn run(runtime: &Runtime, programs: &Programs<'_>, directory: &Path) -> Resu
         rounds: env_number("BACKUP_ROUNDS", 3)?.max(1),
         scratch: &directory.join("scratch"),
     };
-    let mut lines = {
-        let node = NodeProcess::start(programs.node, &directory.join("standalone"), &[])?;
-        let mongodb = MongoDb::standalone(programs.mongod, &directory.join("mongodb"))?;
-        setup.compare("standalone", &node, &mongodb)?
-    };
+    let mongodb_data = directory.join("mongodb");
+    if layout == Layout::Standalone {
+        let node = NodeProcess::start(programs.node, &directory.join("node"), &[])?;
+        return setup.compare(
+            "standalone",
+            &[&node],
+            &MongoDb::standalone(programs.mongod, &mongodb_data)?,
+        );
+    }
     let cluster = Cluster::bootstrap(programs.node, &directory.join("cluster"), Mode::Quorum)?;
     for _ in 1..SHARDS {
         runtime.block_on(Admin::new(cluster.admin()?).split("default"))?;
     }
-    let (_, node) = cluster.nodes().next().ok_or("no node is running")?;
-    let mongodb = MongoDb::start(programs.mongod, &directory.join("replica-set"))?;
+    let mongodb = MongoDb::start(programs.mongod, &mongodb_data)?;
     setup.workload.client(&mongodb.url()).run("initiate", &[])?;
-    lines.extend(setup.compare("sharded", node, &mongodb)?);
-    Ok(lines)
+    let nodes: Vec<_> = cluster.nodes().map(|(_, node)| node).collect();
+    setup.compare("sharded", &nodes, &mongodb)
 }
 
 impl Setup<'_> {
-    fn compare(&self, name: &str, node: &NodeProcess, mongodb: &MongoDb) -> Result<Vec<String>, Failure> {
+    fn compare(&self, name: &str, nodes: &[&NodeProcess], mongodb: &MongoDb) -> Result<Vec<String>, Failure> {
+        let node = nodes.first().ok_or("no node is running")?;
         let (our_url, their_url) = (format!("http://{}", node.address), mongodb.url());
         self.workload.fill(&our_url)?;
         self.workload.fill(&their_url)?;
-        std::thread::sleep(WARM_UP_AFTER_FILL);
+        let servers: BTreeSet<_> = nodes
+            .iter()
+            .map(|node| node.pid())
+            .chain(mongodb.pids())
+            .collect();
+        wait_until_idle(&servers, IDLE_TIMEOUT)?;
+        // An overwrite reads the old document. With cold caches, that read would hide the effect of the backup.
+        for url in [&our_url, &their_url] {
+            self.workload.client(url).run("get-all", &[])?;
+        }
         let (backup, admin) = (self.scratch.join("backup"), format!("http://{}", node.admin));
         let mut pull = Command::new(self.programs.node);
         pull.args(["backup", "--pull", &admin, "--to"]).arg(&backup);
@@ -89,7 +117,9 @@ impl Setup<'_> {
             .arg(&backup);
         let mut rounds = Vec::new();
         for _ in 0..self.rounds {
+            wait_until_idle(&servers, IDLE_TIMEOUT)?;
             let ours = self.round(&our_url, &mut pull, || self.restore_pliantdb(&backup))?;
+            wait_until_idle(&servers, IDLE_TIMEOUT)?;
             let theirs = self.round(&their_url, &mut dump, || self.restore_mongodb(&backup))?;
             eprintln!("{name}: PliantDB {ours:?}, MongoDB {theirs:?}");
             rounds.push((ours, theirs));

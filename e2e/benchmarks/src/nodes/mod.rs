@@ -33,7 +33,7 @@ use crate::data_directory;
 
 const USAGE: &str = "usage: benchmarks nodes quorum PLIANT-NODE GO-PROGRAMS POSTGRES-PROGRAMS, \
      benchmarks nodes documents|scale-out PLIANT-NODE GO-PROGRAMS MONGOD, \
-     benchmarks nodes backup PLIANT-NODE GO-PROGRAMS MONGOD MONGO-TOOLS, \
+     benchmarks nodes backup|sharded-backup PLIANT-NODE GO-PROGRAMS MONGOD MONGO-TOOLS, \
      or benchmarks nodes one-leader|failover|switch|rebalance|shards|stalls PLIANT-NODE";
 
 pub fn run(arguments: &[&str]) -> Result<(), Failure> {
@@ -52,16 +52,19 @@ pub fn run(arguments: &[&str]) -> Result<(), Failure> {
         ("shards", [node]) => shards::run(&runtime, node, directory),
         ("stalls", [node]) => shards::stalls::run(&runtime, node, directory),
         ("scale-out", [node, go, mongod]) => shards::scale_out::run(&runtime, node, go, mongod, directory),
-        ("backup", &[node, go, mongod, mongo_tools]) => backup::run(
-            &runtime,
-            &backup::Programs {
+        ("backup" | "sharded-backup", &[node, go, mongod, mongo_tools]) => {
+            let layout = match *part {
+                "backup" => backup::Layout::Standalone,
+                _ => backup::Layout::Sharded,
+            };
+            let programs = backup::Programs {
                 node,
                 go,
                 mongod,
                 mongo_tools,
-            },
-            directory,
-        ),
+            };
+            backup::run(&runtime, layout, &programs, directory)
+        }
         _ => Err(USAGE.into()),
     }?;
     for line in lines {

@@ -23,7 +23,7 @@ const corpusBytes = 4 << 20
 // The number of documents in one write of bulk-fill.
 const batchSize = 64
 
-const operations = "fill, bulk-fill, insert, get or overwrite; for MongoDB also initiate, initiate-empty, shard or add-shard"
+const operations = "fill, bulk-fill, insert, get, get-all or overwrite; for MongoDB also initiate, initiate-empty, shard or add-shard"
 
 // A document's JSON has no ID, because PliantDB takes the ID from the URL.
 type document struct {
@@ -78,6 +78,17 @@ func run() error {
 	corpus := closedloop.Text(corpusBytes + *size)
 	generate := func(id string) document { return document{ID: id, Text: corpus[rand.N(corpusBytes):][:*size]} }
 	insert := func(id string) error { return target.insert(generate(id)) }
+	get := func(number int) error {
+		id := filledID(number)
+		found, err := target.get(id)
+		if err != nil {
+			return fmt.Errorf("get %s: %w", id, err)
+		}
+		if len(found.Text) != *size {
+			return fmt.Errorf("document %s has %d bytes of text: pass the -size that fill used", id, len(found.Text))
+		}
+		return nil
+	}
 	duration := time.Duration(*milliseconds) * time.Millisecond
 	switch *operation {
 	case "fill":
@@ -99,17 +110,9 @@ func run() error {
 		last.Store(time.Now().UnixNano())
 		return closedloop.Run(*clients, duration, func(int) error { return insert(fmt.Sprintf("%016x", last.Add(1))) })
 	case "get":
-		return closedloop.Run(*clients, duration, func(int) error {
-			id := filledID(rand.N(*documents))
-			found, err := target.get(id)
-			if err != nil {
-				return fmt.Errorf("get %s: %w", id, err)
-			}
-			if len(found.Text) != *size {
-				return fmt.Errorf("document %s has %d bytes of text: pass the -size that fill used", id, len(found.Text))
-			}
-			return nil
-		})
+		return closedloop.Run(*clients, duration, func(int) error { return get(rand.N(*documents)) })
+	case "get-all":
+		return closedloop.Fill(*clients, *documents, func(_, number int) error { return get(number) })
 	}
 	return fmt.Errorf("unknown operation %q: use %s", *operation, operations)
 }
