@@ -6,19 +6,23 @@ RUN apt-get update && apt-get install -y --no-install-recommends libclang-dev &&
 WORKDIR /src
 COPY . .
 
+# Cargo compares modification times, so the cached target directory could hide an older checkout's changes.
 FROM sources AS build-node
 RUN --mount=type=cache,target=/usr/local/cargo/registry,sharing=locked \
     --mount=type=cache,target=/src/target,sharing=locked \
+    find . -path ./target -prune -o -type f -exec touch {} + && \
     cargo build --release --locked -p pliantdb-server --features functions && cp target/release/pliant-node /
 
 FROM sources AS build-operator
 RUN --mount=type=cache,target=/usr/local/cargo/registry,sharing=locked \
     --mount=type=cache,target=/src/target,sharing=locked \
+    find . -path ./target -prune -o -type f -exec touch {} + && \
     cargo build --release --locked -p pliant-operator && cp target/release/pliant-operator /
 
 # It has libstdc++ for RocksDB, root certificates for object stores, and time zones for schedules.
 FROM gcr.io/distroless/cc-debian12 AS base
 LABEL org.opencontainers.image.source=https://github.com/pliantdb/pliantdb org.opencontainers.image.licenses=Apache-2.0
+COPY LICENSE /usr/share/doc/pliantdb/
 # Numeric, so that Kubernetes can verify runAsNonRoot.
 USER 65532:65532
 

@@ -31,7 +31,7 @@ jobs:
     container: &container
       image: rust:1.95-bookworm
       options: --privileged --init --cgroupns host
-      volumes: ["/mnt/pliantdb:/cache"]
+      volumes: ["/mnt/pliantdb:/cache", "/lib/modules:/lib/modules:ro"]
     steps:
       - &checkout
         uses: actions/checkout@v5
@@ -77,7 +77,7 @@ jobs:
           name: release
           path: target/dist
 
-  # Only this job gets credentials. It compiles nothing, so no dependency's build script can read them.
+  # Only the following jobs get credentials. They compile nothing, so no dependency's build script can read them.
   publish:
     needs: release
     runs-on: ubuntu-24.04
@@ -105,10 +105,21 @@ jobs:
         env:
           GH_TOKEN: ${{ github.token }}
         run: gh release create "$GITHUB_REF_NAME" --verify-tag --notes-file target/dist/RELEASE-NOTES.md target/dist/*
-      - name: Publish the crates
-        if: vars.PUBLISH_CRATES == 'true'
+
+  crates:
+    if: vars.PUBLISH_CRATES == 'true'
+    needs: publish
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - *checkout
+      - name: Publish the crates that an earlier attempt did not
         env:
           CARGO_REGISTRY_TOKEN: ${{ secrets.CARGO_REGISTRY_TOKEN }}
         run: |
           rustup toolchain install 1.95 --profile minimal
-          cargo +1.95 publish --workspace --locked --no-verify
+          packages=()
+          for name in $(cargo +1.95 metadata --no-deps --format-version 1 | jq -r '.packages[] | select(.publish == null).name'); do
+            cargo +1.95 info --quiet --registry crates-io "$name@${GITHUB_REF_NAME#v}" >/dev/null || packages+=("--package=$name")
+          done
+          ((${#packages[@]} == 0)) || cargo +1.95 publish --locked --no-verify "${packages[@]}"

@@ -6,7 +6,7 @@ ROOT=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd -P)
 
 # COMMAND:PACKAGE pairs for tools that a Debian 12 with git, Rust, Go and a C compiler may lack. libclang has no
 # command, so it is detected by its file.
-BUILD_TOOLS=(c++:g++ ccache:ccache /usr/lib/llvm-14/lib/libclang.so:libclang-dev curl:curl jq:jq)
+BUILD_TOOLS=(c++:g++ make:make ccache:ccache /usr/lib/llvm-14/lib/libclang.so:libclang-dev curl:curl jq:jq)
 
 # Clones share the target directory, one at a time (see target.sh). To work in two clones at once, give each its own
 # CARGO_TARGET_DIR.

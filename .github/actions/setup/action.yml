@@ -1,5 +1,5 @@
 name: Set up
-description: Installs Go and micromamba in the Rust container, and restores the slowest parts of the build cache.
+description: Installs Go, Node.js and micromamba in the Rust container, and restores the slowest parts of the build cache.
 runs:
   using: composite
   steps:
@@ -11,6 +11,10 @@ runs:
       with:
         go-version: "1.26"
         cache: false
+    - uses: actions/setup-node@v5
+      with:
+        node-version: 22
+        package-manager-cache: false
     - uses: mamba-org/setup-micromamba@v2
       with:
         micromamba-binary-path: /usr/local/bin/micromamba
@@ -24,4 +28,6 @@ runs:
           /cache/testbed
           /cache/tools
         key: ${{ github.job }}-${{ hashFiles('Cargo.lock', 'e2e/lib/toolchain.sh', 'e2e/testbed/**/go.sum') }}
-        restore-keys: ${{ github.job }}-
+        restore-keys: |
+          ${{ github.job }}-
+          gate-
