@@ -62,7 +62,7 @@ fn servers_share_accounts_sessions_and_invalidations() {
 
     let metrics = storage.admin_get("/metrics", &[]).body;
     assert!(
-        metrics.contains(r#"door="websocket",operation="internal""#),
+        metrics.contains(r#"door="WebSocket",operation="internal""#),
         "{metrics}"
     );
 
