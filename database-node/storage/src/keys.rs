@@ -414,6 +414,23 @@ pub(crate) fn is_transaction_record(key: &[u8]) -> bool {
         .is_some_and(|space| [Space::Intents as u8, Space::Decisions as u8].contains(space))
 }
 
+/// The ranges of a database's node-local data and of its records of transactions across shards.
+pub(crate) fn absent_from_backups(database: DatabaseEntry) -> impl Iterator<Item = KeyRange> {
+    let in_slots = database.slots.slots().flat_map(move |slot| {
+        [Space::Partials, Space::Stale, Space::Intents, Space::Decisions]
+            .map(|kind| KeyRange::prefixed(&space(database.id, slot, kind, 0)))
+    });
+    let local_slots = KeyRange {
+        start: [
+            &database.id.get().to_be_bytes()[..],
+            &database.slots.get().to_be_bytes(),
+        ]
+        .concat(),
+        ..database_range(database.id)
+    };
+    in_slots.chain([local_slots, lazy_views(database.id)])
+}
+
 /// The range of a slot's outcomes whose request ids are older than `millis` since the Unix epoch.
 pub(crate) fn requests_before(database: DatabaseId, slot: Slot, millis: u64) -> KeyRange {
     dated_before(database, slot, Space::Requests, millis)

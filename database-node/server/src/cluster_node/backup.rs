@@ -18,6 +18,7 @@ use pliantdb_storage::{DatabaseEntry, StorageError};
 use tokio::task::spawn_blocking;
 
 use super::ClusterNode;
+use super::backup_shards::LocalShards;
 use super::backup_source::{CHUNK_BYTES, IDLE_TIMEOUT};
 use crate::backup_place::backup_error;
 use crate::router::rpc::{self, Rpc};
@@ -37,8 +38,9 @@ impl ClusterNode {
             .replica(&self.router.groups.get(META))
             .catch_up()
             .await?;
-        let inventory = inventory(self.catalog()?.as_ref());
-        let mut read_indexes = BTreeMap::new();
+        let catalog = self.catalog()?;
+        let inventory = inventory(&catalog);
+        let (mut read_indexes, mut sharded) = (BTreeMap::new(), Vec::new());
         for (id, name, _) in &inventory.databases {
             let group = self.router.groups.get(*id);
             // The shards of a database must be from one point in time, which a checkpoint is not.
@@ -51,6 +53,9 @@ impl ClusterNode {
                     })
             };
             if !is_local() {
+                if let Some(map) = catalog.map_of(*id).filter(|map| map.forced.is_some()) {
+                    sharded.extend(self.local_shards(map).await);
+                }
                 continue;
             }
             match self.router.replica(&group).catch_up().await {
@@ -61,7 +66,8 @@ impl ClusterNode {
             }
         }
         let cluster = Arc::clone(self);
-        let consumed = spawn_blocking(move || cluster.prepare_backup(inventory, &read_indexes, consume));
+        let consumed =
+            spawn_blocking(move || cluster.prepare_backup(inventory, &read_indexes, sharded, consume));
         consumed.await.map_err(|_| Error::Closed)?
     }
 
@@ -70,19 +76,22 @@ impl ClusterNode {
         self: &Arc<Self>,
         mut inventory: Inventory,
         read_indexes: &BTreeMap<GroupId, u64>,
+        sharded: Vec<LocalShards>,
         consume: impl FnOnce(&PreparedBackup<'_>) -> Result<T, Error>,
     ) -> Result<T, Error> {
         let source = self.member().copy_source().ok_or(Error::Closed)?;
+        let (backup, joined) = self.begin_backup(&source, sharded)?;
         let mut importer = Importer {
             cluster: self,
-            backup: NodeBackup::begin(&source).map_err(backup_error)?,
+            backup,
             failed_nodes: BTreeSet::new(),
         };
         let mut deleted = BTreeSet::new();
         for (group, name, entry) in &inventory.databases {
             // The replica may have been removed or replaced since it caught up.
             let indexes = importer.backup.position(*group)?.zip(read_indexes.get(group));
-            let is_fresh = indexes.is_some_and(|(position, read_index)| position.index >= *read_index);
+            let is_fresh = joined.contains(group)
+                || indexes.is_some_and(|(position, read_index)| position.index >= *read_index);
             if !is_fresh && importer.import(*group, name, *entry)? == Imported::Deleted {
                 deleted.insert(*group);
             }

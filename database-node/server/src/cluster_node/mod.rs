@@ -10,6 +10,7 @@
 //! - `shard_leaders`: the shard map for clients; `queue`: the route to the task queue's broker
 
 mod backup;
+mod backup_shards;
 mod backup_source;
 mod maintenance;
 mod metadata;

@@ -1,14 +1,14 @@
 //! Converts a copy of a node's databases into a standalone storage: the reverse of [`super::conversion`].
 //!
-//! The copy starts as a checkpoint of the node's state. Databases that the node lacks are imported from snapshots of other
-//! replicas. Then one batch replaces the records of the groups with those of a storage.
+//! The copy starts as a checkpoint of the node's state. The shards of each database are joined, and databases that the node
+//! lacks are imported from snapshots of other replicas. Then one batch replaces the records of the groups with those of a storage.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use pliantdb_core::access::Accounts;
-use pliantdb_core::{DatabaseName, GroupId, Order};
+use pliantdb_core::{DatabaseName, GroupId, Order, Timestamp};
 
 use super::{Locked, with_encryption};
 use crate::accounts;
@@ -21,6 +21,7 @@ use crate::group::{self, Chunk, ChunkReader, GroupSnapshot, Position, Shard};
 use crate::keys;
 use crate::memory::MemoryPlan;
 use crate::records::{self, Applied};
+use crate::shard::RedoLog;
 use crate::storage::StateStore;
 use crate::store::{Batch, Cursor, Durability, KeyRange, OrderedStore, RocksStore, Snapshot, StoreError};
 
@@ -75,6 +76,8 @@ impl<E> From<StoreError> for ImportError<E> {
     }
 }
 
+type Head = (Shard, DatabaseMetadata, Position);
+
 /// A writable checkpoint of a node's state.
 pub(crate) struct StateCopy {
     store: StateStore,
@@ -110,23 +113,47 @@ impl StateCopy {
             return Ok(());
         };
         self.remove(*first, database.id)?;
-        let (mut whole, mut metadata, mut position) = self.ingest(*first, database, &mut fetch)?;
+        let mut whole = self.ingest(*first, database, &mut fetch)?;
         for group in others {
-            let (shard, its_metadata, its_position) = self.ingest(*group, database, &mut fetch)?;
-            if shard.first_slot != whole.end_slot || its_metadata.views != metadata.views {
-                let reason = "it does not continue the previous shard".to_owned();
-                return Err(StorageError::InvalidChunk {
-                    group: *group,
-                    reason,
-                }
-                .into());
-            }
-            whole.end_slot = shard.end_slot;
-            metadata.changes_from = metadata.changes_from.max(its_metadata.changes_from);
-            position.timestamp = position.timestamp.max(its_position.timestamp);
+            let next = self.ingest(*group, database, &mut fetch)?;
+            whole = concatenate(whole, &next).ok_or_else(|| StorageError::InvalidChunk {
+                group: *group,
+                reason: "it does not continue the previous shard".to_owned(),
+            })?;
         }
-        let mut batch = Batch::default();
-        group::put_head(*first, &whole, &metadata, &position, &mut batch)?;
+        Ok(self.put_head(*first, &whole, Batch::default())?)
+    }
+
+    /// Brings the copy's shards of a database to the timestamp `at`, and makes them one replica of the first group. Returns
+    /// `false` if that is impossible. The database must then be imported.
+    pub(crate) fn join(&mut self, logs: &[RedoLog], at: Timestamp) -> Result<bool, StorageError> {
+        let mut joined: Option<(GroupId, Head)> = None;
+        for log in logs {
+            let Some(writes) = log.until(at) else {
+                return Ok(false);
+            };
+            self.store.write(&writes, Durability::Buffered)?;
+            let head = group::head_at(&self.store.snapshot(), log.group())?;
+            joined = head.and_then(|head| match joined {
+                Some((first, whole)) => Some((first, concatenate(whole, &head)?)),
+                None => Some((log.group(), head)),
+            });
+            if joined.is_none() {
+                return Ok(false);
+            }
+        }
+        let Some((first, mut whole)) = joined.filter(|(_, (shard, ..))| shard.is_whole()) else {
+            return Ok(false);
+        };
+        whole.2.timestamp = whole.2.timestamp.max(at);
+        let cleanup = self.deletions(keys::absent_from_backups(whole.0.entry))?;
+        self.put_head(first, &whole, cleanup)?;
+        Ok(true)
+    }
+
+    fn put_head(&self, group: GroupId, head: &Head, mut batch: Batch) -> Result<(), StorageError> {
+        let (shard, metadata, position) = head;
+        group::put_head(group, shard, metadata, position, &mut batch)?;
         self.store.write(&batch, Durability::Buffered)?;
         Ok(())
     }
@@ -136,7 +163,7 @@ impl StateCopy {
         group: GroupId,
         database: DatabaseEntry,
         fetch: &mut impl FnMut(GroupId, &[u8]) -> Result<Chunk, E>,
-    ) -> Result<(Shard, DatabaseMetadata, Position), ImportError<E>> {
+    ) -> Result<Head, ImportError<E>> {
         let scratch = self.path.join("import");
         fs::create_dir(&scratch).map_err(|error| StorageError::io("create", &scratch, error))?;
         let mut reader = ChunkReader::new(group, database);
@@ -154,22 +181,28 @@ impl StateCopy {
 
     /// Removes an outdated or half-installed replica.
     fn remove(&self, group: GroupId, database: DatabaseId) -> Result<(), StoreError> {
-        let mut batch = Batch::default();
-        let snapshot = self.store.snapshot();
-        for range in [
+        // The copy is never compacted, so the backup would contain these files too. No key equals the end of the range.
+        self.store.inner().drop_files(&keys::database_range(database))?;
+        let batch = self.deletions([
             KeyRange::prefixed(&keys::group(group)),
             keys::database_range(database),
             keys::lazy_views(database),
-        ] {
-            // A needless range deletion would force the ingested files into level 0.
-            if snapshot.scan(range.clone(), Order::Ascending)?.entry().is_some() {
-                batch.delete_range(range);
-            }
-        }
+        ])?;
         if !batch.is_empty() {
             self.store.write(&batch, Durability::Buffered)?;
         }
         Ok(())
+    }
+
+    /// Deletes the ranges that are not empty. A needless range deletion would force ingested files into level 0.
+    fn deletions(&self, ranges: impl IntoIterator<Item = KeyRange>) -> Result<Batch, StoreError> {
+        let (snapshot, mut batch) = (self.store.snapshot(), Batch::default());
+        for range in ranges {
+            if snapshot.scan(range.clone(), Order::Ascending)?.entry().is_some() {
+                batch.delete_range(range);
+            }
+        }
+        Ok(batch)
     }
 
     /// Converts the copy into the state of a standalone storage in `to`, which must not exist.
@@ -184,6 +217,18 @@ impl StateCopy {
         drop(store);
         fs::remove_dir_all(&path).map_err(|error| StorageError::io("remove", &path, error).into())
     }
+}
+
+/// Appends the slots of `next`. Returns `None` if they do not follow, or if the views differ.
+fn concatenate((mut shard, mut metadata, mut position): Head, next: &Head) -> Option<Head> {
+    let (next_shard, next_metadata, next_position) = next;
+    if next_shard.first_slot != shard.end_slot || next_metadata.views != metadata.views {
+        return None;
+    }
+    shard.end_slot = next_shard.end_slot;
+    metadata.changes_from = metadata.changes_from.max(next_metadata.changes_from);
+    position.timestamp = position.timestamp.max(next_position.timestamp);
+    Some((shard, metadata, position))
 }
 
 /// Builds the batch that converts a node's state into a standalone storage's.

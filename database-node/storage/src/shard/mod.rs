@@ -15,6 +15,7 @@
 //! - `plan`, `votes`: the coordinator's decisions
 //! - `locks`, `monitor`: what readers know about a replica's transactions
 //! - `snapshot`, `merge`: reads across shards
+//! - `redo`: brings the shards in a backup's checkpoint to one timestamp
 //! - `replica`, `routed`: the links between a [`crate::Database`] and the node's router
 
 mod locks;
@@ -22,6 +23,7 @@ mod merge;
 mod monitor;
 mod operation;
 mod plan;
+mod redo;
 mod replica;
 mod routed;
 pub mod seeded_bugs;
@@ -41,6 +43,7 @@ pub use plan::{
     DocumentKey, Plan, StoredKeys, changes_schema, first_slot, needs_coordination, operation_slot,
     unique_lookups,
 };
+pub use redo::RedoLog;
 pub use replica::ShardReplica;
 pub use routed::{RoutedSnapshot, ShardRouter};
 pub(crate) use routed::{get_all, storage_error};

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 
 use super::Locks;
 use super::seeded_bugs::{SeededBug, has};
-use crate::store::{Batch, Overlay};
+use crate::store::{Batch, Change};
 
 /// A snapshot that is not sealed within this many bytes of writes must be taken again.
 const MAX_RECORDED_BYTES: usize = 256 << 20;
@@ -53,13 +53,13 @@ pub(super) struct Recording {
 impl Recording {
     /// The changes of the writes that committed at or before `at`. Leaving out the others is safe: a write that is applied
     /// after one with a later timestamp is a resolved intent, and no write in between could touch its keys.
-    pub(super) fn overlay(&self, at: Timestamp) -> Option<Overlay> {
-        let changes = self.batches.iter().flat_map(|recorded| {
+    pub(super) fn changes(&self, at: Timestamp) -> Option<impl Iterator<Item = Change<'_>>> {
+        let changes = self.batches.iter().flat_map(move |recorded| {
             let (batch, writes) = recorded.as_ref();
             let writes = writes.iter().filter(move |(timestamp, _)| *timestamp <= at);
             writes.flat_map(|(_, range)| range.clone().filter_map(|number| batch.change(number)))
         });
-        (!self.is_unusable).then(|| Overlay::from_changes(changes))
+        (!self.is_unusable).then_some(changes)
     }
 }
 

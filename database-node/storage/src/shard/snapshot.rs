@@ -157,7 +157,7 @@ impl<S: OrderedStore> ShardSnapshot<S> {
             && at <= self.monitor.status().resolved()
             && let Some(overlay) = recording
                 .take()
-                .and_then(|recording| recording.lock().overlay(at))
+                .and_then(|recording| recording.lock().changes(at).map(Overlay::from_changes))
         {
             self.sealed.get_or_init(|| (at, overlay));
         }

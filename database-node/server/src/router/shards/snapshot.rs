@@ -9,7 +9,7 @@ use pliantdb_cluster::meta::ShardMap;
 use pliantdb_cluster::node::Freshness;
 use pliantdb_cluster::routing::Failure;
 use pliantdb_core::{CollectionName, Consistency, DocumentId, Error, GroupId, Query, Timestamp};
-use pliantdb_storage::shard::{Bounds, ShardOperation, ShardRead, ShardResponse, ShardSnapshot};
+use pliantdb_storage::shard::{Bounds, Monitor, ShardOperation, ShardRead, ShardResponse, ShardSnapshot};
 use pliantdb_storage::{AsyncDatabase, StateStore};
 use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
@@ -55,20 +55,10 @@ impl OpenSnapshot {
         at: Timestamp,
         read: Option<ShardRead>,
     ) -> Result<Option<ShardResponse>, Failure> {
-        let monitor = self.snapshot.monitor();
         if !self.snapshot.is_sealed() {
-            if monitor.status().applied < at {
-                let (advanced, _) = router
-                    .propose_to(self.group, ShardOperation::Advance { to: at })
-                    .await?;
-                // A follower applies entries promptly only if a read waits for them.
-                router
-                    .replica(&router.groups.get(self.group))
-                    .wait_for(Freshness::AtLeast(advanced))
-                    .await?
-                    .map_err(|refusal| Failure::Retryable(refusal.to_string()))?;
-            }
-            wait_for_status(monitor, |status| status.resolved() >= at).await?;
+            router
+                .resolve_until(self.group, self.snapshot.monitor(), at)
+                .await?;
         }
         let reading = spawn_blocking(move || {
             if !self.snapshot.seal(at) {
@@ -85,6 +75,26 @@ impl OpenSnapshot {
             }
         });
         reading.await.map_err(|_| Error::Closed)?
+    }
+}
+
+impl Router {
+    /// Waits until the local replica has every write that commits at or before `at`.
+    pub(crate) async fn resolve_until(
+        self: &Arc<Self>,
+        group: GroupId,
+        monitor: &Monitor,
+        at: Timestamp,
+    ) -> Result<(), Failure> {
+        if monitor.status().applied < at {
+            let (advanced, _) = self.propose_to(group, ShardOperation::Advance { to: at }).await?;
+            // A follower applies entries promptly only if a read waits for them.
+            self.replica(&self.groups.get(group))
+                .wait_for(Freshness::AtLeast(advanced))
+                .await?
+                .map_err(|refusal| Failure::Retryable(refusal.to_string()))?;
+        }
+        wait_for_status(monitor, |status| status.resolved() >= at).await
     }
 }
 

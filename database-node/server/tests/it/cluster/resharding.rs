@@ -522,3 +522,33 @@ async fn planner_splits_spreads_and_merges_under_load() {
     cluster.set_minimum(2).await;
     load.finish(&cluster.bank(4).await).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_with_all_shards_uploads_only_new_files() {
+    const BYTES: u64 = 256 << 10;
+    let cluster = Cluster::start().await;
+    cluster.split(8, 2).await;
+    let bank = cluster.bank(0).await;
+    for key in 0..BYTES / 4096 {
+        let noise: Vec<u64> = (0..512).map(|_| rand::random()).collect();
+        bank.key_value("noise")
+            .set(&key.to_string(), &noise)
+            .await
+            .unwrap();
+    }
+    // A backup flushes a file, and every fourth file starts a compaction that replaces them.
+    let mut sizes = Vec::new();
+    for round in 0..4 {
+        assert_eq!(cluster.backed_up_total(&format!("round-{round}")).await, TOTAL);
+        let files = std::fs::read_dir(cluster.root.path().join("backups/files")).unwrap();
+        sizes.push(
+            files
+                .map(|file| file.unwrap().metadata().unwrap().len())
+                .sum::<u64>(),
+        );
+    }
+    assert!(
+        sizes[0] > BYTES && sizes.windows(2).any(|pair| pair[1] - pair[0] < BYTES),
+        "{sizes:?}"
+    );
+}

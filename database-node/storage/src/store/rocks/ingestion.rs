@@ -6,9 +6,17 @@ use rocksdb::{IngestExternalFileOptions, SstFileWriter};
 
 use super::options::options;
 use super::{RocksStore, store_error};
-use crate::store::{Batch, Change, StoreError};
+use crate::store::{Batch, Change, KeyRange, StoreError};
 
 impl RocksStore {
+    /// Removes the table files that have only keys of `range`. That may uncover older values, so the range must be deleted next.
+    pub(crate) fn drop_files(&self, range: &KeyRange) -> Result<(), StoreError> {
+        let Some(end) = &range.end else { return Ok(()) };
+        self.db
+            .delete_file_in_range(&range.start, end)
+            .map_err(store_error)
+    }
+
     /// Adds the puts of all batches atomically. Their keys must ascend across batches. Memory use does not depend on the
     /// total size.
     ///

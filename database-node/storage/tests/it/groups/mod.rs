@@ -1,6 +1,7 @@
 //! The shards of consensus groups.
 
 mod backup;
+mod backup_shards;
 mod database;
 mod interrupted;
 mod log;
