@@ -7,7 +7,7 @@ use kube::{Api, Client, Resource};
 use tokio::sync::{OnceCell, Semaphore};
 
 use super::apply_cache::ApplyCache;
-use super::events::Recorders;
+use super::event_recorder::EventRecorder;
 use super::failures::Failures;
 use super::intervals;
 use super::poller::StatusPoller;
@@ -22,7 +22,7 @@ pub struct Context {
     pub client: Client,
     pub settings: Settings,
     pub metrics: Arc<Metrics>,
-    pub recorders: Recorders,
+    pub recorder: EventRecorder,
     pub apply_cache: ApplyCache,
     /// The backoff of clusters whose reconciliation failed.
     pub failures: Failures,
@@ -46,7 +46,7 @@ impl Context {
             client,
             settings,
             metrics,
-            recorders: Recorders::default(),
+            recorder: EventRecorder::default(),
             apply_cache: ApplyCache::default(),
             failures: Failures::new(intervals::MAX_BACKOFF),
             auxiliary_failures: Failures::new(intervals::MAX_AUXILIARY_BACKOFF),

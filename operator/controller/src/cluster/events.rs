@@ -1,42 +1,13 @@
 //! Kubernetes Events for condition changes and for the operator's actions.
 
-use std::collections::HashMap;
-use std::time::{Duration, Instant};
-
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
-use kube::Resource;
-use kube::runtime::events::{Event, EventType, Recorder, Reporter};
+use kube::runtime::events::{Event, EventType};
 use pliant_crds::{ConditionType, PliantCluster, PliantClusterStatus};
-use pliantdb_core::sync::Mutex;
 
 use super::context::Context;
-use super::names;
 
 /// The API server's limit for an event's note, in bytes.
 const MAX_NOTE_LENGTH: usize = 1_000;
-/// How long a [`Recorder`] continues an event series.
-const SERIES_LIFETIME: Duration = Duration::from_secs(360);
-
-/// One recorder per recent message, with its last use. A recorder merges a cluster's events that have the same reason
-/// into a series that keeps the first message, so events with different messages must not share one.
-#[derive(Default)]
-pub struct Recorders(Mutex<HashMap<Option<String>, (Recorder, Instant)>>);
-
-impl Recorders {
-    fn for_event(&self, context: &Context, event: &Event) -> Recorder {
-        let (mut recorders, now) = (self.0.lock(), Instant::now());
-        recorders.retain(|_, (_, last_used)| now.duration_since(*last_used) < SERIES_LIFETIME);
-        let (recorder, last_used) = recorders.entry(event.note.clone()).or_insert_with(|| {
-            let reporter = Reporter {
-                controller: names::FIELD_MANAGER.into(),
-                instance: Some(context.settings.identity.clone()),
-            };
-            (Recorder::new(context.client.clone(), reporter), now)
-        });
-        *last_used = now;
-        recorder.clone()
-    }
-}
 
 /// Publishes the changes between two statuses.
 pub async fn publish_changes(
@@ -74,9 +45,8 @@ pub async fn publish_rebalance(
 }
 
 async fn publish(context: &Context, cluster: &PliantCluster, event: Event) {
-    let recorder = context.recorders.for_event(context, &event);
     // Events are best effort, since the status is the source of truth. A failure is only logged.
-    if let Err(error) = recorder.publish(&event, &cluster.object_ref(&())).await {
+    if let Err(error) = context.recorder.publish(context, cluster, &event).await {
         tracing::warn!(reason = event.reason, %error, "Cannot publish an Event");
     }
 }

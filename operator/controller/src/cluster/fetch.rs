@@ -108,11 +108,12 @@ impl Observed {
 /// Reads the cluster's objects from the API server.
 pub async fn fetch(context: &Context, cluster: &PliantCluster) -> Result<Observed, Error> {
     let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
-    let (own, all) = (
-        ListParams::default().labels(&names::cluster_selector(&name)),
-        ListParams::default(),
+    let (own_selector, candidates) = (
+        [names::cluster_selector(&name)],
+        names::candidate_selectors(&name),
     );
-    // A restored PVC may have no labels and is recognized only by name. All PVCs are therefore listed before bootstrap,
+    let own = ListParams::default().labels(&own_selector[0]);
+    // A restored PVC may have no labels and is recognized only by name. Such PVCs are therefore listed before bootstrap,
     // which must not ignore existing data, and whenever a pod seems to have no PVC.
     let is_bootstrapped = cluster
         .status
@@ -126,7 +127,11 @@ pub async fn fetch(context: &Context, cluster: &PliantCluster) -> Result<Observe
             context,
             &namespace,
             &name,
-            if is_bootstrapped { &own } else { &all }
+            if is_bootstrapped {
+                &own_selector[..]
+            } else {
+                &candidates
+            }
         ),
     )?;
     let (config_maps, services, accounts, budgets) = tokio::try_join!(
@@ -136,7 +141,7 @@ pub async fn fetch(context: &Context, cluster: &PliantCluster) -> Result<Observe
         list_metadata::<PodDisruptionBudget>(context, &namespace, &own)
     )?;
     if is_bootstrapped && !pods.iter().all(|pod| has_pvc(pod, &pvcs)) {
-        pvcs = list_pvcs(context, &namespace, &name, &all).await?;
+        pvcs = list_pvcs(context, &namespace, &name, &candidates).await?;
     }
 
     let mut sets: BTreeMap<String, NodeSet> = desired_sets(cluster)
@@ -216,15 +221,19 @@ async fn list_pvcs(
     context: &Context,
     namespace: &str,
     cluster: &str,
-    params: &ListParams,
+    selectors: &[String],
 ) -> Result<Vec<PersistentVolumeClaim>, Error> {
     let prefix = names::pvc(&format!("{cluster}-"));
-    let mut pvcs: Vec<PersistentVolumeClaim> = list(context, namespace, params).await?;
-    pvcs.retain(|pvc| {
-        pvc.name_any().starts_with(&prefix) && names::foreign_label(pvc.labels(), cluster).is_none()
-    });
-    pvcs.shrink_to_fit();
-    Ok(pvcs)
+    let mut pvcs = BTreeMap::new();
+    for selector in selectors {
+        let params = ListParams::default().labels(selector);
+        for pvc in list::<PersistentVolumeClaim>(context, namespace, &params).await? {
+            if pvc.name_any().starts_with(&prefix) && names::foreign_label(pvc.labels(), cluster).is_none() {
+                pvcs.insert(pvc.name_any(), pvc);
+            }
+        }
+    }
+    Ok(pvcs.into_values().collect())
 }
 
 async fn list_metadata<K>(

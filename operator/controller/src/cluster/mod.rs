@@ -17,6 +17,7 @@ mod databases;
 mod diagnosis;
 mod dry_run;
 mod error;
+mod event_recorder;
 mod events;
 mod eviction;
 mod failures;

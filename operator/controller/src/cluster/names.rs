@@ -43,6 +43,16 @@ pub fn cluster_selector(cluster: &str) -> String {
     format!("{MANAGED_BY_LABEL}={FIELD_MANAGER},{INSTANCE_LABEL}={cluster}")
 }
 
+/// Together, these select every object that the operator has not labelled for another cluster. The cluster's own come last,
+/// so that an object that is labelled between two lists is still found.
+pub fn candidate_selectors(cluster: &str) -> [String; 3] {
+    [
+        format!("{MANAGED_BY_LABEL}!={FIELD_MANAGER}"),
+        format!("{MANAGED_BY_LABEL}={FIELD_MANAGER},!{INSTANCE_LABEL}"),
+        cluster_selector(cluster),
+    ]
+}
+
 /// Whether [`cluster_selector`] matches these labels. The instance label alone could belong to any application.
 pub fn is_of_cluster(labels: &BTreeMap<String, String>, cluster: &str) -> bool {
     let label = |key| labels.get(key).map(String::as_str);

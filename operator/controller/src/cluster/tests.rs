@@ -141,6 +141,30 @@ async fn unlabelled_pvc_is_found() {
 }
 
 #[tokio::test]
+async fn bootstrap_finds_partly_labelled_pvcs_without_listing_those_of_other_clusters() {
+    let cluster = cluster(false);
+    let api = api(&cluster);
+    let mut no_instance = names::labels("shop");
+    no_instance.remove(names::INSTANCE_LABEL);
+    let other_manager = json!({"app.kubernetes.io/managed-by": "Helm", names::INSTANCE_LABEL: "restore"});
+    for (name, labels) in [
+        ("data-shop-0", json!(names::labels("shop"))),
+        ("data-shop-1", json!(no_instance)),
+        ("data-shop-2", other_manager),
+        ("data-else-0", json!(names::labels("else"))),
+    ] {
+        let mut pvc = json!({"metadata": {"name": name, "labels": labels}});
+        if name == "data-else-0" {
+            // A response that includes it cannot be parsed.
+            pvc["spec"] = json!(0);
+        }
+        put(&api, &format!("{CORE}/persistentvolumeclaims/{name}"), pvc);
+    }
+    let observed = fetch(&samples::context(&api), &cluster).await.expect("fetched");
+    assert_eq!(observed.pvcs().count(), 3);
+}
+
+#[tokio::test]
 async fn no_reconcile_starts_during_shutdown() {
     let cluster = cluster(true);
     let api = api(&cluster);

@@ -143,13 +143,21 @@ impl Objects {
             .split('&')
             .find_map(|part| part.strip_prefix("labelSelector="));
         let selector = percent_decode_str(selector.unwrap_or_default()).decode_utf8_lossy();
-        let labels: Vec<_> = selector
-            .split(',')
-            .filter_map(|label| label.split_once('='))
-            .collect();
         let is_selected = |object: &Value| {
             let found = &object["metadata"]["labels"];
-            labels.iter().all(|(key, value)| found[key] == *value)
+            let mut terms = selector.split(',').filter(|term| !term.is_empty());
+            terms.all(|term| {
+                match (
+                    term.split_once("!="),
+                    term.split_once('='),
+                    term.strip_prefix('!'),
+                ) {
+                    (Some((key, value)), ..) => found[key] != *value,
+                    (_, Some((key, value)), _) => found[key] == *value,
+                    (.., Some(key)) => found[key].is_null(),
+                    _ => !found[term].is_null(),
+                }
+            })
         };
         let is_in_collection =
             |found: &str| found.strip_prefix(path).is_some_and(|name| name.starts_with('/'));
