@@ -3,6 +3,9 @@
 //! Both write to an empty local directory, and a backup ends when its files are synced. Both restore to one standalone
 //! server, and a restore ends when that server has the data on disk and accepts requests. mongodump runs without
 //! `--oplog`, so unlike PliantDB's backup, its result is not a snapshot.
+//!
+//! The directory is on the servers' disk, where the backup's writes delay those of the log. A second backup goes to tmpfs,
+//! which stands for another volume or an object store.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -24,8 +27,9 @@ use super::rounds::wait_until_idle;
 const BENCH: &str = "backup";
 const MONGODB: &str = "mongodump and mongorestore";
 const SHARDS: usize = 4;
-/// How long the latency at rest is measured.
-const REST: Duration = Duration::from_secs(5);
+/// How long the latency at rest is measured. It is long enough that a single slow fsync does not decide the p99.
+const REST: Duration = Duration::from_secs(15);
+const TMPFS: &str = "/dev/shm";
 const WARM_UP: Duration = Duration::from_secs(2);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -54,6 +58,7 @@ struct Setup<'s> {
 #[derive(Debug)]
 struct Round {
     backup: Measured<()>,
+    backup_to_tmpfs: Measured<()>,
     p99_ms_at_rest: f64,
     restore_seconds: f64,
 }
@@ -109,18 +114,24 @@ impl Setup<'_> {
         for url in [&our_url, &their_url] {
             self.workload.client(url).run("get-all", &[])?;
         }
-        let (backup, admin) = (self.scratch.join("backup"), format!("http://{}", node.admin));
-        let mut pull = Command::new(self.programs.node);
-        pull.args(["backup", "--pull", &admin, "--to"]).arg(&backup);
-        let mut dump = Command::new(self.programs.mongo_tools.join("mongodump"));
-        dump.args(["--uri", &their_url, "--db", "bench", "--out"])
-            .arg(&backup);
+        let admin = format!("http://{}", node.admin);
+        let pull = |to: &Path| {
+            run_and_sync(
+                Command::new(self.programs.node)
+                    .args(["backup", "--pull", &admin, "--to"])
+                    .arg(to),
+            )
+        };
+        let dump = |to: &Path| {
+            let mut dump = Command::new(self.programs.mongo_tools.join("mongodump"));
+            run_and_sync(dump.args(["--uri", &their_url, "--db", "bench", "--out"]).arg(to))
+        };
         let mut rounds = Vec::new();
         for _ in 0..self.rounds {
             wait_until_idle(&servers, IDLE_TIMEOUT)?;
-            let ours = self.round(&our_url, &mut pull, || self.restore_pliantdb(&backup))?;
+            let ours = self.round(&our_url, pull, Self::restore_pliantdb)?;
             wait_until_idle(&servers, IDLE_TIMEOUT)?;
-            let theirs = self.round(&their_url, &mut dump, || self.restore_mongodb(&backup))?;
+            let theirs = self.round(&their_url, dump, Self::restore_mongodb)?;
             eprintln!("{name}: PliantDB {ours:?}, MongoDB {theirs:?}");
             rounds.push((ours, theirs));
         }
@@ -130,17 +141,21 @@ impl Setup<'_> {
     fn round(
         &self,
         url: &str,
-        backup: &mut Command,
-        restore: impl FnOnce() -> Result<f64, Failure>,
+        back_up: impl Fn(&Path) -> Result<(), Failure>,
+        restore: fn(&Self, &Path) -> Result<f64, Failure>,
     ) -> Result<Round, Failure> {
+        let (on_disk, in_memory) = (self.scratch.join("backup"), tempfile::tempdir_in(TMPFS)?);
         let at_rest = self.workload.measure(url, WARM_UP, || {
             std::thread::sleep(REST);
             Ok(())
         })?;
         let round = Round {
             p99_ms_at_rest: at_rest.p99_ms,
-            backup: self.workload.measure(url, WARM_UP, || run_and_sync(backup))?,
-            restore_seconds: restore()?,
+            backup_to_tmpfs: self
+                .workload
+                .measure(url, WARM_UP, || back_up(in_memory.path()))?,
+            backup: self.workload.measure(url, WARM_UP, || back_up(&on_disk))?,
+            restore_seconds: restore(self, &on_disk)?,
         };
         std::fs::remove_dir_all(self.scratch)?;
         Ok(round)
@@ -200,25 +215,38 @@ fn lines(name: &str, rounds: &[(Round, Round)]) -> Vec<String> {
             .collect();
         cost_line(BENCH, &format!("{name}.{metric}"), MONGODB, &pairs, goal)
     };
-    let growth = |round: &Round| round.backup.p99_ms / round.p99_ms_at_rest;
-    let (ours, theirs): (Vec<_>, Vec<_>) = rounds
-        .iter()
-        .map(|(ours, theirs)| (growth(ours), growth(theirs)))
-        .unzip();
+    let growth = |metric: &str, p99_ms: fn(&Round) -> f64| {
+        let growth = |round: &Round| p99_ms(round) / round.p99_ms_at_rest;
+        let (ours, theirs): (Vec<_>, Vec<_>) = rounds
+            .iter()
+            .map(|(ours, theirs)| (growth(ours), growth(theirs)))
+            .unzip();
+        [
+            json_line(BENCH, &format!("{name}.{metric}"), &ours, Goal::Below(2.0)),
+            json_line(BENCH, &format!("{name}.{metric}_of_mongodb"), &theirs, Goal::None),
+        ]
+    };
     [
         compare("backup_s", |round| round.backup.seconds, Some(1.0)),
+        compare(
+            "backup_to_tmpfs_s",
+            |round| round.backup_to_tmpfs.seconds,
+            Some(1.0),
+        ),
         compare("restore_s", |round| round.restore_seconds, Some(1.0)),
         compare("p99_ms_at_rest", |round| round.p99_ms_at_rest, None),
         compare("p99_ms_during_backup", |round| round.backup.p99_ms, None),
-        json_line(BENCH, &format!("{name}.p99_growth"), &ours, Goal::Below(2.0)),
-        json_line(
-            BENCH,
-            &format!("{name}.p99_growth_of_mongodb"),
-            &theirs,
-            Goal::None,
+        compare(
+            "p99_ms_during_backup_to_tmpfs",
+            |round| round.backup_to_tmpfs.p99_ms,
+            None,
         ),
     ]
     .into_iter()
+    .chain(growth("p99_growth", |round| round.backup.p99_ms))
+    .chain(growth("p99_growth_to_tmpfs", |round| {
+        round.backup_to_tmpfs.p99_ms
+    }))
     .flatten()
     .collect()
 }

@@ -7,7 +7,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Api, Client, ResourceExt};
-use load::Failure;
+use load::{Failure, env_number};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -16,8 +16,6 @@ use super::fleet::Fleet;
 use super::metrics::{Goal, print_metric, quantile};
 use super::operator::Operator;
 
-/// The interval between changes in the sequential rounds.
-const SEQUENTIAL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long to wait for a StatefulSet update.
 const TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -48,8 +46,10 @@ impl<'a> Changes<'a> {
 
     /// Runs `rounds` rounds of sequential changes, then as many of simultaneous changes.
     pub async fn run(&mut self, operator: &Operator, audit: &mut Audit, rounds: u64) -> Result<(), Failure> {
+        // Each change restarts a pod. On two cores, the control plane is saturated at two changes per second.
+        let interval = Duration::from_millis(env_number("SCALE_INTERVAL_MS", 1000)?);
         for (pattern, spacing, goal) in [
-            ("steadily", SEQUENTIAL_INTERVAL, Goal::Below(1000.0)),
+            ("steadily", interval, Goal::Below(1000.0)),
             ("all_at_once", Duration::ZERO, Goal::None),
         ] {
             let (mut p50, mut p99) = (Vec::new(), Vec::new());

@@ -5,7 +5,7 @@
 //! database nodes' admin API are faked, so no pod really runs.
 //!
 //! `e2e/bench operator-scale` sets everything up. Environment: `SCALE_CLUSTERS`, `SCALE_ROUNDS` (of spec changes),
-//! `SCALE_REST_SECONDS`.
+//! `SCALE_INTERVAL_MS` (between sequential changes), `SCALE_REST_SECONDS`.
 
 mod audit;
 mod changes;
