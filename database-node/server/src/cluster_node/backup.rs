@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Instant;
 
+use futures::future::join_all;
 use pliantdb_cluster::meta::ShardMap;
 use pliantdb_cluster::routing::{Failure, MAX_BACKOFF, RETRY_TIMEOUT};
 use pliantdb_cluster::{META, NodeId};
@@ -54,7 +55,7 @@ impl ClusterNode {
             };
             if !is_local() {
                 if let Some(map) = catalog.map_of(*id).filter(|map| map.forced.is_some()) {
-                    sharded.extend(self.local_shards(map).await);
+                    sharded.push(self.local_shards(name, map));
                 }
                 continue;
             }
@@ -65,9 +66,10 @@ impl ClusterNode {
                 Err(_) => {}
             }
         }
+        let sharded: Vec<_> = join_all(sharded).await.into_iter().flatten().collect();
         let cluster = Arc::clone(self);
         let consumed =
-            spawn_blocking(move || cluster.prepare_backup(inventory, &read_indexes, sharded, consume));
+            spawn_blocking(move || cluster.prepare_backup(inventory, &read_indexes, &sharded, consume));
         consumed.await.map_err(|_| Error::Closed)?
     }
 
@@ -76,7 +78,7 @@ impl ClusterNode {
         self: &Arc<Self>,
         mut inventory: Inventory,
         read_indexes: &BTreeMap<GroupId, u64>,
-        sharded: Vec<LocalShards>,
+        sharded: &[LocalShards],
         consume: impl FnOnce(&PreparedBackup<'_>) -> Result<T, Error>,
     ) -> Result<T, Error> {
         let source = self.member().copy_source().ok_or(Error::Closed)?;

@@ -5,7 +5,7 @@ use std::io::Read;
 use std::path::Path;
 
 use aws_lc_rs::digest::{Context, SHA256};
-use pliantdb_core::{GroupId, Timestamp};
+use pliantdb_core::GroupId;
 
 use super::manifest::{BackupFile, BackupInfo, hex};
 use super::{BackupError, BackupReport, BackupTarget, upload};
@@ -15,7 +15,7 @@ use crate::encryption;
 use crate::error::StorageError;
 use crate::group::{Chunk, Position};
 use crate::node::{CopySource, ImportError, Inventory, StateCopy};
-use crate::shard::RedoLog;
+use crate::shard::Redo;
 use crate::storage::Storage;
 
 /// Takes a point-in-time backup of an open storage, and returns once it is complete in `target`. Reads and writes
@@ -83,15 +83,15 @@ impl<'a> NodeBackup<'a> {
         self.state.position(group)
     }
 
-    /// Makes one database of the checkpoint's shards, without copying them. `logs` are in slot order, and were started before
-    /// [`NodeBackup::begin`]. `at` is their [`RedoLog::last_write`] from after it. Returns `false` if the database must be
-    /// imported instead.
+    /// Makes one database of the checkpoint's shards, without copying them. `shards` are in slot order, and end at one
+    /// timestamp. Their logs were started before [`NodeBackup::begin`]. Returns `false` if the database must be imported
+    /// instead.
     ///
     /// # Errors
     /// [`StorageError::Store`].
     #[doc(hidden)]
-    pub fn join_shards(&mut self, logs: &[RedoLog], at: Timestamp) -> Result<bool, StorageError> {
-        self.state.join(logs, at)
+    pub fn join_shards(&mut self, shards: &[Redo]) -> Result<bool, StorageError> {
+        self.state.join(shards)
     }
 
     /// Imports a database from a snapshot of another replica, and replaces any version that the backup has. `fetch` returns

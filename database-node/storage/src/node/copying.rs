@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use pliantdb_core::access::Accounts;
-use pliantdb_core::{DatabaseName, GroupId, Order, Timestamp};
+use pliantdb_core::{DatabaseName, GroupId, Order};
 
 use super::{Locked, with_encryption};
 use crate::accounts;
@@ -21,7 +21,7 @@ use crate::group::{self, Chunk, ChunkReader, GroupSnapshot, Position, Shard};
 use crate::keys;
 use crate::memory::MemoryPlan;
 use crate::records::{self, Applied};
-use crate::shard::RedoLog;
+use crate::shard::Redo;
 use crate::storage::StateStore;
 use crate::store::{Batch, Cursor, Durability, KeyRange, OrderedStore, RocksStore, Snapshot, StoreError};
 
@@ -124,28 +124,27 @@ impl StateCopy {
         Ok(self.put_head(*first, &whole, Batch::default())?)
     }
 
-    /// Brings the copy's shards of a database to the timestamp `at`, and makes them one replica of the first group. Returns
+    /// Brings the copy's shards of a database to one timestamp, and makes them one replica of the first group. Returns
     /// `false` if that is impossible. The database must then be imported.
-    pub(crate) fn join(&mut self, logs: &[RedoLog], at: Timestamp) -> Result<bool, StorageError> {
+    pub(crate) fn join(&mut self, shards: &[Redo]) -> Result<bool, StorageError> {
         let mut joined: Option<(GroupId, Head)> = None;
-        for log in logs {
-            let Some(writes) = log.until(at) else {
-                return Ok(false);
-            };
-            self.store.write(&writes, Durability::Buffered)?;
-            let head = group::head_at(&self.store.snapshot(), log.group())?;
+        for redo in shards {
+            self.store.write(&redo.writes, Durability::Buffered)?;
+            let mut head = group::head_at(&self.store.snapshot(), redo.group)?;
+            if let Some((.., position)) = &mut head {
+                position.timestamp = position.timestamp.max(redo.at);
+            }
             joined = head.and_then(|head| match joined {
                 Some((first, whole)) => Some((first, concatenate(whole, &head)?)),
-                None => Some((log.group(), head)),
+                None => Some((redo.group, head)),
             });
             if joined.is_none() {
                 return Ok(false);
             }
         }
-        let Some((first, mut whole)) = joined.filter(|(_, (shard, ..))| shard.is_whole()) else {
+        let Some((first, whole)) = joined.filter(|(_, (shard, ..))| shard.is_whole()) else {
             return Ok(false);
         };
-        whole.2.timestamp = whole.2.timestamp.max(at);
         let cleanup = self.deletions(keys::absent_from_backups(whole.0.entry))?;
         self.put_head(first, &whole, cleanup)?;
         Ok(true)
@@ -196,7 +195,8 @@ impl StateCopy {
 
     /// Deletes the ranges that are not empty. A needless range deletion would force ingested files into level 0.
     fn deletions(&self, ranges: impl IntoIterator<Item = KeyRange>) -> Result<Batch, StoreError> {
-        let (snapshot, mut batch) = (self.store.snapshot(), Batch::default());
+        // Not decrypted, because dropping files may have uncovered values whose data key is gone.
+        let (snapshot, mut batch) = (self.store.inner().snapshot(), Batch::default());
         for range in ranges {
             if snapshot.scan(range.clone(), Order::Ascending)?.entry().is_some() {
                 batch.delete_range(range);

@@ -43,7 +43,7 @@ pub use plan::{
     DocumentKey, Plan, StoredKeys, changes_schema, first_slot, needs_coordination, operation_slot,
     unique_lookups,
 };
-pub use redo::RedoLog;
+pub use redo::{Redo, RedoLog};
 pub use replica::ShardReplica;
 pub use routed::{RoutedSnapshot, ShardRouter};
 pub(crate) use routed::{get_all, storage_error};

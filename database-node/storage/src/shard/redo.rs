@@ -19,6 +19,20 @@ pub struct RedoLog {
     recording: Arc<Mutex<Recording>>,
 }
 
+/// The writes that bring one replica in a checkpoint to a timestamp.
+pub struct Redo {
+    pub(crate) group: GroupId,
+    pub(crate) at: Timestamp,
+    pub(crate) writes: Batch,
+}
+
+impl Redo {
+    /// The size of the writes in bytes.
+    pub fn size(&self) -> usize {
+        self.writes.size()
+    }
+}
+
 impl RedoLog {
     /// Must be called before the checkpoint is taken.
     pub fn start(group: GroupId, monitor: Arc<Monitor>) -> Self {
@@ -45,7 +59,7 @@ impl RedoLog {
 
     /// The recorded writes that committed at or before `at`. Returns `None` if the replica is not resolved that far or was
     /// replaced, if the views changed, or if too much was written.
-    pub(crate) fn until(&self, at: Timestamp) -> Option<Batch> {
+    pub fn until(&self, at: Timestamp) -> Option<Redo> {
         let status = self.monitor.status();
         if status.is_closed || status.resolved() < at {
             return None;
@@ -61,6 +75,10 @@ impl RedoLog {
                 }),
             }
         }
-        Some(batch)
+        Some(Redo {
+            group: self.group,
+            at,
+            writes: batch,
+        })
     }
 }

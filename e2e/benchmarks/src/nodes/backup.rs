@@ -144,17 +144,19 @@ impl Setup<'_> {
         back_up: impl Fn(&Path) -> Result<(), Failure>,
         restore: fn(&Self, &Path) -> Result<f64, Failure>,
     ) -> Result<Round, Failure> {
-        let (on_disk, in_memory) = (self.scratch.join("backup"), tempfile::tempdir_in(TMPFS)?);
+        let on_disk = self.scratch.join("backup");
         let at_rest = self.workload.measure(url, WARM_UP, || {
             std::thread::sleep(REST);
             Ok(())
         })?;
         let round = Round {
             p99_ms_at_rest: at_rest.p99_ms,
-            backup_to_tmpfs: self
-                .workload
-                .measure(url, WARM_UP, || back_up(in_memory.path()))?,
             backup: self.workload.measure(url, WARM_UP, || back_up(&on_disk))?,
+            backup_to_tmpfs: {
+                let in_memory = tempfile::tempdir_in(TMPFS)?;
+                self.workload
+                    .measure(url, WARM_UP, || back_up(in_memory.path()))?
+            },
             restore_seconds: restore(self, &on_disk)?,
         };
         std::fs::remove_dir_all(self.scratch)?;

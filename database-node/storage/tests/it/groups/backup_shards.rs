@@ -12,7 +12,7 @@ use pliantdb_storage::check::check;
 use pliantdb_storage::group::{GroupState, LogEntry};
 use pliantdb_storage::node::NodeDirectory;
 use pliantdb_storage::shard::{
-    Action, Decision, Entry, EntryResult, Part, RedoLog, ShardCommand, ShardOperation, ShardOutcome,
+    Action, Decision, Entry, EntryResult, Part, Redo, RedoLog, ShardCommand, ShardOperation, ShardOutcome,
     TransactionId,
 };
 use tempfile::TempDir;
@@ -181,6 +181,10 @@ impl Node {
     }
 }
 
+fn finish(logs: &[RedoLog], at: Timestamp) -> Option<Vec<Redo>> {
+    logs.iter().map(|log| log.until(at)).collect()
+}
+
 #[test]
 fn a_transaction_that_the_checkpoint_divides_is_restored_whole() {
     let mut node = Node::new();
@@ -194,30 +198,27 @@ fn a_transaction_that_the_checkpoint_divides_is_restored_whole() {
     let mut backup = NodeBackup::begin(&source).unwrap();
     let at = RedoLog::last_write(&logs);
     node.write(1, "late");
-    assert!(
-        !backup.join_shards(&logs, at).unwrap(),
-        "the transaction is not resolved"
-    );
+    assert!(finish(&logs, at).is_none(), "the transaction is not resolved");
 
     node.coordinate(1, resolve);
     node.write(0, "late");
-    assert!(backup.join_shards(&logs, at).unwrap());
+    assert!(backup.join_shards(&finish(&logs, at).unwrap()).unwrap());
     assert_eq!(node.restore(backup), ["divided", "divided", "early", "recorded"]);
 }
 
 #[test]
 fn missing_reordered_and_replaced_shards_are_not_joined() {
     let mut node = Node::new();
-    let mut logs = node.start_logs();
+    let logs = node.start_logs();
     let source = node.directory.copy_source();
     let mut backup = NodeBackup::begin(&source).unwrap();
     let at = RedoLog::last_write(&logs);
-    assert!(!backup.join_shards(&logs[..1], at).unwrap());
-    assert!(!backup.join_shards(&logs[1..], at).unwrap());
-    logs.reverse();
-    assert!(!backup.join_shards(&logs, at).unwrap());
-    logs.reverse();
-    node.shards.pop();
-    assert!(!backup.join_shards(&logs, at).unwrap());
+    let mut shards = finish(&logs, at).unwrap();
+    assert!(!backup.join_shards(&shards[..1]).unwrap());
+    assert!(!backup.join_shards(&shards[1..]).unwrap());
+    shards.reverse();
+    assert!(!backup.join_shards(&shards).unwrap());
     assert_eq!(backup.position(GROUP).unwrap(), None);
+    node.shards.pop();
+    assert!(finish(&logs, at).is_none());
 }
