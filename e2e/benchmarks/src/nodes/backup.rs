@@ -209,6 +209,16 @@ fn run_and_sync(command: &mut Command) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Divides each round's p99 by the lowest p99 at rest. A stall at rest must not make a slow backup look harmless.
+fn over_best_rest<'r>(
+    rounds: impl Iterator<Item = &'r Round> + Clone,
+    p99_ms: fn(&Round) -> f64,
+) -> Vec<f64> {
+    let at_rest = rounds.clone().map(|round| round.p99_ms_at_rest);
+    let best = at_rest.fold(f64::INFINITY, f64::min);
+    rounds.map(|round| p99_ms(round) / best).collect()
+}
+
 fn lines(name: &str, rounds: &[(Round, Round)]) -> Vec<String> {
     let compare = |metric: &str, value: fn(&Round) -> f64, goal| {
         let pairs: Vec<_> = rounds
@@ -218,11 +228,8 @@ fn lines(name: &str, rounds: &[(Round, Round)]) -> Vec<String> {
         cost_line(BENCH, &format!("{name}.{metric}"), MONGODB, &pairs, goal)
     };
     let growth = |metric: &str, p99_ms: fn(&Round) -> f64| {
-        let growth = |round: &Round| p99_ms(round) / round.p99_ms_at_rest;
-        let (ours, theirs): (Vec<_>, Vec<_>) = rounds
-            .iter()
-            .map(|(ours, theirs)| (growth(ours), growth(theirs)))
-            .unzip();
+        let ours = over_best_rest(rounds.iter().map(|(ours, _)| ours), p99_ms);
+        let theirs = over_best_rest(rounds.iter().map(|(_, theirs)| theirs), p99_ms);
         [
             json_line(BENCH, &format!("{name}.{metric}"), &ours, Goal::Below(2.0)),
             json_line(BENCH, &format!("{name}.{metric}_of_mongodb"), &theirs, Goal::None),
