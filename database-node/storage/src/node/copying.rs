@@ -292,3 +292,31 @@ fn put(batch: &mut Batch, key: Vec<u8>, record: Result<Vec<u8>, StoreError>) -> 
     batch.put(key, record?);
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn removing_a_replica_deletes_values_whose_data_key_is_gone() {
+        let root = tempfile::tempdir().unwrap();
+        let path = root.path().to_owned();
+        let store = RocksStore::create(&path, MemoryPlan::for_limit(0)).unwrap();
+        let store = with_encryption(store, Some(&SecretKey::generate().unwrap())).unwrap();
+        let range = keys::database_range(DatabaseId::FIRST);
+        let key = [&range.start[..], b"document"].concat();
+
+        // Leave the state that results from dropping the table file with a range deletion.
+        let (mut value, mut deletion) = (Batch::default(), Batch::default());
+        value.put(&key, b"old");
+        let encrypted = store.encrypt(value).unwrap();
+        deletion.delete_range(range);
+        store.write(&deletion, Durability::Buffered).unwrap();
+        store.inner().write(&encrypted, Durability::Buffered).unwrap();
+        assert!(matches!(store.get(&key, |_| ()), Err(StoreError::Corrupt(_))));
+
+        let copy = StateCopy { store, path };
+        copy.remove(GroupId::new(7), DatabaseId::FIRST).unwrap();
+        assert_eq!(copy.store.inner().get(&key, |_| ()).unwrap(), None);
+    }
+}
