@@ -1,8 +1,8 @@
 # shellcheck shell=bash
 # Builds other commits of this repository, for compatibility tests.
 
-# The release whose programs and data every later commit must support.
-RELEASED=d71e3fe
+# The releases whose programs and data every later commit must support, oldest first.
+RELEASES=(d71e3fe 5c9f81c1)
 
 full_commit() {
     git -C "$ROOT" rev-parse --quiet --verify --short=12 "$1^{commit}" ||

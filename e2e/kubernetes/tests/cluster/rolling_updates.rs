@@ -32,11 +32,25 @@ fn nodes_restart_one_at_a_time_with_the_leader_last() {
 }
 
 #[test]
-fn previous_version_upgrades_under_load() {
-    let previous = std::env::var("PLIANT_E2E_PREVIOUS_IMAGE")
-        .expect("PLIANT_E2E_PREVIOUS_IMAGE is not set: run this test with e2e/test cluster");
+fn previous_version_0_1_0_upgrades_under_load() {
+    check_upgrade_from("d71e3fe");
+}
+
+#[test]
+fn previous_version_0_1_1_upgrades_under_load() {
+    check_upgrade_from("5c9f81c1");
+}
+
+/// The node image of a released commit.
+pub fn released_image(commit: &str) -> String {
+    std::env::var(format!("PLIANT_E2E_IMAGE_{commit}"))
+        .expect("the released images are not loaded: run this test with e2e/test cluster")
+}
+
+fn check_upgrade_from(commit: &str) {
+    let previous = released_image(commit);
     let _shared = TESTBED_LOCK.read();
-    let namespace = Namespace::new("upgrading");
+    let namespace = Namespace::new(&format!("upgrading-{commit}"));
     let spec = json!({"nodes": 3, "mode": "Quorum", "image": previous});
     let database = Database::create(&namespace, "db", &spec);
     namespace.await_condition("db", "ModeReached", "True", "AsWanted");
