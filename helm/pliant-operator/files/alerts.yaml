@@ -44,6 +44,27 @@ groups:
           description: A node of ${cluster} is unreachable, and no other node leads a database. Writes fail.
           runbook_url: lost-leader.md
 
+      - alert: PliantDBShardLeaderless
+        expr: max by (cluster_namespace, cluster_name, database, slots) (pliantdb_cluster_shard_leaderless{job="${podJob}"}) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: A shard has no leader.
+          description: Requests for slots {{ $labels.slots }} of the database {{ $labels.database }} in ${cluster} fail.
+          runbook_url: lost-quorum.md
+
+      - alert: PliantDBShardUnderReplicated
+        expr: |
+          max by (cluster_namespace, cluster_name, database, slots) (
+            pliantdb_cluster_shard_missing_voters{job="${podJob}"} unless pliantdb_cluster_shard_leaderless{job="${podJob}"} > 0
+          ) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: A shard is under-replicated.
+          description: Slots {{ $labels.slots }} of the database {{ $labels.database }} in ${cluster} lack {{ $value }} of their voters.
+          runbook_url: under-replicated-shards.md
+
       - alert: PliantDBNodeUnreachable
         expr: max by (cluster_namespace, cluster_name, node) (pliantdb_cluster_node_last_contact_seconds{job="${podJob}"}) > 30
         for: 5m

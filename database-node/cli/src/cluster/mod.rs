@@ -209,7 +209,7 @@ pub(crate) enum Policy {
 /// Runs a `cluster` command.
 pub fn run(args: &ClusterArgs, out: Output) -> Result<(), Failure> {
     match &args.command {
-        ClusterCommand::Status { admin } => status::show(&admin.connect()?.status()?, out),
+        ClusterCommand::Status { admin } => status::show(&admin.connect()?.status_with_health()?, out),
         ClusterCommand::Shards(args) => shards::run(args, out),
         ClusterCommand::Join(args) => join::run(args, out),
         ClusterCommand::Rebalance(command) => rebalance::run(command, out),

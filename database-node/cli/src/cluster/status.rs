@@ -1,5 +1,6 @@
 //! `pliant-node cluster status`.
 
+use pliantdb_core::admin::health::StatusWithHealth;
 use pliantdb_core::admin::{ClusterStatus, Mode, NodeState, Switch, SwitchPhase, display};
 
 use crate::failure::Failure;
@@ -8,7 +9,7 @@ use crate::output::{Output, Row};
 /// Time without contact after which a node is shown as unreachable.
 const UNREACHABLE_AFTER_SECONDS: f64 = 3.0;
 
-pub(super) fn show(status: &ClusterStatus, out: Output) -> Result<(), Failure> {
+pub(super) fn show(status: &StatusWithHealth, out: Output) -> Result<(), Failure> {
     out.result(&summary(status), status)?;
     // The JSON output is a single object that includes the tables' data.
     if out.is_json() {
@@ -70,7 +71,7 @@ pub(super) fn show(status: &ClusterStatus, out: Output) -> Result<(), Failure> {
     out.rows(headings, databases.collect::<Result<Vec<_>, _>>()?)
 }
 
-fn summary(status: &ClusterStatus) -> String {
+fn summary(status: &StatusWithHealth) -> String {
     let mut lines = vec![format!("cluster      {}", status.cluster)];
     lines.push(match (status.mode, &status.leader) {
         (Mode::OneLeader, Some(leader)) => format!("mode         one leader, {leader}"),
@@ -101,6 +102,13 @@ fn summary(status: &ClusterStatus) -> String {
         lines.push(
             "warning      there is no meta leader, so the status of the other nodes is unknown".to_owned(),
         );
+    }
+    for group in status.unhealthy() {
+        if !group.has_leader {
+            lines.push(format!("warning      {group} has no leader"));
+        } else if group.missing() > 0 {
+            lines.push(format!("warning      {group} is under-replicated"));
+        }
     }
     lines.join("\n")
 }

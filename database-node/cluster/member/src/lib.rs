@@ -7,7 +7,7 @@
 //! - `membership`: keeps peer addresses and this node's attributes in sync with the metadata
 //! - `changes`: routes metadata changes to the meta leader
 //! - `rpc`, `services`: requests between members outside consensus, and between the servers above them
-//! - `status`, `events`, `move_log`: cluster status, event counters, and logging of plans and moves
+//! - `status`, `health`, `events`, `move_log`: cluster status, group health, event counters, and logging of plans and moves
 //! - `disk_space`, `usage`: free space checks, and measurements for the planner
 
 #![cfg_attr(not(test), warn(clippy::indexing_slicing, clippy::string_slice))]
@@ -17,6 +17,7 @@ mod changes;
 mod directory;
 mod disk_space;
 mod events;
+mod health;
 mod issuer;
 mod member;
 mod membership;
@@ -36,6 +37,7 @@ pub use certificates::has_certificate;
 pub use changes::ChangeError;
 pub use disk_space::DiskSpaceMonitor;
 pub use events::EventCounters;
+pub use health::group_health;
 pub use member::Member;
 pub use opening::PendingMember;
 pub use options::{ADDRESS, Certificates, Options, Startup};

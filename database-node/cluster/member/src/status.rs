@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use pliantdb_cluster::meta::{Failover, Guarantee, NodeState, Switch};
 use pliantdb_cluster::{META, Meta, Mode, NodeId};
+use pliantdb_core::admin::health::Health;
 use pliantdb_core::{DatabaseName, GroupId};
 use serde::Serialize;
 
+use crate::health::group_health;
 use crate::options::ADDRESS;
 use crate::rpc::NodeReport;
 
@@ -39,6 +41,8 @@ pub struct Status {
     pub nodes: Vec<NodeStatus>,
     /// One entry per shard, so a name can repeat.
     pub databases: Vec<DatabaseStatus>,
+    /// `None` without the meta leader's observations.
+    pub health: Option<Health>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -147,6 +151,19 @@ pub(crate) fn status(meta: &Meta, own: Option<NodeId>, reports: Option<&[NodeRep
         apply_version: meta.apply_version(),
         nodes: nodes.collect(),
         databases: databases.collect(),
+        health: reports.map(|reports| health(meta, reports)),
+    }
+}
+
+fn health(meta: &Meta, reports: &[NodeReport]) -> Health {
+    let nodes = reports
+        .iter()
+        .map(|report| (report.node, report.since_last_contact, report.replicas.as_slice()));
+    let mut unhealthy = group_health(meta, nodes);
+    unhealthy.retain(|group| !group.is_healthy());
+    Health {
+        complete: meta.nodes().keys().eq(reports.iter().map(|report| &report.node)),
+        unhealthy,
     }
 }
 
@@ -188,7 +205,7 @@ fn lag(meta: &Meta, reports: Option<&[NodeReport]>, node: NodeId, reported: &[&R
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use std::collections::BTreeMap;
 
     use pliantdb_cluster::group::Role;
@@ -199,7 +216,7 @@ mod tests {
 
     use super::*;
 
-    fn report(generation: u32, role: Role, last: u64, applied: u64) -> Replica {
+    pub(crate) fn report(generation: u32, role: Role, last: u64, applied: u64) -> Replica {
         Replica {
             group: META,
             replica: ReplicaId::new(NodeId::FIRST, generation),
@@ -221,7 +238,7 @@ mod tests {
         }
     }
 
-    fn bootstrapped() -> Meta {
+    pub(crate) fn bootstrapped() -> Meta {
         let first_node = NodeRecord {
             name: "first".to_owned(),
             token: 1,

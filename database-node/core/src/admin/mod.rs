@@ -18,6 +18,8 @@
 
 #[doc(hidden)]
 pub mod display;
+#[doc(hidden)]
+pub mod health;
 pub mod placement;
 pub mod rebalance;
 pub mod shards;

@@ -49,13 +49,13 @@ pub(crate) enum AdminError {
 pub(super) type AdminResult<T = ()> = Result<T, AdminError>;
 
 impl Cluster {
-    pub(crate) async fn status(&self) -> AdminResult<admin::ClusterStatus> {
+    pub(crate) async fn status(&self) -> AdminResult<admin::health::StatusWithHealth> {
         let status = self.member.status().await;
-        let status = status.map_err(|error| AdminError::Unavailable(error.to_string()))?;
-        Ok(status::to_admin_status(
-            status,
-            self.member.disk_space().is_full(),
-        ))
+        let mut status = status.map_err(|error| AdminError::Unavailable(error.to_string()))?;
+        Ok(admin::health::StatusWithHealth {
+            health: status.health.take(),
+            status: status::to_admin_status(status, self.member.disk_space().is_full()),
+        })
     }
 
     /// Creates a single-use join token.

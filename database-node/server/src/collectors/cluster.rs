@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime};
 use pliantdb_cluster::group::Role;
 use pliantdb_cluster::wire::ReplicaReport;
 use pliantdb_cluster::{META, Meta, NodeId};
+use pliantdb_cluster_member::group_health;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric};
 use prometheus_client::metrics::counter::ConstCounter;
@@ -27,6 +28,13 @@ struct ReplicaLabels {
     database: String,
 }
 
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct ShardLabels {
+    database: String,
+    slots: String,
+}
+
+type ShardGauges = Family<ShardLabels, Gauge>;
 type NodeGauges = Family<NodeLabels, Gauge<f64, std::sync::atomic::AtomicU64>>;
 type ReplicaGauges = Family<ReplicaLabels, Gauge<f64, std::sync::atomic::AtomicU64>>;
 
@@ -248,7 +256,33 @@ fn replicas(sample: &Sample, encoder: &mut DescriptorEncoder<'_>) -> Result<(), 
  Reported by the meta leader only";
     let descriptor =
         encoder.encode_descriptor("cluster_replica_lag_entries", help, None, lag.metric_type())?;
-    lag.encode(descriptor)
+    lag.encode(descriptor)?;
+    shards(sample, encoder)
+}
+
+fn shards(sample: &Sample, encoder: &mut DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
+    let (leaderless, missing) = (ShardGauges::default(), ShardGauges::default());
+    let nodes = sample
+        .reports
+        .iter()
+        .map(|(node, since, replicas)| (*node, *since, replicas.as_slice()));
+    for group in group_health(&sample.meta, nodes) {
+        let Some(database) = &group.database else { continue };
+        let labels = ShardLabels {
+            database: database.to_string(),
+            slots: group.slots.clone(),
+        };
+        leaderless.get_or_create(&labels).set((!group.has_leader).into());
+        missing.get_or_create(&labels).set(group.missing() as i64);
+    }
+    let mut encode = |name: &str, help: &str, gauges: ShardGauges| {
+        gauges.encode(encoder.encode_descriptor(name, help, None, gauges.metric_type())?)
+    };
+    let help =
+        "Whether a shard lacks a reachable leader with a majority: 1 or 0. Reported by the meta leader only";
+    encode("cluster_shard_leaderless", help, leaderless)?;
+    let help = "Voters of a shard that are lost, unreachable or lagging. Reported by the meta leader only";
+    encode("cluster_shard_missing_voters", help, missing)
 }
 
 fn is_leader(replica: &ReplicaReport) -> bool {

@@ -64,6 +64,21 @@
     3m: [PliantDBLeaderLost a/db]
     6m: [PliantDBLeaderLost a/db, PliantDBNodeUnreachable a/db node=db-0, PliantDBNodeUnreachable b/db node=db-1]
 
+- name: one shard loses its majority, one a voter, and one has an election
+  targets:
+    - cluster: a/db
+      pod: db-0
+      pliantdb_cluster_shard_leaderless{database="shop", slots="0-3"}: 1x19
+      pliantdb_cluster_shard_missing_voters{database="shop", slots="0-3"}: 2x19
+      pliantdb_cluster_shard_leaderless{database="shop", slots="4-7"}: "0x19"
+      pliantdb_cluster_shard_missing_voters{database="shop", slots="4-7"}: 1x19
+      pliantdb_cluster_shard_leaderless{database="shop", slots="8-15"}: 0 1 0x17
+      pliantdb_cluster_shard_missing_voters{database="shop", slots="8-15"}: 0 1 1 0x16
+  firing:
+    1m: []
+    3m: [PliantDBShardLeaderless a/db database=shop slots=0-3]
+    16m: [PliantDBShardLeaderless a/db database=shop slots=0-3, PliantDBShardUnderReplicated a/db database=shop slots=4-7]
+
 - name: server errors count, and client errors do not
   targets:
     - cluster: a/db

@@ -102,7 +102,13 @@ impl View<'_> {
                 PlannerState::Blocked,
                 "Some shards need a move for which no node qualifies, or are too large and cannot be split",
             ),
-            None => (PlannerState::Balanced, "The cluster is balanced"),
+            None => match self.shards().find(|(group, _)| self.leader(*group).is_none()) {
+                Some((group, _)) => {
+                    let name = self.meta.shard_name(group).unwrap_or_default();
+                    return (PlannerState::Waiting, format!("Database {name} has no leader"));
+                }
+                None => (PlannerState::Balanced, "The cluster is balanced"),
+            },
         };
         (state, message.to_owned())
     }
