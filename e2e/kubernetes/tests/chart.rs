@@ -211,6 +211,15 @@ fn chart_version_matches_crate_version() {
 }
 
 #[test]
+fn production_manifest_pins_the_crate_version() {
+    let manifest = include_str!("../../../manifests/production.yaml");
+    assert!(
+        manifest.contains(concat!("\n  version: ", env!("CARGO_PKG_VERSION"), "\n")),
+        "{manifest}"
+    );
+}
+
+#[test]
 fn kustomize_manifests_match_the_chart() {
     let mut template = Testbed::command("helm");
     template.args(["template", "pliant-operator"]);
