@@ -48,11 +48,15 @@ rules:
   - apiGroups: [apps]
     resources: [deployments]
     verbs: [get, list, create, patch, delete]
+  # To find the last working pod template when a cluster is hibernated during a rollout.
+  - apiGroups: [apps]
+    resources: [controllerrevisions, replicasets]
+    verbs: [get]
   # Backups, retention and restores run as Jobs.
   - apiGroups: [batch]
     resources: [jobs]
     verbs: [get, create, delete]
-  # The operator never deletes a ServiceAccount, Service, PodDisruptionBudget, Secret or Certificate. With
+  # The operator never deletes a ServiceAccount, Service, Secret or Certificate. With
   # OwnerReferencesPermissionEnforcement, it needs the delete verb to adopt those of an earlier cluster.
   - apiGroups: [""]
     resources: [serviceaccounts, services]

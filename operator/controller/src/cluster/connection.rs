@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use kube::api::ListParams;
 use pliant_crds::PliantCluster;
-use pliantdb_core::admin::ClusterStatus;
+use pliantdb_core::admin::health::StatusWithHealth;
 
 use super::context::Context;
 use super::credentials::AdminCredentials;
@@ -17,7 +17,7 @@ use crate::nodes::{Address, NodeClient, NodeReport};
 pub struct Connection {
     pub client: NodeClient,
     pub node: Address,
-    pub status: Box<ClusterStatus>,
+    pub status: Box<StatusWithHealth>,
 }
 
 /// The reason and message of a false `Ready` condition.

@@ -13,7 +13,7 @@ use kube::{Resource, ResourceExt};
 use pliant_crds::{PliantCluster, Quantity};
 use serde::de::DeserializeOwned;
 
-use super::build::RECORD_KEY;
+use super::build::{RECORD_KEY, max_unavailable};
 use super::context::Context;
 use super::diagnosis::Diagnosis;
 use super::error::Error;
@@ -33,6 +33,8 @@ pub struct Observed {
     /// The metadata of the other objects with the cluster's labels.
     pub inventory: Inventory,
     pub services: Vec<Service>,
+    /// Whether the nodes' PodDisruptionBudget allows no eviction; `None` if the cluster owns none.
+    pub is_budget_closed: Option<bool>,
     /// Why objects are stuck, according to their Events.
     pub diagnosis: Diagnosis,
     /// The names of the nodes with a bound PVC, including those of removed groups.
@@ -138,7 +140,7 @@ pub async fn fetch(context: &Context, cluster: &PliantCluster) -> Result<Observe
         list::<ConfigMap>(context, &namespace, &own),
         list::<Service>(context, &namespace, &own),
         list_metadata::<ServiceAccount>(context, &namespace, &own),
-        list_metadata::<PodDisruptionBudget>(context, &namespace, &own)
+        list::<PodDisruptionBudget>(context, &namespace, &own)
     )?;
     if is_bootstrapped && !pods.iter().all(|pod| has_pvc(pod, &pvcs)) {
         pvcs = list_pvcs(context, &namespace, &name, &candidates).await?;
@@ -193,11 +195,18 @@ pub async fn fetch(context: &Context, cluster: &PliantCluster) -> Result<Observe
     inventory.add::<ConfigMap>(config_maps.into_iter().map(|found| found.metadata));
     inventory.add::<Service>(services.iter().map(|service| service.metadata.clone()));
     inventory.add::<ServiceAccount>(accounts);
-    inventory.add::<PodDisruptionBudget>(budgets);
+    let is_budget_closed = budgets.iter().find_map(|budget| {
+        let mut owners = budget.owner_references().iter();
+        let is_own = budget.name_any() == names::main(&name)
+            && owners.any(|owner| Some(&owner.uid) == cluster.metadata.uid.as_ref());
+        is_own.then_some(budget.spec.as_ref()?.max_unavailable == Some(max_unavailable(true)))
+    });
+    inventory.add::<PodDisruptionBudget>(budgets.into_iter().map(|budget| budget.metadata));
     Ok(Observed {
         sets,
         inventory,
         services,
+        is_budget_closed,
         diagnosis: Diagnosis::default(),
         volumes,
         scheduled,

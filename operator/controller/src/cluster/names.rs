@@ -10,7 +10,7 @@ const NAME: &str = "pliantdb";
 pub const INSTANCE_LABEL: &str = "app.kubernetes.io/instance";
 /// The node attribute that holds the name of a database node's Kubernetes node.
 pub const MACHINE_ATTRIBUTE: &str = "machine";
-const COMPONENT_LABEL: &str = "app.kubernetes.io/component";
+pub const COMPONENT_LABEL: &str = "app.kubernetes.io/component";
 const MANAGED_BY_LABEL: &str = "app.kubernetes.io/managed-by";
 /// The label with a pod's node group.
 pub const GROUP_LABEL: &str = "pliantdb.dev/group";
@@ -90,6 +90,8 @@ pub enum Component {
 }
 
 impl Component {
+    pub const ALL: [Self; 2] = [Self::Server, Self::Worker];
+
     pub fn name(self) -> &'static str {
         match self {
             Self::Server => "server",
@@ -108,6 +110,11 @@ pub fn stateless_labels(cluster: &str, component: Component) -> BTreeMap<String,
     labels.remove(MANAGED_BY_LABEL);
     labels.insert(COMPONENT_LABEL.to_string(), component.name().to_string());
     labels
+}
+
+/// Selects the pods of a cluster's servers and workers.
+pub fn stateless_selector(cluster: &str) -> String {
+    format!("{NAME_LABEL}={NAME},{INSTANCE_LABEL}={cluster},{COMPONENT_LABEL} in (server,worker)")
 }
 
 /// The labels of the pods that back up, prune and restore. Like [`stateless_labels`], they match no node selector.

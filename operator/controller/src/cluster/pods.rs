@@ -17,6 +17,11 @@ pub fn is_ready(pod: &Pod) -> bool {
     condition(pod, "Ready").is_some_and(|(status, _)| status == "True")
 }
 
+/// Whether the pod is an endpoint of its Services, and healthy for its PodDisruptionBudget.
+pub fn is_serving(pod: &Pod) -> bool {
+    is_ready(pod) && !is_terminating(pod)
+}
+
 /// Whether the kubelet last reported the node's container as running, regardless of earlier crashes or readiness.
 pub fn is_running(pod: &Pod) -> bool {
     let state = node(pod).and_then(|container| container.state.as_ref());

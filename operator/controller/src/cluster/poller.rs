@@ -92,6 +92,7 @@ impl PollTarget {
             match self.client.report(node).await {
                 NodeReport::Member(status) if status.supervised => {
                     if self.rebalance.is_none()
+                        || !status.unhealthy().is_empty()
                         || MembershipStatus::of(&status, self.desired, &self.reported) != self.reported
                     {
                         return false;

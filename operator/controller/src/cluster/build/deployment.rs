@@ -35,6 +35,11 @@ pub fn deployment(cluster: &ValidCluster, component: Component) -> Option<Deploy
             .chain(cluster.pod_template.labels.clone())
             .collect(),
     );
+    // The Cluster Autoscaler does not evict a pod with other emptyDir volumes than these.
+    let annotations = pod_metadata.annotations.get_or_insert_default();
+    annotations
+        .entry("cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes".into())
+        .or_insert_with(|| [names::DATA_VOLUME, CONFIG_VOLUME].join(","));
     make_stateless(template.spec.as_mut()?, cluster, component, image);
     let mut metadata = metadata(cluster, names::deployment(&cluster.name, component));
     metadata.labels.get_or_insert_default().extend(own.clone());

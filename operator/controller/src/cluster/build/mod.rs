@@ -18,13 +18,13 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{Service, ServiceAccount};
-use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 
 pub use config_map::{RECORD_KEY, config_map, record};
 pub use deployment::deployment;
 pub use job::{Task, job};
 pub use pod::{CONTAINER, RESERVED_FOLDERS, RESERVED_VOLUMES, is_storage};
+pub use pod_disruption_budget::{max_unavailable, node_budget, server_budget};
 pub use secret::{TOKEN_KEY, admin_secret};
 pub use services::{awaits_address, client_urls, endpoint};
 pub use stateful_set::{StatefulSetParams, first_pvc, stateful_set};
@@ -48,7 +48,6 @@ const METRICS_PORT: i32 = 6484;
 pub struct AuxiliaryObjects {
     pub service_account: ServiceAccount,
     pub services: [Service; 4],
-    pub pod_disruption_budget: PodDisruptionBudget,
 }
 
 /// Builds the auxiliary objects. `live` are the cluster's existing Services.
@@ -56,7 +55,6 @@ pub fn auxiliary_objects(cluster: &ValidCluster, live: &[Service]) -> AuxiliaryO
     AuxiliaryObjects {
         service_account: service_account::build(cluster),
         services: services::build(cluster, live),
-        pod_disruption_budget: pod_disruption_budget::build(cluster),
     }
 }
 

@@ -191,7 +191,7 @@ fn service_and_service_account_settings_are_passed_on() {
 #[test]
 fn unready_pod_is_evicted_only_within_the_budget_unless_it_is_the_only_one() {
     let policy = |nodes: i32| {
-        let budget = auxiliary_objects(&valid(json!({"nodes": nodes})), &[]).pod_disruption_budget;
+        let budget = node_budget(&valid(json!({"nodes": nodes})), false);
         json!(budget.spec)["unhealthyPodEvictionPolicy"].clone()
     };
     assert_eq!([policy(1), policy(3)], ["AlwaysAllow", "IfHealthyBudget"]);

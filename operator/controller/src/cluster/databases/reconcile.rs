@@ -16,7 +16,7 @@ use crate::cluster::connection::{self, Connection, NotReady};
 use crate::cluster::context::Context;
 use crate::cluster::error::Error;
 use crate::cluster::resources::{self, has_finalizer, read_cluster, set_finalizer};
-use crate::cluster::{intervals, ownership, rebalance};
+use crate::cluster::{health, intervals, ownership, rebalance};
 use crate::nodes::{Layout, NodeError};
 
 const KIND: &str = "PliantDatabase";
@@ -153,7 +153,9 @@ async fn apply(context: &Context, database: &PliantDatabase, target: &Target) ->
         }
         Ok(explanation)
     };
-    Ok(applied.await.map_or_else(failed, Outcome::Applied))
+    let outcome = applied.await.map_or_else(failed, Outcome::Applied);
+    let outage = health::unavailable_shards(&connection.status, Some(name.as_str()));
+    Ok(outage.map_or(outcome, |(reason, message)| Outcome::NotReady(reason, message)))
 }
 
 fn failed(error: NodeError) -> Outcome {

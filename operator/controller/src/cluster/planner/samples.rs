@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use pliantdb_core::admin::health::{GroupHealth, Health};
 use pliantdb_core::admin::{ClusterStatus, Failover, FailoverPolicy, Mode, NodeState, NodeStatus, Role};
 
 use crate::nodes::NodeReport;
@@ -42,8 +43,42 @@ pub fn quorum(nodes: &[&str]) -> ClusterStatus {
 
 /// The reports of members that all see this status.
 pub fn reports(status: &ClusterStatus) -> BTreeMap<String, NodeReport> {
-    let report = |node: &NodeStatus| (node.name.clone(), NodeReport::Member(Box::new(status.clone())));
+    let report = |node: &NodeStatus| {
+        (
+            node.name.clone(),
+            NodeReport::Member(Box::new(status.clone().into())),
+        )
+    };
     status.nodes.iter().map(report).collect()
+}
+
+/// A shard of the database `orders` that should have three voters.
+pub fn shard(healthy: &[&str], behind: &[&str]) -> GroupHealth {
+    let names = |nodes: &[&str]| nodes.iter().map(ToString::to_string).collect();
+    GroupHealth {
+        database: "orders".parse().ok(),
+        slots: "4-7".into(),
+        has_quorum: healthy.len() >= 2,
+        has_leader: healthy.len() >= 2,
+        desired: 3,
+        healthy: names(healthy),
+        behind: names(behind),
+        spare: healthy.len() as i32 - 2,
+    }
+}
+
+/// The reports of members that all see this status and these unhealthy groups.
+pub fn reports_with(status: &ClusterStatus, unhealthy: &[GroupHealth]) -> BTreeMap<String, NodeReport> {
+    let mut reports = reports(status);
+    for report in reports.values_mut() {
+        if let NodeReport::Member(status) = report {
+            status.health = Some(Health {
+                complete: true,
+                unhealthy: unhealthy.into(),
+            });
+        }
+    }
+    reports
 }
 
 /// Makes a member report that its disk is full.

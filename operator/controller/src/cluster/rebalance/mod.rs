@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use kube::ResourceExt;
-use pliant_crds::{PendingOperation, PliantCluster, RebalanceSummary};
+use pliant_crds::{OperationKind, PendingOperation, PliantCluster, RebalanceSummary};
 use pliantdb_core::admin::rebalance::{Move, MoveState, Phase, Plan, PlannerState, RebalanceStatus};
 use pliantdb_core::admin::{ClusterStatus, Mode};
 
@@ -181,6 +181,35 @@ pub async fn reconcile(
         report.digest = None;
     }
     Some(report)
+}
+
+/// Reports that nothing moves in a hibernated cluster, whose nodes cannot say so.
+pub async fn suspend(context: &Context, cluster: &PliantCluster) -> Report {
+    const MESSAGE: &str = "waiting: spec.hibernated is true";
+    let recorded = records::suspend(context, cluster, MESSAGE).await;
+    if let Err(error) = &recorded {
+        tracing::warn!(cluster = cluster.name_any(), %error, "Cannot record the rebalancing plans");
+    }
+    let before = cluster.status.clone().unwrap_or_default();
+    let plan = before
+        .pending_operations
+        .into_iter()
+        .find(|operation| operation.kind == OperationKind::Rebalance);
+    Report {
+        summary: before.rebalance.map(|summary| RebalanceSummary {
+            state: format!("{:?}", PlannerState::Waiting),
+            message: MESSAGE.into(),
+            required_moves: Vec::new(),
+            ..summary
+        }),
+        pending: plan.map(|plan| PendingOperation {
+            message: Some(MESSAGE.into()),
+            next_window: None,
+            ..plan
+        }),
+        requeue: recorded.is_err().then_some(intervals::REQUEUE_STUCK),
+        ..Report::default()
+    }
 }
 
 async fn read(

@@ -46,22 +46,9 @@ pub(super) async fn sync(
         return Ok(());
     };
     let api = context.api::<PliantRebalance>(&namespace);
-    let listed = match api
-        .list(&ListParams::default().labels(&names::cluster_selector(&name)))
-        .await
-    {
-        Ok(listed) => listed,
-        // The CRD or its RBAC rules are not installed. Rebalancing works without the records.
-        Err(error) if is_not_found(&error) || is_refusal(&error) => return Ok(()),
-        Err(error) => return Err(Error::api("list the PliantRebalances")(error)),
+    let Some(mut records) = list(context, cluster).await? else {
+        return Ok(());
     };
-    let is_owned = |record: &PliantRebalance| {
-        let mut owners = record.owner_references().iter();
-        owners.any(|owner| Some(&owner.uid) == cluster.metadata.uid.as_ref())
-    };
-    let owned = listed.items.into_iter().filter(is_owned);
-    let mut records: BTreeMap<i64, PliantRebalance> =
-        owned.map(|record| (record.spec.plan, record)).collect();
     // Only the current plan gets a new record, so that a deleted record of an ended plan stays deleted.
     if let Some(spec) = current.map(|plan| report::identity(cluster, plan))
         && !records.contains_key(&spec.plan)
@@ -92,6 +79,54 @@ pub(super) async fn sync(
         deleted.map_err(Error::api(format!("delete the {KIND} {}", record.name_any())))?;
     }
     Ok(())
+}
+
+/// Marks the unfinished plans of a stopped cluster as waiting, with `message`.
+pub(super) async fn suspend(context: &Context, cluster: &PliantCluster, message: &str) -> Result<(), Error> {
+    let mut remaining = 0;
+    for record in list(context, cluster).await?.unwrap_or_default().values() {
+        let Some(stored) = &record.status else { continue };
+        let phase = match stored.phase {
+            RebalancePhase::Running | RebalancePhase::Paused => RebalancePhase::Paused,
+            RebalancePhase::Proposed | RebalancePhase::Scheduled => RebalancePhase::Proposed,
+            _ => continue,
+        };
+        remaining = stored.bytes_total - stored.bytes_moved;
+        let desired = stopped(stored, phase, message);
+        if desired != *stored {
+            update(context, cluster, record, desired).await?;
+        }
+    }
+    context.metrics.rebalance_progress(
+        &cluster.namespace().unwrap_or_default(),
+        &cluster.name_any(),
+        false,
+        remaining,
+    );
+    Ok(())
+}
+
+/// The cluster's records by plan id; `None` if there can be none.
+async fn list(
+    context: &Context,
+    cluster: &PliantCluster,
+) -> Result<Option<BTreeMap<i64, PliantRebalance>>, Error> {
+    let api = context.api::<PliantRebalance>(&cluster.namespace().unwrap_or_default());
+    let listed = match api
+        .list(&ListParams::default().labels(&names::cluster_selector(&cluster.name_any())))
+        .await
+    {
+        Ok(listed) => listed,
+        // The CRD or its RBAC rules are not installed. Rebalancing works without the records.
+        Err(error) if is_not_found(&error) || is_refusal(&error) => return Ok(None),
+        Err(error) => return Err(Error::api("list the PliantRebalances")(error)),
+    };
+    let is_owned = |record: &PliantRebalance| {
+        let mut owners = record.owner_references().iter();
+        owners.any(|owner| Some(&owner.uid) == cluster.metadata.uid.as_ref())
+    };
+    let owned = listed.items.into_iter().filter(is_owned);
+    Ok(Some(owned.map(|record| (record.spec.plan, record)).collect()))
 }
 
 async fn create(
@@ -136,9 +171,17 @@ fn forgotten(stored: &PliantRebalanceStatus) -> PliantRebalanceStatus {
     if stored.phase.is_final() || stored.phase == RebalancePhase::Cancelled {
         return stored.clone();
     }
+    stopped(
+        stored,
+        RebalancePhase::Superseded,
+        "the nodes no longer report this plan; its last known progress is shown",
+    )
+}
+
+fn stopped(stored: &PliantRebalanceStatus, phase: RebalancePhase, message: &str) -> PliantRebalanceStatus {
     PliantRebalanceStatus {
-        phase: RebalancePhase::Superseded,
-        message: Some("the nodes no longer report this plan; its last known progress is shown".into()),
+        phase,
+        message: Some(message.into()),
         bytes_per_second: 0,
         not_before: None,
         closes: None,

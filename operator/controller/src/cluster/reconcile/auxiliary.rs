@@ -13,7 +13,7 @@ use crate::cluster::failures::FailureKey;
 use crate::cluster::fetch::Observed;
 use crate::cluster::reconcile_result::{Activity, ReconcileResult};
 use crate::cluster::validate::ValidCluster;
-use crate::cluster::{build, roles};
+use crate::cluster::{build, disruption, roles};
 
 /// Reconciles the auxiliary objects, with their own backoff, and returns their failure as a result to report. A
 /// refusal, such as a Service quota, never blocks creating the nodes. Once nodes exist, no failure here blocks their
@@ -32,7 +32,7 @@ pub(super) async fn reconcile(
     }
     let mut errors: Vec<Error> = label_error.into_iter().collect();
     errors.extend(apply_all(context, valid, observed).await);
-    errors.extend(roles::reconcile(context, valid, &observed.roles).await);
+    errors.extend(roles::reconcile(context, valid, observed).await);
     // Report errors that need human intervention first.
     errors.sort_by_key(|error| match error.failure().kind {
         FailureKind::Refused | FailureKind::NameTaken => 0,
@@ -62,7 +62,8 @@ async fn apply_all(context: &Context, valid: &ValidCluster, observed: &Observed)
         &observed.inventory,
         build::auxiliary_objects(valid, &observed.services),
     );
-    let (account, budget) = (&objects.service_account, &objects.pod_disruption_budget);
+    let account = &objects.service_account;
+    let budget = &build::node_budget(valid, disruption::blocks_evictions(observed));
     let services = objects.services.iter();
     let services = services.map(|service| apply(context, valid, inventory.get(service), service));
     let (account, budget, services) = tokio::join!(

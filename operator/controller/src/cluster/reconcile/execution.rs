@@ -17,7 +17,7 @@ use crate::cluster::reconcile_result::{Activity, ClusterReport, Problem, Reconci
 use crate::cluster::schedule::Operations;
 use crate::cluster::validate::ValidCluster;
 use crate::cluster::{
-    backups, certificates, dry_run, events, eviction, hibernation, members, pvcs, rebalance, rollout,
+    backups, certificates, dry_run, events, eviction, hibernation, members, pods, pvcs, rebalance, rollout,
     stateful_sets, token, topology, windows,
 };
 use crate::metrics::Verb;
@@ -39,7 +39,7 @@ impl Reconciliation<'_> {
         if let Some(restoring) = backups::restore(context, cluster, valid, &self.observed).await? {
             return Ok(restoring);
         }
-        if let Some(starting) = hibernation::leave(context, &mut self.observed).await? {
+        if let Some(starting) = hibernation::leave(context, valid, &mut self.observed, now).await? {
             return Ok(starting);
         }
         let mut operations = Operations::default();
@@ -55,6 +55,14 @@ impl Reconciliation<'_> {
         // would select the wrong pod.
         let (restart, refusal) = next_restart(context, valid, &self.observed, &mut operations, now).await?;
         plan.add_restart(restart);
+        let needs_all_nodes = match &plan.next {
+            Next::Restart(pod) => pods::is_ready(pod),
+            Next::Do(Step::Mode(_)) => plan.starts.is_some(),
+            _ => false,
+        };
+        if needs_all_nodes && let Some(pod) = self.exclude_evictions().await? {
+            plan.next = Next::Wait(format!("waiting for {pod}, which is stopping"));
+        }
         let mut result = self.act(&mut plan, &mut operations).await?;
 
         pvcs::protect(context, valid, &self.observed).await;
@@ -171,6 +179,10 @@ impl Reconciliation<'_> {
     /// Reconciles topology and rebalancing. Their failures do not delay anything else: the status poller retries them.
     pub(super) async fn reconcile_rebalancing(&mut self, result: &ReconcileResult) {
         let Self { context, cluster, .. } = *self;
+        if matches!(result.activity, Activity::Hibernation { .. }) {
+            self.observed.rebalance = Some(rebalance::suspend(context, cluster).await);
+            return;
+        }
         let Some(nodes) = &self.nodes else { return };
         let topology = if cluster.spec.paused {
             Ok(())

@@ -3,10 +3,12 @@
 //! - `observation`: reading the objects and the nodes' reports
 //! - `execution`: the writes, in order
 //! - `auxiliary`: Services and other objects whose failures must not block the nodes
+//! - `budget`: opening and closing the PodDisruptionBudget
 //! - `requeue`: backoff after failures, and when to reconcile again
 //! - `status_update`: writing the status
 
 mod auxiliary;
+mod budget;
 pub mod execution;
 mod observation;
 mod requeue;
@@ -43,7 +45,7 @@ struct Reconciliation<'a> {
     credentials: AdminCredentials,
     /// `None` until the credentials exist.
     nodes: Option<Nodes>,
-    /// A failure to label the pods, until it is recorded as an auxiliary failure.
+    /// A failure to label the pods or to update their budget, until it is recorded as an auxiliary failure.
     label_error: Option<Error>,
     /// The auxiliary objects' backoff when the reconciliation began.
     auxiliary_backoff: Option<ActiveBackoff>,
@@ -91,13 +93,14 @@ async fn reconcile_once(context: &Context, namespace: &str, name: &str) -> Resul
     let mut run = Reconciliation::observe(context, &cluster).await?;
     let attempt = async {
         run.check_paused()?;
-        // Labels ignore the backoff and the spec's validity, because clients find the leader through them.
-        run.label_error = run.label_pods().await.err();
+        // These ignore the backoff and the spec's validity: clients find the leader through the labels, and evictions do
+        // not wait for either.
+        run.label_error = run.label_pods().await.and(run.update_budget().await).err();
         run.check_backoff()?;
         let valid = run.validate().await?;
         // Orphaned pods can be stopped only through their new StatefulSet.
         if cluster.spec.hibernated && !run.observed.sets.values().any(|set| set.is_being_recreated()) {
-            return Ok(hibernation::enter(context, &run.observed).await?);
+            return Ok(hibernation::enter(context, &valid, &run.observed).await?);
         }
         let running =
             fencing::possibly_running(context, &valid, cluster.status.as_ref(), &run.observed).await?;

@@ -66,7 +66,7 @@ impl Reconciliation<'_> {
         (result, interval, outcome)
     }
 
-    /// Shortens `interval` for rebalancing and workers, and to zero after progress, when the next step may already be possible.
+    /// Shortens `interval` for repairs, rebalancing and workers, and to zero after progress, when the next step may already be possible.
     pub(super) fn requeue_after(
         &self,
         result: &ReconcileResult,
@@ -78,6 +78,10 @@ impl Reconciliation<'_> {
         }
         let has_roles =
             self.cluster.spec.roles == Roles::ServerWorker || self.observed.roles.has_deployments();
+        let is_recovering = planner::cluster_health(&self.observed.nodes).is_some_and(|status| {
+            !status.unhealthy().is_empty() || self.observed.is_budget_closed == Some(true)
+        });
+        let interval = shorter(interval, is_recovering.then_some(intervals::REQUEUE_IN_PROGRESS));
         shorter(
             shorter(interval, has_roles.then_some(intervals::REQUEUE_ROLES)),
             self.observed.rebalance.as_ref().and_then(|report| report.requeue),

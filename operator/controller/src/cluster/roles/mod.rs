@@ -5,6 +5,9 @@
 mod planner;
 
 use k8s_openapi::api::apps::v1::Deployment;
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt;
 use kube::api::ListParams;
 use pliant_crds::{PliantCluster, Roles};
@@ -16,9 +19,10 @@ use super::context::Context;
 use super::error::{Error, is_not_found};
 use super::fetch::Observed;
 use super::names::{self, Component};
+use super::resources::Namespaced;
 use super::steps::Nodes;
 use super::validate::ValidCluster;
-use super::{build, planner as cluster_planner};
+use super::{build, hibernation, planner as cluster_planner};
 use crate::metrics::Verb;
 
 /// Reads the Deployments and the queue's load. It sends no request for a cluster that has always been all-in-one.
@@ -57,6 +61,18 @@ pub async fn observe(
             .cloned()
     };
     (roles.servers, roles.workers) = (find(Component::Server), find(Component::Worker));
+    if Component::ALL
+        .into_iter()
+        .any(|component| roles.is_incomplete(component))
+    {
+        let api = context.api::<Pod>(&cluster.namespace().unwrap_or_default());
+        let listed = api
+            .list(&ListParams::default().labels(&names::stateless_selector(&name)))
+            .await;
+        roles.pods = listed
+            .map_err(Error::api("list the pods of the servers and workers"))?
+            .items;
+    }
     roles.apply_version = cluster_planner::cluster_status(&observed.nodes).map(|status| status.apply_version);
     if let Some(nodes) = nodes.filter(|_| roles.workers.is_some())
         && let Ok(node) = nodes.coordinator(&observed.nodes)
@@ -74,41 +90,54 @@ pub async fn observe(
     Ok(roles)
 }
 
-/// Applies or deletes the Deployments, and returns the errors.
-pub async fn reconcile(context: &Context, valid: &ValidCluster, observed: &ObservedRoles) -> Vec<Error> {
+/// Applies or deletes the Deployments and the servers' PodDisruptionBudget, and returns the errors.
+pub async fn reconcile(context: &Context, valid: &ValidCluster, observed: &Observed) -> Vec<Error> {
     let mut errors = Vec::new();
-    for (component, live) in [
-        (Component::Server, &observed.servers),
-        (Component::Worker, &observed.workers),
-    ] {
+    for component in Component::ALL {
+        let live = observed.roles.deployment(component);
+        let metadata = live.map(|live| &live.metadata);
         let result = match (build::deployment(valid, component), live) {
-            (Some(desired), _) => apply(context, valid, live.as_ref().map(|live| &live.metadata), &desired)
-                .await
-                .map(drop),
-            (None, Some(live))
-                if valid.topology.deletes_deployments
-                    && check_owner(valid, "Deployment", &live.metadata).is_ok() =>
-            {
-                delete(context, valid, live).await
+            (Some(desired), Some(live)) if hibernation::is_stopped(live) => {
+                hibernation::start_deployment(context, valid, live, &desired).await
+            }
+            (Some(desired), _) => apply(context, valid, metadata, &desired).await.map(drop),
+            (None, _) if valid.topology.deletes_deployments => {
+                delete::<Deployment>(context, valid, metadata).await
             }
             (None, _) => Ok(()),
         };
         errors.extend(result.err());
     }
+    let budget = build::server_budget(valid);
+    let live = observed.inventory.get(&budget);
+    if valid.topology.image.is_some() {
+        errors.extend(apply(context, valid, live, &budget).await.err());
+    } else if observed.roles.servers.is_none() {
+        errors.extend(delete::<PodDisruptionBudget>(context, valid, live).await.err());
+    }
     errors
 }
 
-async fn delete(context: &Context, valid: &ValidCluster, live: &Deployment) -> Result<(), Error> {
-    let name = live.name_any();
-    context.metrics.record_write(Verb::Delete, "Deployment");
-    match context
-        .api::<Deployment>(&valid.namespace)
-        .delete(&name, &with_preconditions(live.uid(), None))
+/// Deletes an object if it exists and the cluster owns it.
+async fn delete<K: Namespaced>(
+    context: &Context,
+    valid: &ValidCluster,
+    live: Option<&ObjectMeta>,
+) -> Result<(), Error> {
+    let kind = K::kind(&());
+    let Some(live) = live.filter(|live| check_owner(valid, &kind, live).is_ok()) else {
+        return Ok(());
+    };
+    let (api, name) = (
+        context.api::<K>(&valid.namespace),
+        live.name.as_deref().unwrap_or_default(),
+    );
+    context.metrics.record_write(Verb::Delete, &kind);
+    match api
+        .delete(name, &with_preconditions(live.uid.clone(), None))
         .await
     {
-        Err(error) if !is_not_found(&error) => {
-            Err(Error::api(format!("delete the Deployment {name}"))(error))
-        }
+        Err(error) if !is_not_found(&error) => Err(Error::api(format!("delete the {kind} {name}"))(error)),
         _ => Ok(()),
     }
 }

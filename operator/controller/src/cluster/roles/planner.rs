@@ -8,12 +8,16 @@
 //! In both directions the nodes restart behind the servers, which retry requests, and some process always runs tasks.
 
 use k8s_openapi::api::apps::v1::Deployment;
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt;
 use pliant_crds::{PliantCluster, Roles, RolesStatus};
 
 use pliantdb_queue::Load;
 
 use crate::cluster::fetch::Observed;
 use crate::cluster::fingerprint::fingerprint;
+use crate::cluster::health::Finding;
+use crate::cluster::names::{COMPONENT_LABEL, Component};
 use crate::cluster::validate::ValidCluster;
 use crate::cluster::{build, pods};
 
@@ -21,6 +25,8 @@ use crate::cluster::{build, pods};
 pub struct ObservedRoles {
     pub servers: Option<Deployment>,
     pub workers: Option<Deployment>,
+    /// The pods of both Deployments. They are listed only while one of them is incomplete.
+    pub pods: Vec<Pod>,
     /// Whether the main Service selects the servers.
     pub routes_to_servers: bool,
     pub apply_version: Option<u16>,
@@ -56,6 +62,59 @@ fn replicas(deployment: Option<&Deployment>) -> i32 {
 impl ObservedRoles {
     pub fn has_deployments(&self) -> bool {
         self.servers.is_some() || self.workers.is_some()
+    }
+
+    pub fn deployment(&self, component: Component) -> Option<&Deployment> {
+        match component {
+            Component::Server => self.servers.as_ref(),
+            Component::Worker => self.workers.as_ref(),
+        }
+    }
+
+    pub fn pods_of(&self, component: Component) -> impl Iterator<Item = &Pod> {
+        let is_own = move |pod: &&Pod| {
+            pod.labels()
+                .get(COMPONENT_LABEL)
+                .is_some_and(|label| label == component.name())
+        };
+        self.pods.iter().filter(is_own)
+    }
+
+    /// Whether a Deployment has missing, unready or outdated pods.
+    pub fn is_incomplete(&self, component: Component) -> bool {
+        let live = self.deployment(component);
+        live.and_then(|live| live.status.as_ref()).is_some_and(|status| {
+            [status.replicas, status.ready_replicas, status.updated_replicas]
+                .iter()
+                .any(|count| count.unwrap_or(0) != replicas(live))
+        })
+    }
+
+    /// Why a pod of a Deployment cannot be created, scheduled or started.
+    pub fn failure_of(&self, component: Component) -> Option<String> {
+        self.pods_of(component)
+            .find_map(pods::failure_message)
+            .or_else(|| {
+                let live = self.deployment(component)?;
+                let mut conditions = live.status.as_ref()?.conditions.iter().flatten();
+                let failure =
+                    conditions.find(|found| found.type_ == "ReplicaFailure" && found.status == "True")?;
+                Some(format!(
+                    "{} cannot create a pod: {}",
+                    live.name_any(),
+                    failure.message.as_ref()?
+                ))
+            })
+    }
+
+    pub fn failure(&self) -> Option<Finding> {
+        let reasons = [
+            ("ServersFailing", Component::Server),
+            ("WorkersFailing", Component::Worker),
+        ];
+        reasons
+            .into_iter()
+            .find_map(|(reason, component)| Some((reason, self.failure_of(component)?)))
     }
 
     /// Whether the Service has no endpoint because no server is ready.
@@ -200,6 +259,7 @@ mod tests {
         let deployment = ready.map(|ready| json!({"spec": {"replicas": 3, "selector": {}, "template": {}}, "status": {"readyReplicas": ready}}));
         let deployment: Option<Deployment> = serde_json::from_value(json!(deployment)).unwrap();
         let roles = ObservedRoles {
+            pods: Vec::new(),
             servers: deployment.clone(),
             workers: deployment,
             routes_to_servers,

@@ -17,13 +17,13 @@ use super::planner::{
     Next, Step, cluster_status, has_caught_up, has_full_disk, is_reachable, is_settled, successor,
 };
 use super::schedule::{Operations, Permit, Schedule};
-use super::{names, pods, release};
+use super::{disruption, names, pods, release};
 use crate::nodes::NodeReport;
 
 /// How long a readiness probe may fail before the node counts as broken.
 const UNREADY_GRACE_PERIOD: SignedDuration = SignedDuration::from_mins(1);
 /// The label in which the StatefulSet controller records a pod's revision.
-const REVISION_LABEL: &str = "controller-revision-hash";
+pub const REVISION_LABEL: &str = "controller-revision-hash";
 
 /// Chooses the next step, one node at a time. A broken node goes first, so that a fix reaches it. A ready node restarts
 /// only when all others are ready and have caught up, and the leader goes last. If upgrades need a window, each restart
@@ -49,6 +49,7 @@ pub fn next(
     if !sets.values().all(is_known) || all().any(pods::is_terminating) {
         return Next::Nothing;
     }
+    let restart = |pod| restart(pod, reports);
     if let Some(pod) = broken.into_iter().min_by_key(|pod| order(pod, status)) {
         return restart(pod);
     }
@@ -100,8 +101,16 @@ pub fn transfer_leadership(successor: String) -> Next {
     })
 }
 
-fn restart(pod: &Pod) -> Next {
-    Next::Restart(Box::new(pod.clone()))
+/// A settled group can still be under-replicated, if no node qualifies for its missing replica.
+fn restart(pod: &Pod, reports: &BTreeMap<String, NodeReport>) -> Next {
+    let name = pod.name_any();
+    match disruption::dependent_group(reports, &name).filter(|_| pods::is_ready(pod) || pods::is_running(pod))
+    {
+        Some(group) => Next::Wait(format!(
+            "waiting to restart {name}, because {group} would lose its majority"
+        )),
+        None => Next::Restart(Box::new(pod.clone())),
+    }
 }
 
 /// Waits for nodes to catch up, or to become ready or count as broken.
@@ -197,7 +206,7 @@ fn current_revision(stateful_set: &StatefulSet) -> Option<&str> {
     revision.filter(|_| is_observed(stateful_set))
 }
 
-fn is_observed(stateful_set: &StatefulSet) -> bool {
+pub fn is_observed(stateful_set: &StatefulSet) -> bool {
     let observed = stateful_set
         .status
         .as_ref()

@@ -234,11 +234,33 @@ fn node_with_a_full_disk_is_not_promoted() {
         next(&sets, &reports, &schedule, &mut Operations::default(), at(NOW))
     };
     assert_eq!(after_filling("shop-1"), transfer_leadership("shop-2".into()));
-    assert_eq!(after_filling("shop-2"), restart(&pods[0]));
+    assert_eq!(after_filling("shop-2"), Next::Restart(Box::new(pods[0].clone())));
 }
 
 #[test]
 fn highest_ordinal_restarts_first() {
     let pods = [pod("shop-10", "old", true), pod("shop-9", "old", true)];
     assert_eq!(restarts(&pods, None).as_deref(), Some("shop-10"));
+}
+
+#[test]
+fn restart_waits_while_it_would_cost_a_shard_its_majority() {
+    let status = samples::quorum(&["a", "b", "c"]);
+    for last in [pod("c", "old", true), unready("c", "2026-12-18T11:00:00Z")] {
+        let sets = sets(2, 2, &[pod("a", "old", true), pod("b", "old", true), last]);
+        let next_with = |voters: &[&str]| {
+            let reports = samples::reports_with(&status, &[samples::shard(voters, &[])]);
+            next(
+                &sets,
+                &reports,
+                &Schedule::default(),
+                &mut Operations::default(),
+                at(NOW),
+            )
+        };
+        assert!(
+            matches!(next_with(&["b", "c"]), Next::Wait(message) if message.contains("orders (slots 4-7"))
+        );
+        assert!(matches!(next_with(&["a", "b"]), Next::Restart(pod) if pod.name_any() == "c"));
+    }
 }
