@@ -6,6 +6,8 @@
 mod admin_api;
 mod command;
 mod database;
+mod eviction;
+mod ledger;
 mod load;
 mod namespace;
 mod process;
@@ -18,6 +20,8 @@ mod testbed;
 pub use admin_api::{AdminApi, SwitchHold};
 pub use command::{Output, run, run_with_input, wait_for};
 pub use database::Database;
+pub use eviction::EvictedPod;
+pub use ledger::Ledger;
 pub use load::{Load, LoadSummary};
 pub use namespace::Namespace;
 pub use rebalancing::SampleData;

@@ -14,15 +14,15 @@ use crate::users::{await_status, resource};
 
 const TIMEOUT: Duration = Duration::from_secs(300);
 const ACCESS_KEY: &str = "backups";
-const SECRET_KEY: &str = "a-secret-of-the-store";
+pub const SECRET_KEY: &str = "a-secret-of-the-store";
 
 /// A MinIO server in its own namespace, with the bucket `backups`.
-struct ObjectStore {
+pub struct ObjectStore {
     namespace: Namespace,
 }
 
 impl ObjectStore {
-    fn start(name: &str) -> Self {
+    pub fn start(name: &str) -> Self {
         let image =
             std::env::var("PLIANT_E2E_S3_IMAGE").expect("PLIANT_E2E_S3_IMAGE is set by e2e/test cluster");
         let store = Self {
@@ -84,7 +84,7 @@ impl ObjectStore {
             .arg(format!("{}/backups{query}", self.endpoint())))
     }
 
-    fn location(&self) -> Value {
+    pub fn location(&self) -> Value {
         json!({"url": "s3://backups/shop", "endpoint": self.endpoint(), "credentialsSecret": "s3"})
     }
 }
@@ -103,7 +103,7 @@ fn secret(name: &str, data: &Value) -> Value {
     json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "stringData": data})
 }
 
-fn credentials(secret_key: &str) -> Value {
+pub fn credentials(secret_key: &str) -> Value {
     secret(
         "s3",
         &json!({"AWS_ACCESS_KEY_ID": ACCESS_KEY, "AWS_SECRET_ACCESS_KEY": secret_key}),
