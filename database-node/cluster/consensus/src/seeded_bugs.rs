@@ -67,10 +67,12 @@ pub enum SeededBug {
     LatePrepareApplied,
     /// A snapshot is sealed before the shard's intents are resolved.
     SnapshotIgnoresIntents,
+    /// Low disk space compacts the donor's log during a split or merge, so a lagging replica skips the release.
+    DonorLogCompacted,
 }
 
 impl SeededBug {
-    pub const ALL: [Self; 31] = [
+    pub const ALL: [Self; 32] = [
         Self::AcknowledgeBeforeSync,
         Self::LeaseWithoutDrift,
         Self::OneStepChange,
@@ -102,6 +104,7 @@ impl SeededBug {
         Self::CommitIgnoresAbort,
         Self::LatePrepareApplied,
         Self::SnapshotIgnoresIntents,
+        Self::DonorLogCompacted,
     ];
 
     /// Whether the bug affects only databases with several shards.
@@ -116,6 +119,7 @@ impl SeededBug {
                 | Self::CommitIgnoresAbort
                 | Self::LatePrepareApplied
                 | Self::SnapshotIgnoresIntents
+                | Self::DonorLogCompacted
         )
     }
 }

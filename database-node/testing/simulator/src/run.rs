@@ -1,5 +1,7 @@
 //! Runs one seed and reports the result.
 
+mod lagging_donor;
+
 use std::collections::BTreeMap;
 
 use pliantdb_cluster::node::Event;
@@ -205,6 +207,7 @@ impl Run {
 
     fn run(mut self) -> RunReport {
         let stuck = match self.bootstrap() {
+            Ok(_) if self.scenario.has_lagging_donor => self.run_lagging_donor().and_then(|()| self.heal()),
             Ok(databases) => {
                 self.run_workload(databases);
                 self.heal()

@@ -60,6 +60,8 @@ pub struct Scenario {
     pub is_rebalancing: bool,
     /// Whether the cluster also has the bank, whose database the admin keeps splitting and merging.
     pub is_sharding: bool,
+    /// Whether the faults follow the script of [`Scenario::lagging_donor`] instead of being random.
+    pub has_lagging_donor: bool,
 }
 
 impl Scenario {
@@ -93,6 +95,7 @@ impl Scenario {
             },
             is_rebalancing: false,
             is_sharding: false,
+            has_lagging_donor: false,
         };
         // A move needs a node that has no replica.
         if nodes > 3 && scenario.version != Version::HeldBack && rng.random_bool(0.65) {
@@ -124,10 +127,22 @@ impl Scenario {
         }
     }
 
+    /// A forced failover to a replica that lagged during a split, while the others were low on disk space.
+    #[must_use]
+    pub fn lagging_donor(seed: u64) -> Self {
+        Self {
+            nodes: 5,
+            has_lagging_donor: true,
+            ..Self::sharding(seed)
+        }
+    }
+
     /// The scenario that can detect a seeded bug.
     #[must_use]
     pub fn for_bug(bug: SeededBug, seed: u64) -> Self {
-        if bug.needs_shards() {
+        if bug == SeededBug::DonorLogCompacted {
+            Self::lagging_donor(seed)
+        } else if bug.needs_shards() {
             Self::sharding(seed)
         } else {
             Self::from_seed(seed)

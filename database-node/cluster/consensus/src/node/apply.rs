@@ -18,6 +18,7 @@ use crate::group::{Committed, Group, Halt};
 use crate::ids::{EntryId, Epoch, Incarnation};
 use crate::log;
 use crate::meta::{Forced, META, MetaCommand};
+use crate::seeded_bugs::{SeededBug, has};
 use crate::timing::Now;
 
 /// The apply progress of all groups.
@@ -508,11 +509,10 @@ impl<L: OrderedStore> Node<L> {
                 .free_bytes
                 .is_some_and(|free| log_bytes < free / 2);
         let may_retain = has_space || group.log().len() < MAX_LOG_GROWTH * usual_length;
-        let retained = self
-            .is_log_needed_for_handover(id)
-            .then_some(0)
-            .or_else(|| self.needed_by_transfers(id))
-            .filter(|_| may_retain);
+        if self.is_log_needed_for_handover(id) && (may_retain || !has(SeededBug::DonorLogCompacted)) {
+            return;
+        }
+        let retained = self.needed_by_transfers(id).filter(|_| may_retain);
         let up_to = up_to.min(retained.unwrap_or(u64::MAX));
         if up_to <= group.log().truncated().index {
             return;

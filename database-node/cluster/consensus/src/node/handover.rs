@@ -359,7 +359,8 @@ impl<L: OrderedStore> Node<L> {
         }
     }
 
-    /// Whether a replica may still need the donor's log to get the released slots.
+    /// Whether a replica may still need the donor's log to get the released slots. The log stays even if the disk fills
+    /// up, because the donor's snapshot would erase those slots from a node that may be the only survivor.
     pub(super) fn is_log_needed_for_handover(&self, id: GroupId) -> bool {
         self.meta()
             .and_then(|meta| meta.transfer_of(id))

@@ -25,6 +25,7 @@ use pliantdb_storage::shard::TransactionId;
 use crate::world::World;
 use executor::{Context, Executor, ProcessId};
 use ledger::Ledger;
+pub(crate) use workload::{RECEIPT, list};
 
 /// The name of the bank's database.
 pub(crate) const NAME: &str = "bank";

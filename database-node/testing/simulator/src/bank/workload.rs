@@ -20,7 +20,7 @@ const NOTES: u64 = 4;
 const USERS: u64 = 6;
 const UNIQUE_KEYS: u64 = 5;
 const NOTE: &str = "note";
-const RECEIPT: &str = "receipt";
+pub(crate) const RECEIPT: &str = "receipt";
 /// How long a client waits for a node before it retries on another.
 const CLIENT_TIMEOUT: Time = 4 * SECOND;
 const WRITE_ATTEMPTS: usize = 4;
@@ -85,7 +85,7 @@ fn schema(version: u64) -> Operation {
     }
 }
 
-fn list(collection: &str) -> Request {
+pub(crate) fn list(collection: &str) -> Request {
     Request::List {
         collection: name(collection),
         listing: Listing {

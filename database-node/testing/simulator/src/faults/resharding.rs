@@ -22,7 +22,7 @@ impl Faults {
         }
     }
 
-    fn reshard(&mut self, world: &mut World, command: ReshardCommand) {
+    pub(crate) fn reshard(&mut self, world: &mut World, command: ReshardCommand) {
         world.log(|| format!("the admin sends {command:?}"));
         self.send_to_meta_leader(world, NodeRequest::Change(MetaCommand::Reshard(command)));
     }

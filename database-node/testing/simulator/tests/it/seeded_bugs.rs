@@ -65,4 +65,5 @@ seeded_bug_tests! {
     detects_commit_after_abort: CommitIgnoresAbort in 60,
     detects_late_prepare_applied_again: LatePrepareApplied in 60,
     detects_snapshot_that_ignores_intents: SnapshotIgnoresIntents in 60,
+    detects_compaction_of_the_donors_log: DonorLogCompacted in 10,
 }

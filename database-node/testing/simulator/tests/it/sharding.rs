@@ -1,8 +1,9 @@
 //! Runs the sharding scenario under fault injection.
 
+use pliantdb_cluster::seeded_bugs::SeededBug;
 use pliantdb_simulator::run::ShardingEvent;
 use pliantdb_simulator::steps::Step;
-use pliantdb_simulator::{RunReport, Scenario, run};
+use pliantdb_simulator::{RunReport, Scenario, detect_bug, run};
 
 use crate::seeds::env_number;
 
@@ -50,4 +51,15 @@ fn invariants_hold_during_splits_and_merges() {
 fn sharding_seed_replays_exactly() {
     let digest = || run(&Scenario::sharding(1), None, false).digest;
     assert_eq!(digest(), digest());
+}
+
+#[test]
+fn lagging_survivor_of_a_split_keeps_its_documents_despite_low_disk_space() {
+    let seeds = env_number("PLIANT_SEEDS", 1000).div_ceil(30);
+    for seed in 1..=seeds {
+        let violations = run(&Scenario::lagging_donor(seed), None, false).violations;
+        assert!(violations.is_empty(), "seed {seed}: {violations:#?}");
+    }
+    let loss = detect_bug(SeededBug::DonorLogCompacted, 1, 10).unwrap().details;
+    assert!(loss.starts_with("the survivor lost"), "{loss}");
 }
