@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use crate::layout::Layout;
 use crate::threshold::{LEADERS_CONTINUE, LEADERS_START, Threshold};
-use crate::{Action, Move, Reason};
+use crate::{Action, LEADER_SPACE, Move, Reason};
 
 /// What leading an idle shard costs, in writes per second.
 const LEADER_OVERHEAD: u128 = 100;
@@ -65,10 +65,15 @@ impl Leadership<'_> {
         LEADER_OVERHEAD + u128::from(self.layout.cluster.shards[shard].load)
     }
 
-    /// The least loaded active, eligible voter, if a transfer to it is worthwhile.
+    /// The least loaded active, eligible voter with free space, if a transfer to it is worthwhile.
     fn target(&self, shard: usize, threshold: Threshold) -> Option<usize> {
         let to = (self.layout.voters(shard).iter().copied())
             .filter(|&voter| self.layout.is_active(voter) && self.layout.is_eligible(shard, voter))
+            .filter(|&voter| {
+                self.layout.cluster.nodes[voter]
+                    .free_bytes
+                    .is_none_or(|free| free >= LEADER_SPACE)
+            })
             .min_by_key(|&voter| (self.loads[voter], voter))?;
         let load = self.loads[to] as f64 + self.weight(shard) as f64 * threshold.margin;
         (load <= threshold.limit(self.loads[self.leaders[shard]] as f64)).then_some(to)

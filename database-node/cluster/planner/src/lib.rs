@@ -57,6 +57,10 @@ pub use model::{
     Action, Blocked, Candidate, Cluster, Move, Node, NodeState, Obstacle, Plan, Reason, Rule, Shard,
 };
 
+/// The free space that a node needs to be given a leadership. A node gives it up only when it has none, so a disk that
+/// hovers around its reserve does not make leaders move back and forth.
+pub const LEADER_SPACE: u64 = 16 << 20;
+
 /// The free space that a node needs to receive a replica: the snapshot is staged before it is installed.
 #[must_use]
 pub fn space_needed(bytes: u64) -> u64 {

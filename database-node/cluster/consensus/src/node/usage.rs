@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use pliantdb_core::GroupId;
 use pliantdb_storage::store::OrderedStore;
 
-use super::Node;
+use super::{FreeSpaceLevel, Node};
 use crate::meta::META;
 use crate::wire::{Message, Peer, UsageReport};
 
@@ -49,7 +49,9 @@ impl<L: OrderedStore> Node<L> {
     }
 
     pub(super) fn report_usage(&mut self) {
-        let is_needed = self.meta().is_some_and(|meta| meta.is_planner_active());
+        let is_needed = self.meta().is_some_and(|meta| {
+            meta.is_planner_active() || (meta.supports_rebalancing() && meta.leased_leader().is_some())
+        });
         let Some((leader, term)) = self.leader_in_term(META).filter(|_| is_needed) else {
             return;
         };
@@ -61,7 +63,10 @@ impl<L: OrderedStore> Node<L> {
         }
         reporter.reports_until_sizes -= 1;
         let report = UsageReport {
-            free_bytes: reporter.usage.free_bytes,
+            free_bytes: match self.free_space_level {
+                FreeSpaceLevel::Sufficient => reporter.usage.free_bytes,
+                FreeSpaceLevel::Low | FreeSpaceLevel::Exhausted => Some(0),
+            },
             sizes,
             transfers: self.active_transfers(),
             bytes_per_second: self.throttle.bytes_per_second(),

@@ -242,7 +242,7 @@ pub struct Report {
 /// A node's measurements, for the planner.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UsageReport {
-    /// The disk space that the node can still use.
+    /// The disk space that the node can still use. It is zero while the node rejects writes.
     pub free_bytes: Option<u64>,
     /// The logical sizes of the groups that it leads; empty in most reports.
     pub sizes: Vec<(GroupId, u64)>,

@@ -8,6 +8,7 @@ mod consistency;
 mod declared;
 mod embedded;
 mod forwarding;
+mod full_disk;
 mod guide;
 mod leader_transfer;
 mod nodes;

@@ -2,7 +2,7 @@
 //! group has settled. All durable state is in the meta group. A new supervisor rebuilds the rest from node reports.
 //!
 //! - `forced_failover`: recovers groups that cannot elect a leader
-//! - `promotion`: promotes another node before the leader of one-leader mode stops
+//! - `promotion`: promotes another node before the leader of one-leader mode stops or fills its disk
 //! - `rebalancer`: plans and executes moves
 //! - `transfers`: drives splits and merges
 //! - `switch_hold`: a test hook that stops a mode switch at a phase
@@ -440,6 +440,7 @@ impl<L: OrderedStore> Node<L> {
         self.replace_halted(now, &meta);
         self.propose_apply_versions(now, &meta);
         self.promote_before_stop(now);
+        self.promote_from_full_disk(now, &meta);
         self.arm_failover(now, &meta);
         self.fail_over(now, &meta);
         self.propose_requested_force(now, &meta);

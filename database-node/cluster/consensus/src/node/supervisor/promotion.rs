@@ -1,12 +1,12 @@
-//! Planned promotion in one-leader mode. Automatic failover can lose writes, so a leader that is shutting down is
-//! replaced beforehand, without loss.
+//! Planned promotion in one-leader mode. Automatic failover can lose writes, so a leader that is shutting down, or
+//! whose disk is nearly full, is replaced beforehand, without loss.
 
 use pliantdb_core::GroupId;
 use pliantdb_storage::store::OrderedStore;
 
 use super::{Proposal, Supervisor};
 use crate::group::Group;
-use crate::ids::NodeId;
+use crate::ids::{EntryId, NodeId};
 use crate::meta::{GroupRecord, META, Meta, MetaCommand, Mode, NodeState};
 use crate::node::Node;
 use crate::timing::{Instant, Now};
@@ -55,39 +55,49 @@ impl<L: OrderedStore> Node<L> {
     /// automatic failover does not run during a switch. Under manual failover, it stays the leader and resumes after
     /// its restart.
     pub(in crate::node) fn promote_before_stop(&mut self, now: Now) {
+        let local = self.id();
+        if let Some((leader, _)) = self.meta().and_then(Meta::leased_leader)
+            && self.shutdown.has_time(leader, local, now.monotonic)
+            && let Some(at) = self.propose_promotion(now, |_| true)
+            && local == Some(leader)
+        {
+            self.shutdown.record_promotion(at);
+        }
+    }
+
+    /// Promotes another node if the leader of one-leader mode rejects writes for lack of space, under automatic failover.
+    pub(super) fn promote_from_full_disk(&mut self, now: Now, meta: &Meta) {
+        if let (Some(supervisor), Some((leader, _)), Some(record)) =
+            (&self.supervisor, meta.leased_leader(), meta.group(META))
+            && supervisor.has_full_disk(leader, now.monotonic)
+            && !self.is_shutting_down(leader)
+            && let Some(candidates) = supervisor.majority_with_space(record, now.monotonic)
+        {
+            self.propose_promotion(now, |node| candidates.contains(&node));
+        }
+    }
+
+    fn propose_promotion(&mut self, now: Now, is_candidate: impl Fn(NodeId) -> bool) -> Option<EntryId> {
         // Act only once all entries of earlier terms are applied.
         if !self.groups.get(&META).is_some_and(Group::is_established_leader) {
-            return;
+            return None;
         }
         let local = self.id();
         // A node with an untrusted clock would get no lease, and all databases would stop.
         let may_lead = |node: NodeId| {
             let is_trusted = local == Some(node) || self.clocks.trusts(node, now.monotonic);
-            is_trusted && !self.shutdown.is_stopping(node, local)
+            is_trusted && is_candidate(node) && !self.shutdown.is_stopping(node, local)
         };
-        let (Some(checkpoint), Some(supervisor)) = (&self.meta, &mut self.supervisor) else {
-            return;
-        };
-        let meta = &checkpoint.meta;
-        let has_time = |leader: NodeId| self.shutdown.has_time(leader, local, now.monotonic);
-        let Some((leader, _)) = meta.leased_leader().filter(|(leader, _)| has_time(*leader)) else {
-            return;
-        };
+        let (meta, supervisor) = (&self.meta.as_ref()?.meta, self.supervisor.as_mut()?);
+        let (leader, _) = meta.leased_leader()?;
         let is_settled = meta.switch().is_none() && meta.groups().values().all(GroupRecord::is_settled);
-        let Some(next) = supervisor
+        let next = supervisor
             .next_leader(meta, now.monotonic, may_lead)
-            .filter(|_| is_settled && supervisor.is_reachable(leader, now.monotonic))
-        else {
-            return;
-        };
+            .filter(|_| is_settled && supervisor.is_reachable(leader, now.monotonic))?;
         if !supervisor.may_propose(Proposal::Promote, now.monotonic) {
-            return;
+            return None;
         }
         let to = Mode::OneLeader { leader: next };
-        if let Some(at) = self.propose_change(MetaCommand::Switch { to })
-            && local == Some(leader)
-        {
-            self.shutdown.record_promotion(at);
-        }
+        self.propose_change(MetaCommand::Switch { to })
     }
 }

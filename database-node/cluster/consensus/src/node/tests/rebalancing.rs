@@ -11,12 +11,12 @@ const SIZE: u64 = 200_000;
 const BANDWIDTH: u64 = 20_000;
 
 impl Cluster {
-    fn meta(&self) -> &Meta {
+    pub(super) fn meta(&self) -> &Meta {
         let host = self.leader(META).or_else(|| self.up().next()).unwrap();
         self.node(host).meta().unwrap()
     }
 
-    fn databases(&self) -> Vec<GroupId> {
+    pub(super) fn databases(&self) -> Vec<GroupId> {
         self.meta()
             .groups()
             .keys()
@@ -36,7 +36,7 @@ impl Cluster {
         (0..self.hosts.len()).map(votes).collect()
     }
 
-    fn plan(&self) -> Option<&Plan> {
+    pub(super) fn plan(&self) -> Option<&Plan> {
         self.meta().rebalancing().plan.as_ref()
     }
 
@@ -46,14 +46,14 @@ impl Cluster {
             .unwrap()
     }
 
-    fn is_in_place(&self) -> bool {
+    pub(super) fn is_in_place(&self) -> bool {
         self.meta()
             .groups()
             .iter()
             .all(|(group, record)| self.meta().is_in_place(*group, record))
     }
 
-    fn configure(&mut self, approval: Approval, repair_delay_seconds: u64) {
+    pub(super) fn configure(&mut self, approval: Approval, repair_delay_seconds: u64) {
         self.change(MetaCommand::Rebalance(RebalanceCommand::Configure {
             approval: Some(approval),
             bandwidth: Some(BANDWIDTH),
@@ -63,7 +63,7 @@ impl Cluster {
     }
 
     /// Permits the current plan from `opens` until `closes`, in seconds from now.
-    fn permit(&mut self, opens: u64, closes: Option<u64>) {
+    pub(super) fn permit(&mut self, opens: u64, closes: Option<u64>) {
         let at = |seconds: u64| self.now().wall_ms + 1_000 * seconds;
         let permit = Some(Permit {
             not_before_ms: (opens > 0).then(|| at(opens)),
@@ -77,7 +77,7 @@ impl Cluster {
         }));
     }
 
-    fn add_nodes(&mut self, count: usize) {
+    pub(super) fn add_nodes(&mut self, count: usize) {
         for _ in 0..count {
             let host = self.join(pliantdb_core::APPLY_VERSION);
             self.until(100, |cluster| cluster.node(host).meta().is_some());
@@ -110,7 +110,7 @@ impl Cluster {
     }
 
     /// Gives every node the measurements that a driver would take.
-    fn measure(&mut self, size: u64, free_bytes: u64) {
+    pub(super) fn measure(&mut self, size: u64, free_bytes: u64) {
         let sizes: BTreeMap<GroupId, u64> = self.databases().into_iter().map(|group| (group, size)).collect();
         for host in self.up().collect::<Vec<_>>() {
             let (free_bytes, sizes) = (Some(free_bytes), sizes.clone());
@@ -142,7 +142,7 @@ impl Cluster {
         cluster
     }
 
-    fn restrict(&mut self, group: GroupId, hosts: [usize; 3]) {
+    pub(super) fn restrict(&mut self, group: GroupId, hosts: [usize; 3]) {
         let policy = Policy {
             rule: Rule {
                 filter: Some(format!("{hosts:?}")),

@@ -1,6 +1,9 @@
 //! Behaviour when a disk is nearly full.
 
+use pliantdb_core::admin::rebalance::Approval;
+
 use super::*;
+use crate::meta::Failover;
 
 fn write(text: &str) -> NodeRequest {
     let change = DocumentChange {
@@ -113,4 +116,86 @@ fn low_space_allows_deletes_and_compacts_logs() {
             node.groups[&GROUP].last()
         }
     );
+}
+
+impl Cluster {
+    /// Three nodes with six databases and ample space.
+    fn measured(is_quorum: bool) -> Self {
+        let mut cluster = Self::quiescent(3, 6, is_quorum);
+        cluster.measure(1_000, 1 << 30);
+        cluster
+    }
+
+    fn leaders_and_terms(&self) -> Vec<Option<(NodeId, u64)>> {
+        let groups = self.databases().into_iter();
+        groups.map(|group| self.node(0).leader_in_term(group)).collect()
+    }
+
+    fn assert_leaders_stay(&mut self) {
+        let before = self.leaders_and_terms();
+        self.advance(300);
+        assert_eq!(self.leaders_and_terms(), before);
+    }
+
+    fn until_hosts_lead(&mut self, counts: [usize; 3]) {
+        self.until(300, |cluster| {
+            [0, 1, 2].map(|host| cluster.node(host).led_groups().len()) == counts
+        });
+    }
+}
+
+#[test]
+fn full_leader_transfers_leadership_until_it_has_space() {
+    let mut cluster = Cluster::measured(true);
+    cluster.configure(Approval::Manual, 600);
+    cluster.step(1, Input::Space(FreeSpaceLevel::Low));
+    cluster.until_hosts_lead([3, 0, 3]);
+    for group in cluster.databases() {
+        cluster.write(cluster.leader(group).unwrap(), group);
+    }
+    cluster.configure(Approval::Automatic, 600);
+    cluster.assert_leaders_stay();
+    assert_eq!(cluster.plan(), None);
+    cluster.step(1, Input::Space(FreeSpaceLevel::Sufficient));
+    cluster.until_hosts_lead([2, 2, 2]);
+}
+
+#[test]
+fn earlier_plan_gives_no_leadership_to_a_full_disk() {
+    let mut cluster = Cluster::measured(true);
+    cluster.configure(Approval::Manual, 600);
+    cluster.step(1, Input::Space(FreeSpaceLevel::Low));
+    cluster.until_hosts_lead([3, 0, 3]);
+    cluster.step(1, Input::Space(FreeSpaceLevel::Sufficient));
+    cluster.until(300, |cluster| cluster.plan().is_some());
+    cluster.permit(2, None);
+    cluster.step(1, Input::Space(FreeSpaceLevel::Low));
+    cluster.assert_leaders_stay();
+}
+
+#[test]
+fn leaders_stay_when_most_disks_are_full() {
+    for full in [2, 3] {
+        let mut cluster = Cluster::measured(true);
+        for host in 0..full {
+            cluster.step(host, Input::Space(FreeSpaceLevel::Low));
+        }
+        cluster.assert_leaders_stay();
+    }
+}
+
+#[test]
+fn full_sole_leader_is_replaced_only_under_automatic_failover() {
+    let mut cluster = Cluster::measured(false);
+    cluster.write(0, GROUP);
+    cluster.step(0, Input::Space(FreeSpaceLevel::Low));
+    cluster.assert_leaders_stay();
+    let delay = Duration::from_secs(5);
+    cluster.change(MetaCommand::SetFailover(Failover::Automatic { delay }));
+    cluster.until_hosts_lead([0, 6, 0]);
+    cluster.assert_leaders_stay();
+    assert!(cluster.finds(1, Freshness::Linearizable));
+    cluster.write(1, GROUP);
+    cluster.step(1, Input::Space(FreeSpaceLevel::Low));
+    cluster.assert_leaders_stay();
 }

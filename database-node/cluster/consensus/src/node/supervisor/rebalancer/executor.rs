@@ -6,7 +6,7 @@ use std::time::Duration;
 use pliantdb_core::admin::display;
 use pliantdb_core::admin::rebalance::MoveState;
 
-use super::view::View;
+use super::view::{View, space_needed};
 use crate::meta::{GroupRecord, Move, MoveEnd, Permit, RebalanceCommand, RunningMove};
 use crate::seeded_bugs::{SeededBug, has};
 
@@ -67,7 +67,7 @@ impl View<'_> {
         commands.collect()
     }
 
-    fn is_ready_to_vote(self, change: &Move) -> bool {
+    pub(super) fn is_ready_to_vote(self, change: &Move) -> bool {
         let target = change.to.filter(|to| self.is_reachable(*to));
         let target = target.and_then(|to| self.replica(change.group, to));
         let is_caught_up = target
@@ -84,13 +84,11 @@ impl View<'_> {
         let change = &running.change;
         let to = change.to?;
         // A group has one move at a time, and its repair must not wait for a planned one.
-        let mut staying = self
-            .meta
-            .group(change.group)?
-            .voters
-            .iter()
-            .filter(|node| Some(**node) != change.from);
-        if change.needs_permit() && staying.any(|node| self.has_failed(*node)) {
+        let record = self.meta.group(change.group)?;
+        let mut staying = record.voters.iter().filter(|node| Some(**node) != change.from);
+        let needs_repair = staying.any(|node| self.has_failed(*node))
+            || !self.transfers_from_full_disk(change.group, record).is_empty();
+        if change.needs_permit() && needs_repair {
             return Some(MoveEnd::Paused);
         }
         let was_open = |ago_ms: u64| {
@@ -237,7 +235,7 @@ impl View<'_> {
         if !self.has_space_for(change) {
             return Some(format!(
                 "Database {database} needs {} of free space on node {}; enlarge its volume",
-                display::bytes(pliantdb_planner::space_needed(change.bytes)),
+                display::bytes(space_needed(change)),
                 self.node_name(change.to?),
             ));
         }

@@ -5,9 +5,11 @@
 //! - `view`: what the leader knows at one point in time
 //! - `planning`, `resharding`: the planner's input and output
 //! - `executor`: when a move starts, is promoted and ends
+//! - `full_disks`: leadership transfers away from full disks
 //! - `progress`, `shard_usage`: the status for users
 
 mod executor;
+mod full_disks;
 mod planning;
 mod progress;
 mod resharding;

@@ -193,7 +193,9 @@ impl View<'_> {
     pub(super) fn required_moves(self) -> (Vec<Move>, Vec<Blocked>) {
         let model =
             self.model(|group, record| self.leader(group).is_some() && record.unconfirmed().is_none());
-        self.translate(&model, &planner::required_moves(&model.cluster))
+        let (moves, blocked) = self.translate(&model, &planner::required_moves(&model.cluster));
+        // Leadership transfers come first, because writes fail until then.
+        ([self.full_disk_moves(), moves].concat(), blocked)
     }
 
     pub(super) fn balancing_moves(self) -> (Steps, Vec<Blocked>, BTreeMap<NodeId, PlannedNode>) {

@@ -115,7 +115,15 @@ impl<'a> View<'a> {
     }
 
     pub(super) fn has_space_for(self, change: &Move) -> bool {
-        let free = change.copy_target().and_then(|to| self.free_bytes(to));
-        free.is_none_or(|free| free >= pliantdb_planner::space_needed(change.bytes))
+        let free = change.to.and_then(|to| self.free_bytes(to));
+        free.is_none_or(|free| free >= space_needed(change))
+    }
+}
+
+/// The free space that a move's target needs.
+pub(super) fn space_needed(change: &Move) -> u64 {
+    match change.copy_target() {
+        Some(_) => pliantdb_planner::space_needed(change.bytes),
+        None => pliantdb_planner::LEADER_SPACE,
     }
 }

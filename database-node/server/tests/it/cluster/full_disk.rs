@@ -1,0 +1,22 @@
+//! A quorum in which one node is short of disk space.
+
+use super::cli::text;
+use super::nodes::{TestCluster, is_settled, until};
+
+#[test]
+fn leader_with_a_full_disk_transfers_leadership_and_forwards_writes() {
+    let cluster = TestCluster::new();
+    let [a, b, _c] = cluster.three();
+    text(&a, &["switch", "quorum"]);
+    text(&a, &["rebalance", "configure", "--approval", "manual"]);
+    assert_eq!(until(&a, is_settled)["databases"][0]["leader"], "b");
+    drop(b);
+    let b = cluster.start("b", &["--min-free-space", "1000000Gi"]);
+    until(&b, |status| {
+        is_settled(status) && status["databases"][0]["leader"] != "b"
+    });
+    for (id, node) in [&a, &b].into_iter().enumerate() {
+        let written = node.put(&format!("/v1/default/things/{id}"), "1");
+        assert_eq!(written.status, 201, "{}", written.body);
+    }
+}
