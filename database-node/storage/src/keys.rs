@@ -31,6 +31,7 @@
 //! 0 | 6                             the highest database id ever assigned
 //! 0 | 7 | database id | view u32    a lazy view's position in the change log; local
 //! 0 | 8 | kind u8 | name            an account: 1 a user, 2 a role, 3 an API key
+//! 0 | 9 | database id               a placement filter; only in a cluster's backup, until it bootstraps a cluster
 //! ```
 //! - Names are ASCII, terminated by 00. Ids and key-value keys are UTF-8 without control characters, and extend to the
 //!   end of the key. View keys are self-delimiting ([`pliantdb_core::Key`]).
@@ -107,6 +108,9 @@ pub(crate) const LAZY_VIEWS: [u8; 5] = [0, 0, 0, 0, 7];
 /// Prefix of accounts, followed by one of the kinds below and the name.
 pub(crate) const ACCOUNTS: [u8; 5] = [0, 0, 0, 0, 8];
 
+/// Prefix of placement filters.
+pub(crate) const FILTERS: [u8; 5] = [0, 0, 0, 0, 9];
+
 pub(crate) const USER: u8 = 1;
 
 pub(crate) const ROLE: u8 = 2;
@@ -165,6 +169,10 @@ pub(crate) fn account(account: &Account) -> Vec<u8> {
 
 pub(crate) fn database(name: &DatabaseName) -> Vec<u8> {
     [&DATABASES, name.as_str().as_bytes()].concat()
+}
+
+pub(crate) fn filter(database: DatabaseId) -> Vec<u8> {
+    [&FILTERS[..], &database.get().to_be_bytes()].concat()
 }
 
 pub(crate) fn metadata(database: DatabaseId) -> Vec<u8> {

@@ -203,7 +203,7 @@ fn prepare_directory(
                 databases,
                 "converting standalone data to a node and bootstrapping a cluster"
             );
-            let batch = bootstrap.bootstrap_from(growth.contents())?;
+            let batch = bootstrap.bootstrap_from(growth.contents(), &growth.placement_filters()?)?;
             growth.finish(&batch, &mut |step| {
                 tracing::info!(?step, "converting the data directory");
             })?

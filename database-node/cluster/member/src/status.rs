@@ -105,7 +105,7 @@ pub(crate) fn status(meta: &Meta, own: Option<NodeId>, reports: Option<&[NodeRep
             attributes: meta.attributes(*node),
             votes: shards().any(|(_, group)| group.voters.contains(node)),
             holds: shards()
-                .filter(|(_, group)| group.replicas.contains_key(node))
+                .filter(|(_, group)| meta.is_assigned(group, *node))
                 .count(),
             state: record.state,
             silent: node_report.map(|report| report.since_last_contact),
@@ -121,7 +121,7 @@ pub(crate) fn status(meta: &Meta, own: Option<NodeId>, reports: Option<&[NodeRep
     let databases = meta.shards().filter_map(|(group, record, _)| {
         let group = &group;
         let voters = record.voters.iter().copied();
-        let learners = record.replicas.keys().copied();
+        let learners = meta.assigned_replicas(record).map(|replica| replica.node());
         Some(DatabaseStatus {
             name: record.shard.as_ref()?.database.clone(),
             group: *group,
@@ -188,7 +188,7 @@ fn lag(meta: &Meta, reports: Option<&[NodeReport]>, node: NodeId, reported: &[&R
     let held = meta
         .groups()
         .iter()
-        .filter(|(_, record)| record.replicas.contains_key(&node));
+        .filter(|(_, record)| meta.is_assigned(record, node));
     let lags = held.map(|(group, _)| {
         let own = reported.iter().filter(|replica| replica.group == *group);
         let applied = own.map(|replica| replica.applied).min().unwrap_or(0);

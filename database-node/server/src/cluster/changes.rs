@@ -148,6 +148,7 @@ impl Cluster {
                 require_reachable(&unreachable_nodes(&status))?;
                 if to == Mode::Quorum {
                     self.refuse_full_disks(&status).await?;
+                    self.refresh_now(&meta).await?;
                 }
                 self.start_switch(to).await
             }

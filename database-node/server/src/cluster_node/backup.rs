@@ -15,7 +15,7 @@ use pliantdb_storage::backup::{NodeBackup, PreparedBackup};
 use pliantdb_storage::group::Chunk;
 use pliantdb_storage::node::{ImportError, Inventory};
 use pliantdb_storage::shard::{ShardRead, ShardResponse};
-use pliantdb_storage::{DatabaseEntry, StorageError};
+use pliantdb_storage::{DatabaseEntry, DatabaseId, StorageError};
 use tokio::task::spawn_blocking;
 
 use super::ClusterNode;
@@ -40,7 +40,7 @@ impl ClusterNode {
             .catch_up()
             .await?;
         let catalog = self.catalog()?;
-        let inventory = inventory(&catalog);
+        let (inventory, filters) = (inventory(&catalog), placement_filters(&catalog));
         let (mut read_indexes, mut sharded) = (BTreeMap::new(), Vec::new());
         for (id, name, _) in &inventory.databases {
             let group = self.router.groups.get(*id);
@@ -68,8 +68,9 @@ impl ClusterNode {
         }
         let sharded: Vec<_> = join_all(sharded).await.into_iter().flatten().collect();
         let cluster = Arc::clone(self);
-        let consumed =
-            spawn_blocking(move || cluster.prepare_backup(inventory, &read_indexes, &sharded, consume));
+        let consumed = spawn_blocking(move || {
+            cluster.prepare_backup(inventory, &filters, &read_indexes, &sharded, consume)
+        });
         consumed.await.map_err(|_| Error::Closed)?
     }
 
@@ -77,12 +78,14 @@ impl ClusterNode {
     fn prepare_backup<T>(
         self: &Arc<Self>,
         mut inventory: Inventory,
+        filters: &[(DatabaseId, String)],
         read_indexes: &BTreeMap<GroupId, u64>,
         sharded: &[LocalShards],
         consume: impl FnOnce(&PreparedBackup<'_>) -> Result<T, Error>,
     ) -> Result<T, Error> {
         let source = self.member().copy_source().ok_or(Error::Closed)?;
-        let (backup, joined) = self.begin_backup(&source, sharded)?;
+        let (mut backup, joined) = self.begin_backup(&source, sharded)?;
+        backup.set_placement_filters(filters)?;
         let mut importer = Importer {
             cluster: self,
             backup,
@@ -298,6 +301,13 @@ fn no_space(error: &StorageError) -> Error {
         "no backup was made, because this node cannot store a temporary copy of the databases that it does not hold. Use a \
          node with more free space. Cause: {error}"
     ))
+}
+
+fn placement_filters(catalog: &Catalog) -> Vec<(DatabaseId, String)> {
+    let databases = catalog.databases.iter();
+    databases
+        .filter_map(|(name, map)| Some((map.entry.id, catalog.meta.policy(name).rule.unpacked().filter?)))
+        .collect()
 }
 
 fn inventory(catalog: &Catalog) -> Inventory {

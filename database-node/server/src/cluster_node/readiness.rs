@@ -81,7 +81,7 @@ impl ClusterNode {
             && catalog
                 .meta
                 .group(group)
-                .is_some_and(|record| record.replicas.contains_key(&self.router.node))
+                .is_some_and(|record| catalog.meta.is_assigned(record, self.router.node))
     }
 
     /// Resolves once the lagging replicas have made no progress for [`STALL_TIMEOUT`].

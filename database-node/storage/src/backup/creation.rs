@@ -123,6 +123,17 @@ impl<'a> NodeBackup<'a> {
         self.state.import(groups, database, fetch)
     }
 
+    /// Records the databases' placement filters, for a cluster that is bootstrapped from the backup.
+    ///
+    /// # Errors
+    /// [`StorageError::Store`].
+    pub fn set_placement_filters(
+        &mut self,
+        filters: &[(crate::DatabaseId, String)],
+    ) -> Result<(), StorageError> {
+        self.state.set_placement_filters(filters)
+    }
+
     /// Sends the databases and accounts of `inventory` to `target`.
     ///
     /// # Errors

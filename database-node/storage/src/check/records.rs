@@ -137,6 +137,7 @@ impl<'a> RecordChecker<'a> {
             },
             keys::METADATA => records::decode_metadata(value).map(drop),
             keys::ACCOUNTS => accounts::decode(rest, value).map(drop),
+            keys::FILTERS => records::decode::<String>("placement filter", value).map(drop),
             keys::LAST_DATABASE => records::decode_last_database(value).map(drop),
             keys::LAZY_VIEWS => records::decode_lazy_view(value).map(drop),
             _ => return Err("unknown record kind".to_owned()),

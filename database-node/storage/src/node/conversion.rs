@@ -29,6 +29,7 @@ use crate::group::{self, Position, Shard};
 use crate::keys;
 use crate::machine::StateMachine;
 use crate::memory::MemoryPlan;
+use crate::records;
 use crate::storage::StateStore;
 use crate::store::{Batch, Durability, KeyRange, OrderedStore, RocksStore, StoreError};
 
@@ -130,6 +131,21 @@ impl DirectoryConversion {
         self.contents()
     }
 
+    /// The placement filters that the databases had, if the directory was restored from a cluster's backup.
+    ///
+    /// # Errors
+    /// [`StorageError::Store`].
+    pub fn placement_filters(&self) -> Result<Vec<(DatabaseName, String)>, StorageError> {
+        let mut filters = Vec::new();
+        for (name, entry) in &self.contents.databases {
+            let decode = |value: &[u8]| records::decode::<String>("placement filter", value);
+            if let Some(filter) = self.state.get(&keys::filter(entry.id), decode)? {
+                filters.push((name.clone(), filter?));
+            }
+        }
+        Ok(filters)
+    }
+
     /// Performs the conversion. `on_step` is called before each step.
     ///
     /// # Errors
@@ -195,7 +211,13 @@ fn assign_groups(catalog: &Catalog, bootstrap: &BootstrapData) -> Result<Batch, 
     let mut batch = Batch::default();
     batch.delete(keys::APPLIED);
     batch.delete(keys::LAST_DATABASE);
-    for prefix in [keys::DATABASES, keys::GROUPS, keys::METADATA, keys::ACCOUNTS] {
+    for prefix in [
+        keys::DATABASES,
+        keys::GROUPS,
+        keys::METADATA,
+        keys::ACCOUNTS,
+        keys::FILTERS,
+    ] {
         batch.delete_range(KeyRange::prefixed(&prefix));
     }
     for (group, shard, position) in &bootstrap.groups {

@@ -150,6 +150,25 @@ impl StateCopy {
         Ok(true)
     }
 
+    pub(crate) fn set_placement_filters(
+        &mut self,
+        filters: &[(DatabaseId, String)],
+    ) -> Result<(), StorageError> {
+        // A release that does not know these records leaves those of a restored backup in the node's state.
+        let mut batch = self.deletions([KeyRange::prefixed(&keys::FILTERS)])?;
+        for (database, filter) in filters {
+            put(
+                &mut batch,
+                keys::filter(*database),
+                records::encode("placement filter", filter),
+            )?;
+        }
+        if !batch.is_empty() {
+            self.store.write(&batch, Durability::Buffered)?;
+        }
+        Ok(())
+    }
+
     fn put_head(&self, group: GroupId, head: &Head, mut batch: Batch) -> Result<(), StorageError> {
         let (shard, metadata, position) = head;
         group::put_head(group, shard, metadata, position, &mut batch)?;

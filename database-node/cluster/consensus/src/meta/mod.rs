@@ -8,6 +8,7 @@
 mod apply;
 mod command;
 mod desired_state;
+mod filters;
 mod placement;
 mod rebalancing;
 mod resharding;

@@ -22,7 +22,7 @@ pub struct Rule {
     pub replication_factor: Option<u8>,
     /// The expression behind [`Policy::eligible`].
     pub filter: Option<String>,
-    /// The expression behind [`Policy::preferred`].
+    /// The expression behind [`Policy::preferred`]. Read a stored rule through [`Rule::unpacked`].
     pub prefer: Option<String>,
     /// Overrides [`ZONE`].
     pub spread_by: Option<String>,

@@ -50,14 +50,22 @@ impl BootstrapNode {
     }
 
     /// Bootstraps a cluster from a standalone storage. Each database becomes a group with the same id. Its log starts
-    /// after the existing data, as after a snapshot, so joining nodes fetch a snapshot.
+    /// after the existing data, as after a snapshot, so joining nodes fetch a snapshot. `filters` are the placement filters
+    /// of a restored backup.
     ///
     /// # Errors
     /// [`StoreError`].
-    pub fn bootstrap_from(self, heritage: &StandaloneContents) -> Result<BootstrapData, StoreError> {
+    pub fn bootstrap_from(
+        self,
+        heritage: &StandaloneContents,
+        filters: &[(DatabaseName, String)],
+    ) -> Result<BootstrapData, StoreError> {
         let identity = self.identity();
         let mut meta = self.meta();
         meta.inherit(heritage);
+        for (database, filter) in filters {
+            meta.inherit_filter(database, filter);
+        }
         let mut groups = Vec::new();
         let mut records = Batch::default();
         for (id, group) in meta.groups() {

@@ -575,6 +575,9 @@ impl<L: OrderedStore> Node<L> {
                 node,
                 is_draining: true,
             } => self.drain_obstacle(now, node),
+            MetaCommand::Switch {
+                to: Mode::OneLeader { leader },
+            } => self.meta().and_then(|meta| meta.one_leader_obstacle(leader)),
             _ => None,
         };
         if let Some(reason) = obstacle {

@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use pliantdb_cluster::meta::{Layout, NodeState, RebalanceCommand, Rule};
-use pliantdb_cluster::{Meta, NodeId};
+use pliantdb_cluster::{Meta, Mode, NodeId};
 use pliantdb_core::DatabaseName;
 use pliantdb_core::admin::placement::{Explanation, NodeExplanation, Placement, Topology};
 use tokio::sync::oneshot;
@@ -62,7 +62,7 @@ impl Cluster {
         proposed: Option<Placement>,
     ) -> AdminResult<Explanation> {
         let meta = self.meta()?;
-        let rule = proposed.map_or_else(|| meta.policy(database).rule.clone(), to_rule);
+        let rule = proposed.map_or_else(|| meta.policy(database).rule.unpacked(), to_rule);
         let evaluation = self.evaluate(&meta, database, rule).await?;
         match evaluation.error {
             Some(error) => Err(error),
@@ -89,7 +89,7 @@ impl Cluster {
         }
         let command = RebalanceCommand::SetPolicy {
             database: database.clone(),
-            policy: evaluation.policy,
+            policy: meta.storable(database, evaluation.policy),
             is_refresh: false,
         };
         self.change_rebalancing(command).await
@@ -157,6 +157,14 @@ impl Cluster {
         }
     }
 
+    /// Evaluates all rules now, so that the next command takes nodes into account that have just joined.
+    pub(super) async fn refresh_now(&self, meta: &Arc<Meta>) -> AdminResult {
+        if !meta.supports_rebalancing() {
+            return Ok(());
+        }
+        self.refresh(meta, &self.rule_inputs(meta).rules).await
+    }
+
     fn rule_inputs(&self, meta: &Meta) -> RuleInputs {
         let first_shards = meta.shards().filter(|(_, _, shard)| shard.first_slot == 0);
         let databases = first_shards.map(|(_, _, shard)| &shard.database);
@@ -178,7 +186,8 @@ impl Cluster {
 
     async fn refresh(&self, meta: &Arc<Meta>, rules: &[(DatabaseName, Rule)]) -> AdminResult {
         for (database, rule) in rules {
-            let policy = self.evaluate(meta, database, rule.clone()).await?.policy;
+            let mut policy = self.evaluate(meta, database, rule.unpacked()).await?.policy;
+            policy.rule.clone_from(rule);
             if policy != *meta.policy(database) {
                 let command = RebalanceCommand::SetPolicy {
                     database: database.clone(),
@@ -211,9 +220,7 @@ fn explain(meta: &Meta, database: &DatabaseName, evaluation: &Evaluation) -> Exp
             excluded: evaluation.exclusions.get(id).cloned().or(draining),
             preferred: policy.preferred.contains(id),
             domain: meta.attribute(*id, policy.spread_by()).map(str::to_owned),
-            has_replica: shards
-                .iter()
-                .any(|(_, record, _)| record.replicas.contains_key(id)),
+            has_replica: shards.iter().any(|(_, record, _)| meta.is_assigned(record, *id)),
         }
     });
     let nodes: Vec<NodeExplanation> = nodes.collect();
@@ -221,7 +228,7 @@ fn explain(meta: &Meta, database: &DatabaseName, evaluation: &Evaluation) -> Exp
         meta.check_policy(policy)
     } else {
         meta.require_rebalancing()
-            .and_then(|()| meta.check_policy(policy))
+            .and_then(|()| meta.check_policy(&meta.storable(database, policy.clone())))
     };
     let refusal = checked.err().map(|refusal| {
         let reasons = nodes.iter().map(|node| {
@@ -241,6 +248,7 @@ fn explain(meta: &Meta, database: &DatabaseName, evaluation: &Evaluation) -> Exp
         }
     });
     let is_in_place = layout.is_some()
+        && (policy.rule.filter.is_none() || meta.mode() == Mode::Quorum)
         && shards
             .iter()
             .all(|(group, record, _)| meta.is_in_place(*group, record));

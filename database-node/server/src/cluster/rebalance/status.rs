@@ -89,7 +89,7 @@ impl Source<'_> {
         // In one-leader mode, followers hold data without voting.
         let held = self.meta.groups().iter().filter(|(group, record)| {
             let holds = record.voters.contains(&node)
-                || (!self.meta.is_planner_active() && record.replicas.contains_key(&node));
+                || (!self.meta.is_planner_active() && self.meta.is_assigned(record, node));
             **group != META && holds
         });
         admin::NodeUsage {

@@ -16,6 +16,7 @@ mod queue;
 mod readiness;
 mod rebalancing;
 mod resharding;
+mod restored_placement;
 mod shard_admin;
 mod shard_clients;
 mod shutdown;

@@ -156,8 +156,9 @@ impl Supervisor {
         let Some(leader) = self.leader(group, record) else {
             return false;
         };
+        let members = &leader.config.members;
         let is_satisfied =
-            leader.config.epoch == record.epoch && record.is_satisfied_by(&leader.config.members);
+            leader.config.epoch == record.epoch && *members == meta.target_members(record, members);
         let may_skip_unreachable =
             group == META && meta.switch().is_some() && now.since(self.since) >= UNREACHABLE_AFTER;
         let is_skipped = |node: NodeId| may_skip_unreachable && !self.is_reachable(node, now);
@@ -479,10 +480,11 @@ impl<L: OrderedStore> Node<L> {
             let Some(desired_leader) = record.replicas.get(&record.leader).copied() else {
                 continue;
             };
+            let Members { voters, learners, .. } = meta.target_members(record, &leader.config.members);
             let desired = DesiredMembership {
                 epoch: record.epoch,
-                voters: record.voter_replicas(),
-                learners: record.learner_replicas(),
+                voters,
+                learners,
                 leader: desired_leader,
             };
             requests.push((leader.replica.node(), *id, record.incarnation, desired));

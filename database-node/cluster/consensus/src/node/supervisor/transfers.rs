@@ -37,9 +37,9 @@ impl Supervisor {
         group: GroupId,
     ) -> impl Iterator<Item = Option<&'s SlotReport>> {
         meta.group(group).into_iter().flat_map(move |record| {
-            record.replicas.values().map(move |replica| {
+            meta.assigned_replicas(record).map(move |replica| {
                 let report = self.transfers.reports.get(&(id, group, replica.node()));
-                report.filter(|report| report.replica == *replica && report.incarnation == record.incarnation)
+                report.filter(|report| report.replica == replica && report.incarnation == record.incarnation)
             })
         })
     }
@@ -53,13 +53,13 @@ impl Supervisor {
             else {
                 return false;
             };
-            let is_current = |replica: &ReplicaId| {
+            let is_current = |replica: ReplicaId| {
                 let report = self
-                    .replica(group, *replica, record.incarnation)
+                    .replica(group, replica, record.incarnation)
                     .filter(|_| self.is_reachable(replica.node(), now));
                 report.is_some_and(|report| report.applied > 1 && report.applied + MAX_LAG >= leader.applied)
             };
-            record.replicas.values().all(is_current)
+            meta.assigned_replicas(record).all(is_current)
                 && self.slot_reports(meta, id, group).all(|report| report.is_some())
         };
         // A node that is chosen for unsafe recovery must know of the transfer.
@@ -76,10 +76,9 @@ impl Supervisor {
     /// Nodes keep the donor's log once they know of the transfer. It is therefore enough to reach what any had applied by then.
     fn can_follow_release(&mut self, meta: &Meta, id: u64, donor: GroupId) -> bool {
         let applied = meta.group(donor).into_iter().flat_map(|record| {
-            let reports = record
-                .replicas
-                .values()
-                .map(|replica| self.replica(donor, *replica, record.incarnation));
+            let reports = meta
+                .assigned_replicas(record)
+                .map(|replica| self.replica(donor, replica, record.incarnation));
             reports.map(|report| report.map_or(0, |report| report.applied))
         });
         let applied: BTreeSet<u64> = applied.collect();

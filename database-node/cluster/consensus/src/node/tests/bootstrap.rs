@@ -51,7 +51,7 @@ fn bootstrapped(has_state: bool) -> Cluster {
         attributes: BTreeMap::new(),
         apply_version: pliantdb_core::APPLY_VERSION,
     };
-    let bootstrap = first_node.bootstrap_from(&heritage()).unwrap();
+    let bootstrap = first_node.bootstrap_from(&heritage(), &[]).unwrap();
     let machine = &cluster.hosts[0];
     machine.log.write(&bootstrap.log, Durability::Synced).unwrap();
     let [(group, shard, position)] = bootstrap.groups.as_slice() else {

@@ -3,6 +3,7 @@
 mod batching;
 mod bootstrap;
 mod databases;
+mod filters;
 mod forced_failover;
 mod handover;
 mod lease_state;
