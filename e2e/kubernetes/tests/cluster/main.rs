@@ -28,6 +28,7 @@ mod protocols;
 mod quickstart;
 mod rebalancing;
 mod restarts;
+mod restored_placement;
 mod retention;
 mod roles;
 mod rolling_updates;

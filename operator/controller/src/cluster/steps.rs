@@ -7,7 +7,7 @@ use futures::future::join_all;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use pliant_crds::{ForceMode, PliantCluster};
-use pliantdb_core::admin::{Bootstrap, Mode, Promotion, ReplicationFactor};
+use pliantdb_core::admin::{Bootstrap, Promotion, ReplicationFactor};
 
 use super::build;
 use super::context::Context;
@@ -138,7 +138,7 @@ impl Step {
     pub fn depends_on_placement(&self) -> bool {
         match self {
             Self::Drain { .. } | Self::ReplicationFactor(_) => true,
-            Self::Mode(desired) => desired.mode == Mode::OneLeader && desired.leader.is_none(),
+            Self::Mode(desired) => desired.leader.is_none(),
             _ => false,
         }
     }

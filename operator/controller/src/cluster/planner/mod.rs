@@ -59,6 +59,8 @@ pub struct PlannerInput<'a> {
     pub last_mode: Option<pliant_crds::Mode>,
     /// The number of mode changes so far.
     pub mode_changes: i64,
+    /// Whether the cluster was restored, and has not had a maintenance window yet.
+    pub is_recently_restored: bool,
     pub now: Timestamp,
 }
 
@@ -168,6 +170,7 @@ impl<'a> PlannerInput<'a> {
             last_promotion: before.and_then(|before| before.promotion.as_ref()),
             last_mode: before.and_then(|before| Some(before.mode.as_ref()?.current)),
             mode_changes: mode.map_or(0, |mode| mode.changes),
+            is_recently_restored: super::rebalance::restored::is_recent(cluster, now),
             now,
         }
     }

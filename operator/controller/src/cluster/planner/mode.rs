@@ -82,6 +82,8 @@ pub(super) fn assess(input: &PlannerInput<'_>, status: &ClusterStatus) -> ModeCh
         _ if status.mode == desired => ModeState::Reached,
         _ if !status.supervised => ModeState::Unknown,
         _ if !failures.is_empty() => ModeState::PreflightFailed(failures),
+        // The switch moves the databases off the bootstrap node, which their filters may exclude.
+        _ if input.is_recently_restored && input.mode_changes == 0 => ModeState::Pending(Permit::Now),
         _ => ModeState::Pending(input.desired.schedule.permit(&operation, input.now)),
     };
     ModeChange {
@@ -181,5 +183,47 @@ fn to_admin_mode(mode: Mode) -> admin::Mode {
     match mode {
         Mode::OneLeader => admin::Mode::OneLeader,
         Mode::Quorum => admin::Mode::Quorum,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use jiff::Timestamp;
+    use serde_json::json;
+
+    use super::*;
+    use crate::cluster::planner::samples;
+    use crate::cluster::samples::model::valid;
+
+    #[test]
+    fn first_switch_of_a_restored_cluster_needs_no_window() {
+        let desired = valid(|cluster| {
+            (cluster.spec.nodes, cluster.spec.mode) = (Some(3), Mode::Quorum);
+            let window = json!({"name": "nights", "start": "0 2 * * SAT", "duration": "3h"});
+            let maintenance = json!({"windows": [window], "apply": {"modeSwitch": "InWindow"}});
+            cluster.spec.maintenance = serde_json::from_value(maintenance).expect("maintenance");
+        });
+        let status = samples::status("shop-0", &["shop-0", "shop-1", "shop-2"]);
+        let starts = |(is_recently_restored, mode_changes)| {
+            let input = PlannerInput {
+                desired: &desired,
+                cluster_id: Some("c1"),
+                nodes: &samples::reports(&status),
+                volumes: &BTreeSet::new(),
+                running: &BTreeSet::new(),
+                last_promotion: None,
+                last_mode: None,
+                mode_changes,
+                is_recently_restored,
+                now: Timestamp::UNIX_EPOCH,
+            };
+            assess(&input, &status).next().is_some()
+        };
+        assert_eq!(
+            [(true, 0), (true, 2), (false, 0)].map(starts),
+            [true, false, false]
+        );
     }
 }

@@ -497,6 +497,7 @@ fn scale_in_does_not_promote_a_node_with_a_full_disk() {
             last_promotion: None,
             last_mode: None,
             mode_changes: 0,
+            is_recently_restored: false,
             now: Timestamp::UNIX_EPOCH,
         };
         plan(&input).next
@@ -590,6 +591,7 @@ fn unsafe_recovery_is_done_although_its_response_was_lost() {
             last_promotion: None,
             last_mode: Some(last_mode),
             mode_changes: 0,
+            is_recently_restored: false,
             now: Timestamp::UNIX_EPOCH,
         }))
     };

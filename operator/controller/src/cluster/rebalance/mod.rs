@@ -3,6 +3,7 @@
 //! - `settings`: `spec.rebalance` in the nodes' terms
 //! - `hold`: cluster changes that take precedence over a plan
 //! - `permit`: the period in which a plan may run
+//! - `restored`: placement filters in a cluster that was restored from a backup
 //! - `report`: the nodes' status in the terms of the custom resources
 //! - `blocked`: the message of the `ShardsBlocked` condition
 //! - `records`: the `PliantRebalance` objects and their events
@@ -12,6 +13,7 @@ mod hold;
 mod permit;
 mod records;
 mod report;
+pub mod restored;
 #[cfg(test)]
 mod samples;
 pub mod settings;

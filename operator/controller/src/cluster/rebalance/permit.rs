@@ -7,9 +7,9 @@ use jiff::{SignedDuration, Timestamp};
 use pliant_crds::{Approval, OperationKind, PliantCluster};
 use pliant_maintenance::{Maintenance, Opening};
 use pliantdb_core::admin::display;
-use pliantdb_core::admin::rebalance::{Move, MoveKind, MoveState, Permit, Phase, Plan};
+use pliantdb_core::admin::rebalance::{Move, MoveKind, MoveReason, MoveState, Permit, Phase, Plan};
 
-use super::{is_active, report};
+use super::{is_active, report, restored};
 use crate::cluster::intervals;
 use crate::cluster::schedule::renewal_limit;
 
@@ -142,14 +142,25 @@ pub(super) fn schedule(
     if decision.is_some() && deferred.is_none() && !in_window {
         return just(Grant::Period(Period::default()));
     }
+    let is_placing = |step: &Move| {
+        step.reason == MoveReason::Placement
+            && !matches!(
+                step.state,
+                MoveState::Done | MoveState::Skipped | MoveState::Failed
+            )
+    };
+    let completes_restore =
+        decision.is_none() && plan.moves.iter().any(is_placing) && restored::is_recent(cluster, now);
     let mut scheduling = match Maintenance::from_spec(&given) {
         Err(_) => just(Grant::Withheld(
             "waiting for valid spec.maintenance.windows".into(),
         )),
-        Ok(maintenance) if maintenance.windows().is_empty() => just(Grant::Period(Period {
-            not_before: deferred,
-            ..Period::default()
-        })),
+        Ok(maintenance) if maintenance.windows().is_empty() || completes_restore => {
+            just(Grant::Period(Period {
+                not_before: deferred,
+                ..Period::default()
+            }))
+        }
         Ok(maintenance) => in_windows(&maintenance, plan, deferred, now),
     };
     if is_manual && !in_window {
@@ -265,6 +276,35 @@ mod tests {
 
     fn nightly() -> Value {
         json!({"name": "nightly", "start": "0 2 * * *", "duration": "1h", "startCutoff": "10m"})
+    }
+
+    #[test]
+    fn placement_moves_of_a_restored_cluster_do_not_wait_for_its_first_window() {
+        let bootstrap = json!({"backup": {"source": {"volume": {"claimName": "backups"}}}});
+        let grant = |bootstrap: &Value, reason, state, now| {
+            let mut cluster =
+                cluster(json!({"bootstrap": bootstrap, "maintenance": {"windows": [nightly()]}}));
+            cluster.metadata.creation_timestamp =
+                serde_json::from_value(json!("2026-12-18T02:50:00Z")).expect("a time");
+            let mut plan = plan(1, &[60, 60]);
+            (plan.moves[0].reason, plan.moves[0].state) = (reason, state);
+            schedule(&cluster, &plan, None, at(now)).grant
+        };
+        let (placement, pending) = (MoveReason::Placement, MoveState::Pending);
+        assert_eq!(
+            grant(&bootstrap, placement, pending, "18T12:00"),
+            Grant::Period(Period::default())
+        );
+        assert_eq!(
+            grant(&bootstrap, placement, MoveState::Done, "18T12:00"),
+            night(19)
+        );
+        assert_eq!(
+            grant(&bootstrap, MoveReason::ByteBalance, pending, "18T12:00"),
+            night(19)
+        );
+        assert_eq!(grant(&Value::Null, placement, pending, "18T12:00"), night(19));
+        assert_eq!(grant(&bootstrap, placement, pending, "19T12:00"), night(20));
     }
 
     fn night(day: u8) -> Grant {

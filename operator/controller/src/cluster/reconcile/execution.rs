@@ -124,6 +124,12 @@ impl Reconciliation<'_> {
         let Some(nodes) = &self.nodes else {
             return changing("waiting for the admin token and node certificate".into());
         };
+        if matches!(step, Step::Join { .. })
+            && let Some(problem) =
+                rebalance::restored::prepare_join(self.context, self.cluster, &self.observed, nodes).await?
+        {
+            return Ok(ReconcileResult::blocked(problem));
+        }
         if let Step::Remove { node } = step {
             stateful_sets::mark_pvc_removed(self.context, &self.observed, node).await?;
         }

@@ -143,6 +143,7 @@ impl Model {
             last_promotion: self.promoted.as_ref(),
             last_mode: self.reported.mode.as_ref().map(|mode| mode.current),
             mode_changes: self.reported.mode.as_ref().map_or(0, |mode| mode.changes),
+            is_recently_restored: false,
             now: Timestamp::UNIX_EPOCH,
         });
         self.cluster_id = cluster_status(&nodes)
