@@ -13,6 +13,7 @@ use crate::filter::Filter;
 use crate::json::{self, Object, Value};
 use crate::limits::{MAX_ITEMS, MAX_PARAMETER_BYTES, MAX_VIOLATIONS};
 use crate::schema::Schema;
+use crate::sealing;
 use crate::sort::Cursor;
 use crate::validation::{fill_defaults, printable, validate};
 
@@ -58,11 +59,27 @@ pub struct Call {
     pub(crate) endpoint: ApiName,
     pub(crate) arguments: Arguments,
     pub(crate) after: Option<Cursor>,
+    /// Becomes `after` in [`crate::CursorSeal::open`], before the call is sent.
+    #[serde(skip)]
+    pub(crate) sealed_after: Option<String>,
     pub(crate) limit: usize,
     is_write: bool,
 }
 
+pub(crate) fn foreign_cursor() -> Violation {
+    Violation::new(
+        AFTER,
+        "is not a cursor of this query; pass the next of the previous page with the same parameters, or start again without it",
+    )
+}
+
 impl Call {
+    /// Whether it continues after a page.
+    #[must_use]
+    pub fn has_cursor(&self) -> bool {
+        self.after.is_some() || self.sealed_after.is_some()
+    }
+
     #[must_use]
     pub fn is_write(&self) -> bool {
         self.is_write
@@ -187,23 +204,29 @@ impl Endpoint {
                 0
             }
         };
-        let after = after.filter(|json| json != "null").and_then(|json| {
-            let cursor = Value::of(&json).into_id().and_then(|text| Cursor::decode(&text, self.cursor_tag(&arguments)));
-            violations.extend(cursor.is_none().then(|| Violation::new(AFTER, "is not a cursor of this query; pass the next of the previous page, or start again without it")));
-            cursor
-        });
-        if !violations.is_empty() {
-            return Err(Violations(violations));
-        }
-        Ok(Call {
+        let mut call = Call {
             generation: schema.generation(),
             version: self.version,
             endpoint: self.name.clone(),
             arguments,
-            after,
+            after: None,
+            sealed_after: None,
             limit,
             is_write: self.is_write(),
-        })
+        };
+        if let Some(json) = after.filter(|json| json != "null") {
+            let text = Value::of(&json).into_id().unwrap_or_default();
+            match text.strip_prefix(sealing::PREFIX) {
+                Some(sealed) => call.sealed_after = self.cursor_seal(&call).map(|_| sealed.to_owned()),
+                None => call.after = Cursor::decode(&text, self.cursor_tag(&call.arguments)),
+            }
+            violations.extend((!call.has_cursor()).then(foreign_cursor));
+        }
+        if violations.is_empty() {
+            Ok(call)
+        } else {
+            Err(Violations(violations))
+        }
     }
 
     /// Combines the body and the values from the URL.
@@ -267,7 +290,7 @@ impl Endpoint {
     /// Whether the parts of the row rule that concern only the caller hold.
     #[must_use]
     pub fn permits(&self, call: &Call) -> bool {
-        !Filter::bind(&self.caller_rule, &call.arguments).is_impossible
+        self.fault().is_none() && !Filter::bind(&self.caller_rule, &call.arguments).is_impossible
     }
 
     /// Identifies a read's result: calls with equal keys get the same items from the same documents, apart from `now`.
@@ -279,6 +302,7 @@ impl Endpoint {
             endpoint,
             arguments: Arguments { params, user, now: _ },
             after,
+            sealed_after,
             limit,
             is_write: _,
         } = call;
@@ -286,7 +310,17 @@ impl Endpoint {
         let user = conditions
             .any(|condition| condition.expression.reads_user())
             .then_some(user);
-        postcard::to_stdvec(&(generation, version, endpoint, params, user, after, limit)).unwrap_or_default()
+        postcard::to_stdvec(&(
+            generation,
+            version,
+            endpoint,
+            params,
+            user,
+            after,
+            sealed_after,
+            limit,
+        ))
+        .unwrap_or_default()
     }
 
     /// Identifies the order of the items, so that a cursor into another order is refused.

@@ -52,11 +52,7 @@ impl Collection {
             format_args!("a collection can have at most {MAX_INDEXES} indexes"),
         )?;
 
-        let shape = Shape {
-            collection: name.as_str(),
-            fields: &definition.fields,
-            warnings: None,
-        };
+        let shape = Shape::declared(name.as_str(), definition);
         let mut indexes = Vec::<Index>::new();
         for (position, index) in definition.indexes.iter().enumerate() {
             let at = format!("{at}.indexes[{position}]");
@@ -122,9 +118,9 @@ impl Collection {
 
     pub(crate) fn shape<'a>(&'a self, warnings: &'a Warnings) -> Shape<'a> {
         Shape {
-            collection: self.name.as_str(),
-            fields: &self.definition.fields,
             warnings: (!self.definition.strict).then_some(warnings),
+            is_strict: self.definition.strict,
+            ..Shape::declared(self.name.as_str(), &self.definition)
         }
     }
 

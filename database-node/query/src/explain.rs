@@ -17,6 +17,9 @@ pub struct Explanation {
     endpoint: ApiName,
     version: u32,
     queries: Vec<QueryPlan>,
+    /// Why the endpoint is disabled.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<String>,
 }
 
 #[derive(Debug, Clone, Serialize)]
@@ -48,6 +51,7 @@ impl Endpoint {
         Explanation {
             endpoint: self.name.clone(),
             version: self.version,
+            error: self.check_usable().err().map(|error| error.to_string()),
             queries: queries
                 .into_iter()
                 .map(|query| explain(query, is_alone, shards))
@@ -116,6 +120,9 @@ fn explain(query: &Query, is_alone: bool, shards: usize) -> QueryPlan {
 impl fmt::Display for Explanation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} (version {})", self.endpoint, self.version)?;
+        if let Some(error) = &self.error {
+            write!(f, "\n{error}")?;
+        }
         for plan in &self.queries {
             let access = match (&plan.index, plan.access) {
                 (Some(fields), _) => format!("by the index [{}]", fields.join(", ")),

@@ -40,6 +40,7 @@ mod relation;
 mod rewrite;
 mod route;
 mod schema;
+mod sealing;
 mod select;
 mod sort;
 mod validation;
@@ -56,6 +57,7 @@ pub use json::parse_timestamp;
 pub use model::Model;
 pub use rewrite::{Additions, Conclusion, VERSION_MEMBER};
 pub use schema::{Record, Schema};
+pub use sealing::{CursorKey, CursorSeal};
 pub use select::{Partial, RawDocument, Read, Reader, Scan, Store};
 pub use views::{
     CONVERSION_VIEW, RESERVED_PREFIX, is_guard_collection, is_queue_collection, is_reserved,

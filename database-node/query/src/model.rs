@@ -25,6 +25,8 @@ pub struct Model {
     pub(crate) endpoints: BTreeMap<ApiName, Endpoint>,
     queries: BTreeMap<String, Arc<Query>>,
     pub(crate) warnings: Vec<String>,
+    /// The errors in the collections' row rules. Every endpoint that such a rule applies to is faulty.
+    rule_faults: Vec<SchemaError>,
 }
 
 /// What has been compiled so far.
@@ -87,6 +89,7 @@ pub(crate) fn reference_query(collection: &Collection, reference: &Reference) ->
 }
 
 impl Model {
+    /// The errors in endpoints and row rules are left to [`Model::faults`].
     pub(crate) fn compile(
         definition: &Definition,
         epochs: &BTreeMap<CollectionName, Epochs>,
@@ -132,18 +135,22 @@ impl Model {
             warnings: Warnings::default(),
         };
         all::<(), ()>(compiler.collections.values().map(|collection| {
-            compiler.rule_of(collection)?;
             let mut relations = collection.definition.relations.iter();
             relations.try_for_each(|(name, relation)| {
                 Relation::compile(&compiler, collection, name, relation).map(drop)
             })
         }))?;
-        let endpoints: BTreeMap<_, _> = all(definition.endpoints.iter().map(|(name, endpoint)| {
-            Ok((
-                name.clone(),
-                Endpoint::compile(&compiler, definition.version, name, endpoint)?,
-            ))
-        }))?;
+        let rule_faults = compiler
+            .collections
+            .values()
+            .filter_map(|collection| compiler.rule_of(collection).err())
+            .collect();
+        let endpoints = definition.endpoints.iter().map(|(name, endpoint)| {
+            let compiled = Endpoint::compile(&compiler, definition.version, name, endpoint)
+                .unwrap_or_else(|error| Endpoint::faulty(definition.version, name, endpoint, error));
+            (name.clone(), compiled)
+        });
+        let endpoints: BTreeMap<_, _> = endpoints.collect();
         route::check_unambiguous(&endpoints)?;
 
         let references = compiler.collections.values().flat_map(|collection| {
@@ -163,6 +170,7 @@ impl Model {
         Ok(Self {
             definition: definition.clone(),
             queries,
+            rule_faults,
             endpoints,
             collections: compiler.collections,
             warnings: compiler.warnings.into_vec(),
@@ -183,7 +191,24 @@ impl Model {
         self.endpoints.values()
     }
 
+    /// The errors in row rules and endpoints, each with the endpoint that it disables.
+    pub(crate) fn faults(&self) -> impl Iterator<Item = (Option<&ApiName>, &SchemaError)> {
+        let endpoints = self
+            .endpoints()
+            .filter_map(|endpoint| Some((Some(&endpoint.name), endpoint.fault()?)));
+        self.rule_faults
+            .iter()
+            .map(|error| (None, error))
+            .chain(endpoints)
+    }
+
     pub(crate) fn query(&self, name: &str) -> Result<&Arc<Query>, Error> {
-        self.queries.get(name).ok_or_else(Error::unexpected_response)
+        self.queries.get(name).ok_or_else(|| {
+            // A node of an earlier release still runs the endpoints that are faulty here.
+            self.endpoints()
+                .filter(|endpoint| format!("{name}.").starts_with(&format!("endpoints.{}.", endpoint.name)))
+                .find_map(|endpoint| endpoint.check_usable().err())
+                .unwrap_or_else(Error::unexpected_response)
+        })
     }
 }

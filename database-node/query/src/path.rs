@@ -1,10 +1,11 @@
 //! Paths to the fields of a document.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use crate::definition::{Field, FieldType, Fields};
+use crate::definition::{self, Field, FieldType, Fields, Relation};
+use crate::error::choices;
 use crate::json::{self, Doc, Object, Value};
 use crate::key::{self, Key};
 
@@ -171,11 +172,95 @@ impl Warnings {
 pub(crate) struct Shape<'a> {
     pub(crate) collection: &'a str,
     pub(crate) fields: &'a Fields,
-    /// `None` refuses undeclared fields.
+    pub(crate) relations: &'a BTreeMap<String, Relation>,
+    /// `None` refuses undeclared top-level fields.
     pub(crate) warnings: Option<&'a Warnings>,
+    /// Also refuses the undeclared fields of an object that declares any.
+    pub(crate) is_strict: bool,
 }
 
-impl Shape<'_> {
+impl<'a> Shape<'a> {
+    /// Admits the paths that start with a declared field.
+    pub(crate) fn declared(collection: &'a str, definition: &'a definition::Collection) -> Self {
+        Self {
+            collection,
+            fields: &definition.fields,
+            relations: &definition.relations,
+            warnings: None,
+            is_strict: false,
+        }
+    }
+
+    /// Stands for any collection, so its fields can have any type.
+    pub(crate) fn untyped(warnings: &'a Warnings) -> Self {
+        static FIELDS: Fields = Fields::new();
+        static RELATIONS: BTreeMap<String, Relation> = BTreeMap::new();
+        Self {
+            collection: "",
+            fields: &FIELDS,
+            relations: &RELATIONS,
+            warnings: Some(warnings),
+            is_strict: false,
+        }
+    }
+
+    pub(crate) fn is_untyped(self) -> bool {
+        self.collection.is_empty()
+    }
+
+    /// A relation is not stored in the document, so it would read as null.
+    pub(crate) fn refuse_relation(self, name: &str) -> Result<(), String> {
+        let Some(relation) = self.relations.get(name) else {
+            return Ok(());
+        };
+        let key = relation
+            .field
+            .as_ref()
+            .map(|field| format!("use the field {field}, or "));
+        Err(format!(
+            "{name} is a relation of {}, which only include can read; {}put where, sort and select inside include: [{{relation: {name}}}]",
+            self.collection,
+            key.unwrap_or_default()
+        ))
+    }
+
+    /// Refuses an undeclared path that starts with a declared name, such as `doc.title` in a sort, or `tags[0]`.
+    fn refuse_lookalike(self, path: &FieldPath) -> Result<(), String> {
+        self.refuse_relation(path.top())?;
+        let text = path.to_string();
+        let mut names = text.split(['.', '[', ']', '\'', '"']);
+        let name = names
+            .find(|name| !matches!(*name, "" | "doc"))
+            .unwrap_or_default();
+        self.refuse_relation(name)?;
+        if name == ID || self.fields.contains_key(name) {
+            return Err(format!(
+                "{text:?} is not a field of {}; write {name}",
+                self.collection
+            ));
+        }
+        Ok(())
+    }
+
+    fn check_nested(self, path: &FieldPath) -> Result<(), String> {
+        let mut fields = self.fields;
+        for name in &path.segments {
+            if let Some(field) = fields.get(name) {
+                fields = &field.items.as_deref().unwrap_or(field).fields;
+                continue;
+            }
+            let undeclared = format!("the collection {} declares no field \"{path}\"", self.collection);
+            match self.warnings {
+                _ if fields.is_empty() => {}
+                _ if self.is_strict => return Err(format!("{undeclared}; {}", choices(fields.keys()))),
+                Some(warnings) => warnings.add(format!("{undeclared}, so its type is not checked")),
+                None => {}
+            }
+            break;
+        }
+        Ok(())
+    }
+
     /// Resolves a dotted path.
     pub(crate) fn parse(self, path: &str, members: bool) -> Result<FieldPath, String> {
         self.resolve(path.split('.').map(str::to_owned).collect(), members)
@@ -188,8 +273,9 @@ impl Shape<'_> {
         let path = FieldPath::resolve(self.fields, segments, members)?;
         let (name, collection) = (path.top(), self.collection);
         if self.fields.contains_key(name) {
-            return Ok(path);
+            return self.check_nested(&path).map(|()| path);
         }
+        self.refuse_lookalike(&path)?;
         let undeclared = format!("the collection {collection} declares no field {name:?}");
         let is_similar = |other: &&String| {
             strsim::damerau_levenshtein(&other.to_lowercase(), &name.to_lowercase())

@@ -35,6 +35,14 @@ impl Projection {
         Ok(projection)
     }
 
+    /// Whether the whole value at a path is selected.
+    pub(crate) fn covers(&self, path: &[String]) -> bool {
+        self.0.is_empty()
+            || path
+                .split_first()
+                .is_some_and(|(name, rest)| self.0.get(name).is_some_and(|inner| inner.covers(rest)))
+    }
+
     /// The selected members of an object.
     pub(crate) fn members<'o>(
         &'o self,

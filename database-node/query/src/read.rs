@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use pliantdb_core::{Body, CollectionName, Document, DocumentId, Error, Key as _};
 
 use crate::aggregate::Groups;
-use crate::call::{Arguments, Call};
+use crate::call::{Arguments, Call, foreign_cursor};
 use crate::endpoint::{Endpoint, Include, Node, Operation};
 use crate::filter::{Condition, Filter};
 use crate::json::{self, Doc};
@@ -228,6 +228,9 @@ impl Schema {
     /// [`Error::Invalid`] if a limit is exceeded, [`Schema::moved`], and the errors of `reader`.
     pub fn run_read(&self, call: &Call, reader: &dyn Reader) -> Result<Body, Error> {
         let (endpoint, arguments) = (self.called(call)?, &call.arguments);
+        if call.sealed_after.is_some() {
+            return Err(Error::invalid(foreign_cursor()));
+        }
         let session = Session {
             schema: self,
             reader,
@@ -274,7 +277,9 @@ impl Schema {
                     }),
                 )
             }
-            Operation::Write(_) | Operation::Function => return Err(Error::unexpected_response()),
+            Operation::Write(_) | Operation::Function | Operation::Faulty(_) => {
+                return Err(Error::unexpected_response());
+            }
         };
         page(
             items,

@@ -48,11 +48,8 @@ impl Relation {
         let (field, foreign_field) = (relation.field.as_deref(), relation.foreign_field.as_deref());
         let join = |from: &Collection, local: Option<&str>, to: &Arc<Collection>, foreign: Option<&str>| {
             let resolve = |collection: &Collection, path: Option<&str>| {
-                Shape {
-                    warnings: None,
-                    ..collection.shape(&compiler.warnings)
-                }
-                .parse(path.unwrap_or(ID), true)
+                Shape::declared(collection.name.as_str(), &collection.definition)
+                    .parse(path.unwrap_or(ID), true)
             };
             Join::new(resolve(from, local)?, to, resolve(to, foreign)?)
         };

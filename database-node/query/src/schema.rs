@@ -65,6 +65,12 @@ impl Schema {
     /// # Errors
     /// The errors in its definitions.
     pub fn compile(record: &Record, generation: u64) -> Result<Self, SchemaErrors> {
+        let schema = Self::load(record, generation)?;
+        schema.refuse_new_faults(None).map(|()| schema)
+    }
+
+    /// Also accepts errors in endpoints and row rules, which an earlier release may have stored. They disable their endpoints.
+    pub(crate) fn load(record: &Record, generation: u64) -> Result<Self, SchemaErrors> {
         with_large_stack(|| {
             let compile = |version: &Version| Model::compile(&version.definition, &version.epochs);
             let (current, next) = (
@@ -83,6 +89,40 @@ impl Schema {
                 next,
                 migrations,
             })
+        })
+    }
+
+    /// Refuses the errors that the same version of `old` does not have, so that stored ones block no other change.
+    pub(crate) fn refuse_new_faults(&self, old: Option<&Self>) -> Result<(), SchemaErrors> {
+        let mut errors = Vec::new();
+        for model in self.models() {
+            let stored = old
+                .into_iter()
+                .flat_map(Self::models)
+                .filter(|stored| stored.version() == model.version());
+            let known: Vec<_> = stored.flat_map(Model::faults).collect();
+            for (_, error) in model.faults().filter(|fault| !known.contains(fault)) {
+                if !errors.contains(error) {
+                    errors.push(error.clone());
+                }
+            }
+        }
+        if errors.is_empty() {
+            Ok(())
+        } else {
+            Err(SchemaErrors { errors })
+        }
+    }
+
+    /// Names each disabled endpoint, with the error in its definition.
+    pub fn disabled_endpoints(&self) -> impl Iterator<Item = String> {
+        let endpoints = self.models().flat_map(Model::endpoints);
+        endpoints.filter_map(|endpoint| {
+            Some(format!(
+                "in version {}, {}",
+                endpoint.version,
+                endpoint.check_usable().err()?
+            ))
         })
     }
 
@@ -201,10 +241,12 @@ impl Schema {
 
     pub(crate) fn called(&self, call: &Call) -> Result<&Endpoint, Error> {
         self.check_generation(call.generation)?;
-        self.model(Some(call.version))?
+        let endpoint = self
+            .model(Some(call.version))?
             .endpoints
             .get(&call.endpoint)
-            .ok_or_else(|| Error::UnknownApi(call.endpoint.clone()))
+            .ok_or_else(|| Error::UnknownApi(call.endpoint.clone()))?;
+        endpoint.check_usable().map(|()| endpoint)
     }
 
     /// The model whose shape a collection's documents are stored in.

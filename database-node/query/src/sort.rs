@@ -76,7 +76,7 @@ impl Sort {
     }
 }
 
-/// The position of the last item of a page. It only narrows a result, so a forged one reveals nothing.
+/// The position of the last item of a page. [`crate::CursorSeal`] encrypts one that contains hidden fields.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Cursor {
     pub(crate) parts: Vec<Key>,

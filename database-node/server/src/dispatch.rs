@@ -3,6 +3,7 @@
 mod attempt;
 mod collections;
 mod creation;
+mod cursors;
 mod declared;
 mod endpoints;
 #[cfg(feature = "functions")]

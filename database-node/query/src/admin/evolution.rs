@@ -124,6 +124,7 @@ pub(super) fn apply(
         "version",
         "the documents of the last migration are still being converted; wait for the state Ready",
     )?;
+    with_large_stack(|| migration::check(&record.current.definition, &definition))?;
     let next = next_version(&record.current, definition)?;
     if next.definition.migration.is_some() {
         record.next = Some(next);

@@ -59,10 +59,12 @@ impl Stored {
         }
     }
 
+    /// An error in an endpoint or a row rule only [disables endpoints](Schema::disabled_endpoints).
+    ///
     /// # Errors
     /// [`Error::Invalid`] if a later release wrote the record.
     pub fn compile(&self) -> Result<Schema, Error> {
-        Schema::compile(&self.record, self.generation).map_err(|errors| {
+        Schema::load(&self.record, self.generation).map_err(|errors| {
             Error::Invalid(format!(
                 "this release cannot use the database's schema; upgrade it ({errors})"
             ))
@@ -164,7 +166,8 @@ fn try_change(host: &dyn Host, command: &Command) -> Result<Report, Failure> {
         Command::Convert { until } => evolution::permit(existing()?, &status, *until)?,
         Command::Status | Command::Get => return Err(Error::unexpected_response().into()),
     };
-    let new = Schema::compile(&record, u64::MAX)?;
+    let new = Schema::load(&record, u64::MAX)?;
+    new.refuse_new_faults(old)?;
     for collection in new.migrations.keys().filter(|_| record.next.is_some()) {
         ensure(
             !host.has_rust_views(collection)?,
@@ -176,7 +179,10 @@ fn try_change(host: &dyn Host, command: &Command) -> Result<Report, Failure> {
     let mut report = Report {
         version: new.newest().version(),
         changes: diff::describe(old, &new, &status),
-        warnings: new.newest().warnings.clone(),
+        warnings: new
+            .disabled_endpoints()
+            .chain(new.newest().warnings.clone())
+            .collect(),
         ..Report::default()
     };
     report

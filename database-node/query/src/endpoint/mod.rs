@@ -1,6 +1,7 @@
 //! Compiled endpoints.
 
 mod function;
+mod omissions;
 mod reads;
 mod rules;
 mod steps;
@@ -10,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
 
 use pliantdb_core::access::Action;
-use pliantdb_core::{ApiName, CollectionName};
+use pliantdb_core::{ApiName, CollectionName, Error};
 
 pub(crate) use self::reads::{Include, Node};
 use self::rules::Context;
@@ -44,6 +45,8 @@ pub(crate) enum Operation {
     Aggregate(Arc<Query>),
     Write(Vec<Step>),
     Function,
+    /// It does not compile, so every call fails.
+    Faulty(SchemaError),
 }
 
 pub(crate) fn check_limit(limit: Option<usize>, at: &str) -> Result<(), SchemaError> {
@@ -191,7 +194,7 @@ impl Endpoint {
             .map(|path| Route::parse(path, parameters))
             .transpose()
             .at(format_args!("{at}.path"))?;
-        Ok(Self {
+        let endpoint = Self {
             name: name.clone(),
             version,
             definition: definition.clone(),
@@ -199,6 +202,51 @@ impl Endpoint {
             operation,
             caller_rule,
             long_calls: AtomicU32::new(0),
+        };
+        for query in endpoint.queries() {
+            for warning in omissions::warnings(query, parameters, endpoint.is_write()) {
+                compiler.warnings.add(warning);
+            }
+        }
+        Ok(endpoint)
+    }
+
+    /// Takes the place of an endpoint that does not compile, at the same addresses.
+    pub(crate) fn faulty(
+        version: u32,
+        name: &ApiName,
+        definition: &definition::Endpoint,
+        error: SchemaError,
+    ) -> Self {
+        let path = definition.path.as_deref();
+        Self {
+            name: name.clone(),
+            version,
+            definition: definition.clone(),
+            route: path.and_then(|path| Route::parse(path, &definition.parameters).ok()),
+            operation: Operation::Faulty(error),
+            caller_rule: Vec::new(),
+            long_calls: AtomicU32::new(0),
+        }
+    }
+
+    pub(crate) fn fault(&self) -> Option<&SchemaError> {
+        match &self.operation {
+            Operation::Faulty(error) => Some(error),
+            _ => None,
+        }
+    }
+
+    /// Refuses an endpoint that an earlier release stored, and that this one does not accept.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] with the error in its definition.
+    pub fn check_usable(&self) -> Result<(), Error> {
+        self.fault().map_or(Ok(()), |error| {
+            Err(Error::Invalid(format!(
+                "the endpoint {} is disabled until a corrected schema is applied: {error}",
+                self.name
+            )))
         })
     }
 
@@ -220,7 +268,7 @@ impl Endpoint {
 
     #[must_use]
     pub fn is_write(&self) -> bool {
-        matches!(self.operation, Operation::Write(_) | Operation::Function)
+        !self.definition.write.is_empty() || self.definition.function.is_some()
     }
 
     /// What a caller would need in order to do the same without the endpoint.
@@ -230,18 +278,18 @@ impl Endpoint {
             .queries()
             .into_iter()
             .map(|query| (Action::Read, &query.collection.name));
-        let Operation::Write(steps) = &self.operation else {
-            return reads.collect();
-        };
-        let action = |step: &Step| {
-            if matches!(step.kind, StepKind::Delete(_)) {
-                Action::Delete
-            } else {
-                Action::Write
-            }
-        };
+        // These come from the definition, so that a faulty endpoint has them too.
+        let steps = self.definition.write.iter();
+        let writes = steps.flat_map(|step| {
+            [
+                (Action::Write, &step.insert),
+                (Action::Write, &step.update),
+                (Action::Delete, &step.delete),
+            ]
+        });
+        let named = writes.chain([(Action::Read, &self.definition.from)]);
         reads
-            .chain(steps.iter().map(|step| (action(step), &step.collection.name)))
+            .chain(named.filter_map(|(action, name)| Some((action, name.as_ref()?))))
             .collect()
     }
 
@@ -261,7 +309,7 @@ impl Endpoint {
             Operation::Documents(node) => node.queries(),
             Operation::Aggregate(query) => vec![query],
             Operation::Write(steps) => steps.iter().filter_map(Step::query).collect(),
-            Operation::Function => Vec::new(),
+            Operation::Function | Operation::Faulty(_) => Vec::new(),
         }
     }
 }

@@ -50,14 +50,9 @@ impl<'a> Context<'a> {
 
     /// The endpoint's rule, for documents with any fields.
     fn untyped_rule(&self) -> Result<Vec<Condition>, SchemaError> {
-        let shape = Shape {
-            collection: "",
-            fields: &Fields::new(),
-            warnings: Some(&Warnings::default()),
-        };
         self.parse(
             self.endpoint.access.rule.as_deref(),
-            shape,
+            Shape::untyped(&Warnings::default()),
             &self.endpoint.parameters,
         )
         .at(format_args!("{}.access.rule", self.at))

@@ -124,7 +124,7 @@ pub(super) fn item(endpoint: &Endpoint) -> Type {
                 true,
             )
         }
-        Operation::Function => Type::Unknown,
+        Operation::Function | Operation::Faulty(_) => Type::Unknown,
         Operation::Write(_) => Type::Object(
             vec![
                 Member::string(ID, &[]),

@@ -3,37 +3,32 @@
 //! Compiling replaces each path such as `doc.address.city` with a variable. An evaluation then converts only the values
 //! that it needs, and a missing field is null.
 
+mod check;
+mod compiler;
 pub(crate) mod syntax;
+mod time;
 pub(crate) mod values;
+mod verbatim;
 
 use std::sync::{Arc, LazyLock};
 
-use cel::common::ast::{EntryExpr, Expr, LiteralValue, operators};
+use cel::common::ast::{Expr, LiteralValue, operators};
 use cel::{Context, Env, ExecutionError, IdedExpr, Value};
 use chrono::DateTime;
 
+use self::check::{Checker, Known};
+use self::verbatim::Verbatim;
 use crate::call::Arguments;
-use crate::definition::{Field, Fields, Pattern};
-use crate::error::choices;
+use crate::definition::{Field, Fields};
 use crate::json::Doc;
-use crate::limits::{MAX_EXPRESSION_DEPTH, MAX_LOOPS};
 use crate::path::{FieldPath, Shape};
 
-static ENV: LazyLock<Arc<Env>> = LazyLock::new(|| Arc::new(Env::stdlib()));
-
-const USER_FIELDS: [&str; 4] = ["id", "roles", "anonymous", "claims"];
-const TYPE_NAMES: [&str; 10] = [
-    "bool",
-    "bytes",
-    "double",
-    "int",
-    "list",
-    "map",
-    "null_type",
-    "string",
-    "type",
-    "uint",
-];
+static ENV: LazyLock<Arc<Env>> = LazyLock::new(|| {
+    let mut env = Env::stdlib();
+    let declared = time::declare(&mut env);
+    debug_assert!(declared.is_ok(), "{declared:?}");
+    Arc::new(env)
+});
 
 /// The variables that an expression may use.
 #[derive(Clone, Copy)]
@@ -44,11 +39,32 @@ pub(crate) struct Variables<'a> {
 }
 
 #[derive(Debug, Clone)]
-enum Input {
+pub(crate) enum Input {
     Field(FieldPath),
     Parameter(FieldPath),
-    User,
+    User { keeps_nulls: bool },
     Now,
+}
+
+impl Input {
+    /// A value of its type, if that is declared.
+    fn example(&self) -> Option<Value> {
+        match self {
+            Self::Field(path) | Self::Parameter(path) => path.field.as_ref().map(values::example),
+            Self::User { .. } => Some(values::to_cel(
+                r#"{"id":"1","roles":["1"],"anonymous":false,"claims":{}}"#,
+                None,
+            )),
+            Self::Now => Some(Value::Timestamp(DateTime::UNIX_EPOCH.into())),
+        }
+    }
+}
+
+/// One side of a comparison.
+#[derive(Clone, Copy)]
+pub(crate) enum Operand<'a> {
+    Input(&'a Input),
+    Null,
 }
 
 #[derive(Debug, Clone)]
@@ -56,6 +72,10 @@ pub(crate) struct Expression {
     tree: IdedExpr,
     /// The variables of `tree`.
     inputs: Vec<(String, Input)>,
+    /// A value of the result's type, if the check found it.
+    result: Option<Value>,
+    /// The field that a migration stores the result in.
+    migrated: Option<Box<Field>>,
 }
 
 impl Expression {
@@ -64,20 +84,45 @@ impl Expression {
     }
 
     pub(crate) fn compile(tree: &IdedExpr, variables: Variables<'_>) -> Result<Self, String> {
-        let mut compiler = Compiler {
-            variables,
-            inputs: Vec::new(),
-            locals: Vec::new(),
-            loops: 0,
+        let mut expression = Self::unchecked(tree.clone(), variables)?;
+        let undeclared = if variables.doc.is_some_and(Shape::is_untyped) {
+            Known::Nothing
+        } else {
+            Known::Json
         };
-        let mut tree = tree.clone();
-        compiler.rewrite(&mut tree, 0)?;
-        let expression = Self {
-            tree,
-            inputs: compiler.inputs,
-        };
-        expression.check_types()?;
+        let inputs = expression.inputs.iter();
+        let inputs = inputs.map(|(name, input)| {
+            (
+                name.as_str(),
+                input.example().map_or(undeclared.clone(), Known::Like),
+            )
+        });
+        expression.result = Checker(inputs.collect())
+            .check(&expression.tree)?
+            .example()
+            .cloned();
         Ok(expression)
+    }
+
+    fn unchecked(mut tree: IdedExpr, variables: Variables<'_>) -> Result<Self, String> {
+        Ok(Self {
+            inputs: compiler::rewrite(&mut tree, variables)?,
+            tree,
+            result: None,
+            migrated: None,
+        })
+    }
+
+    /// Compiles a step of a migration, without checking its types.
+    pub(crate) fn migrating(
+        source: &str,
+        variables: Variables<'_>,
+        target: Option<&Field>,
+    ) -> Result<Self, String> {
+        Ok(Self {
+            migrated: target.cloned().map(Box::new),
+            ..Self::unchecked(syntax::parse(source)?, variables)?
+        })
     }
 
     /// The fields of `doc` that it reads.
@@ -89,89 +134,78 @@ impl Expression {
     }
 
     pub(crate) fn reads_user(&self) -> bool {
-        self.inputs.iter().any(|(_, input)| matches!(input, Input::User))
+        self.inputs
+            .iter()
+            .any(|(_, input)| matches!(input, Input::User { .. }))
     }
 
-    /// A context with an example of every declared input.
-    fn examples(&self) -> Context<'static, 'static> {
-        let mut context = Context::with_env(Arc::clone(&ENV));
-        for (name, input) in &self.inputs {
-            let example = match input {
-                Input::Field(path) | Input::Parameter(path) => path.field.as_ref().map(values::example),
-                Input::User => Some(values::to_cel(
-                    r#"{"id":"1","roles":["1"],"anonymous":false,"claims":{}}"#,
-                    None,
-                )),
-                Input::Now => Some(Value::Timestamp(DateTime::UNIX_EPOCH.into())),
+    pub(crate) fn parameters(&self) -> impl Iterator<Item = &FieldPath> {
+        self.inputs.iter().filter_map(|(_, input)| match input {
+            Input::Parameter(path) => Some(path),
+            _ => None,
+        })
+    }
+
+    /// The operator and the operands of each `==`, `!=` and `in […]` between variables or null, in both orders.
+    pub(crate) fn equalities(&self) -> Vec<(&str, Operand<'_>, Operand<'_>)> {
+        let operand = |tree: &IdedExpr| match &tree.expr {
+            Expr::Literal(LiteralValue::Null) => Some(Operand::Null),
+            Expr::Ident(name) => self
+                .inputs
+                .iter()
+                .find(|(other, _)| other == name)
+                .map(|(_, input)| Operand::Input(input)),
+            _ => None,
+        };
+        let mut found = Vec::new();
+        for call in syntax::calls(&self.tree) {
+            let (operator, [left, right]) = (call.func_name.as_str(), call.args.as_slice()) else {
+                continue;
             };
-            example
-                .into_iter()
-                .for_each(|value| context.add_variable_from_value(name, value));
+            let others = match (operator, &right.expr) {
+                (operators::EQUALS | operators::NOT_EQUALS, _) => std::slice::from_ref(right),
+                (operators::IN, Expr::List(list)) => list.elements.as_slice(),
+                _ => continue,
+            };
+            for (one, other) in others
+                .iter()
+                .filter_map(|other| operand(left).zip(operand(other)))
+            {
+                found.extend([(operator, one, other), (operator, other, one)]);
+            }
         }
-        context
+        found
     }
 
     /// A value of the result's type, if the declarations determine it.
     pub(crate) fn example(&self) -> Option<Value> {
-        self.examples()
-            .resolve(&self.tree)
-            .ok()
-            .filter(|value| *value != Value::Null)
-    }
-
-    /// The library has no type checker, so this evaluates every call with example values. A type error would otherwise
-    /// only show as a condition that never matches.
-    fn check_types(&self) -> Result<(), String> {
-        let context = self.examples();
-        let mut pending = vec![&self.tree];
-        while let Some(tree) = pending.pop() {
-            let operands: Vec<&IdedExpr> = match &tree.expr {
-                Expr::Call(call) => call.target.as_deref().into_iter().chain(&call.args).collect(),
-                Expr::Comprehension(_) => Vec::new(),
-                _ => continue,
-            };
-            let examples: Result<Vec<_>, _> =
-                operands.iter().map(|operand| context.resolve(operand)).collect();
-            pending.extend(operands);
-            let Ok(examples) = examples else { continue };
-            let types = || {
-                examples
-                    .iter()
-                    .map(|value| value.type_of().to_string())
-                    .collect::<Vec<_>>()
-                    .join(" and ")
-            };
-            let name = syntax::function_name(tree);
-            let is_invalid = match (context.resolve(tree), examples.as_slice()) {
-                (Ok(_), [left, right]) => matches!(name, "==" | "!=") && !values::can_equal(left, right),
-                (Err(ExecutionError::UndeclaredReference(function)), _) if !function.starts_with('@') => {
-                    return Err(format!("there is no function {function}"));
-                }
-                (Err(error), _) => matches!(
-                    error,
-                    ExecutionError::NoSuchOverload(_)
-                        | ExecutionError::UnsupportedBinaryOperator(..)
-                        | ExecutionError::ValuesNotComparable(..)
-                        | ExecutionError::UnexpectedType { .. }
-                ),
-                _ => false,
-            };
-            if is_invalid {
-                return Err(format!(
-                    "{name} cannot be applied to {}; convert a value with double(), int(), string() or timestamp()",
-                    if examples.is_empty() {
-                        "these types".to_owned()
-                    } else {
-                        types()
-                    }
-                ));
+        let mut context = Context::with_env(Arc::clone(&ENV));
+        for (name, input) in &self.inputs {
+            if let Some(value) = input.example() {
+                context.add_variable_from_value(name, value);
             }
         }
-        Ok(())
+        let evaluated = context.resolve(&self.tree).ok();
+        evaluated
+            .into_iter()
+            .chain(self.result.clone())
+            .find(|value| *value != Value::Null)
     }
 
-    /// Fixes everything but `doc`.
+    /// Whether it may take a list's member by its position.
+    fn uses_positions(&self) -> bool {
+        let is_name = |index: &IdedExpr| matches!(index.expr, Expr::Literal(LiteralValue::String(_)));
+        syntax::calls(&self.tree)
+            .iter()
+            .any(|call| call.func_name == operators::INDEX && !call.args.last().is_some_and(is_name))
+    }
+
+    /// Fixes everything but `doc`, for a condition. A null claim counts as missing, because it would equal a missing field.
     pub(crate) fn bind(&self, arguments: &Arguments) -> Bound<'_> {
+        self.bind_with(arguments, true)
+    }
+
+    fn bind_with(&self, arguments: &Arguments, is_condition: bool) -> Bound<'_> {
         let mut context = Context::with_env(Arc::clone(&ENV));
         let mut params = None;
         for (name, input) in &self.inputs {
@@ -181,7 +215,11 @@ impl Expression {
                     path,
                     params.get_or_insert_with(|| Doc::new("", &arguments.params)),
                 ),
-                Input::User => values::to_cel(&arguments.user, None),
+                Input::User { keeps_nulls: false } if is_condition && arguments.user.contains("null") => {
+                    values::without_nulls(&values::to_cel(&arguments.user, None), self.uses_positions())
+                        .unwrap_or(Value::Null)
+                }
+                Input::User { .. } => values::to_cel(&arguments.user, None),
                 Input::Now => Value::Timestamp(
                     DateTime::from_timestamp_millis(arguments.now)
                         .unwrap_or_default()
@@ -200,21 +238,48 @@ impl Expression {
         self.bind(arguments).evaluate(doc)
     }
 
-    /// Evaluates it to JSON.
+    /// Evaluates it to the JSON to store.
     pub(crate) fn json(&self, arguments: &Arguments, doc: &Doc<'_>) -> Result<String, String> {
+        let bound = self.bind_with(arguments, false);
+        let context = bound.scope(doc);
         // The library's messages can contain values, which the caller may not be allowed to read.
-        let value = self.evaluate(arguments, doc).map_err(|error| match error {
+        let value = context.resolve(&self.tree).map_err(|error| match error {
             ExecutionError::DivisionByZero(_) | ExecutionError::RemainderByZero(_) => "it divides by zero",
             ExecutionError::Overflow(..) => "a number overflows",
             _ => "an operand is missing or has the wrong type",
         })?;
-        values::to_json(&value)
+        let normalized = values::to_json(&value)?;
+        if !Verbatim::can_differ(&value) {
+            return Ok(normalized);
+        }
+        let params = Doc::new("", &arguments.params);
+        let originals = self.inputs.iter().filter_map(|(name, input)| match input {
+            Input::Field(path) => Some((name.as_str(), path.json(doc))),
+            Input::Parameter(path) => Some((name.as_str(), path.json(&params))),
+            Input::User { .. } | Input::Now => None,
+        });
+        let originals: Vec<_> = originals.collect();
+        let verbatim = Verbatim {
+            context: &context,
+            originals: originals
+                .iter()
+                .map(|(name, json)| (*name, json.as_str()))
+                .collect(),
+        };
+        // A migration's values are computed on every read, and must match the index entries that any release has stored.
+        let keeps_keys = |json: &String| {
+            self.migrated.as_deref().is_none_or(|field| {
+                values::to_cel(json, Some(field)) == values::to_cel(&normalized, Some(field))
+            })
+        };
+        Ok(verbatim.json(&self.tree).filter(keeps_keys).unwrap_or(normalized))
     }
 
     /// Checks that the result can be stored in a field.
     pub(crate) fn check_assignable(&self, field: Option<&Field>) -> Result<(), String> {
-        match self.example().zip(field) {
-            Some((value, field)) if !values::is_assignable(&value, field) => Err(format!(
+        match (self.example(), field) {
+            (Some(value @ (Value::Duration(_) | Value::Bytes(_))), _) => values::to_json(&value).map(drop),
+            (Some(value), Some(field)) if !values::is_assignable(&value, field) => Err(format!(
                 "the result has the type {}, but the field has the type {}",
                 value.type_of(),
                 field.kind
@@ -237,151 +302,21 @@ pub(crate) struct Bound<'a> {
 
 impl Bound<'_> {
     pub(crate) fn evaluate(&self, doc: &Doc<'_>) -> Result<Value, ExecutionError> {
+        self.scope(doc).resolve(&self.expression.tree)
+    }
+
+    fn scope(&self, doc: &Doc<'_>) -> Context<'_, 'static> {
         let mut context = self.context.new_inner_scope();
         for (name, input) in &self.expression.inputs {
             if let Input::Field(path) = input {
                 context.add_variable_from_value(name, read(path, doc));
             }
         }
-        context.resolve(&self.expression.tree)
+        context
     }
 
     /// A condition that fails to evaluate, such as `null < 5`, does not hold.
     pub(crate) fn holds(&self, doc: &Doc<'_>) -> bool {
         matches!(self.evaluate(doc), Ok(Value::Bool(true)))
-    }
-}
-
-struct Compiler<'a> {
-    variables: Variables<'a>,
-    inputs: Vec<(String, Input)>,
-    /// The variables of the enclosing loop.
-    locals: Vec<String>,
-    loops: usize,
-}
-
-impl Compiler<'_> {
-    fn rewrite(&mut self, tree: &mut IdedExpr, depth: usize) -> Result<(), String> {
-        if depth > MAX_EXPRESSION_DEPTH {
-            return Err(format!(
-                "it is nested more than {MAX_EXPRESSION_DEPTH} levels deep; simplify it, for example with in [...]"
-            ));
-        }
-        if let Some((root, segments)) = syntax::path(tree)
-            && let Some(variable) = self.variable(root, segments)?
-        {
-            tree.expr = variable;
-            return Ok(());
-        }
-        let mut children: Vec<&mut IdedExpr> = Vec::new();
-        match &mut tree.expr {
-            Expr::Select(select)
-                if select.test
-                    && syntax::path(&select.operand)
-                        .is_some_and(|(root, _)| matches!(root, "doc" | "params")) =>
-            {
-                select.test = false;
-                let null = syntax::node(Expr::Literal(LiteralValue::Null));
-                *tree = syntax::call(operators::NOT_EQUALS, vec![std::mem::take(tree), null]);
-                return self.rewrite(tree, depth);
-            }
-            Expr::Select(select) => children.push(&mut select.operand),
-            Expr::Call(call) => {
-                if call.func_name == "matches" {
-                    let Some(Expr::Literal(LiteralValue::String(pattern))) =
-                        call.args.last().map(|pattern| &pattern.expr)
-                    else {
-                        return Err("the pattern of matches() must be a literal; for a parameter, use contains() or startsWith()".to_owned());
-                    };
-                    Pattern::try_from(pattern.inner().to_owned())?;
-                }
-                children.extend(call.target.as_deref_mut().into_iter().chain(&mut call.args));
-            }
-            Expr::List(list) => children.extend(&mut list.elements),
-            Expr::Map(map) => {
-                for entry in &mut map.entries {
-                    if let EntryExpr::MapEntry(entry) = &mut entry.expr {
-                        children.extend([&mut entry.key, &mut entry.value]);
-                    }
-                }
-            }
-            Expr::Comprehension(comprehension) => {
-                self.loops += 1;
-                if self.loops > MAX_LOOPS || !self.locals.is_empty() {
-                    return Err(format!(
-                        "it can use all, exists, filter and map at most {MAX_LOOPS} times, and not nested"
-                    ));
-                }
-                if matches!(
-                    comprehension.iter_var.as_str(),
-                    "doc" | "params" | "user" | "now" | "ids"
-                ) {
-                    return Err(format!(
-                        "the loop variable {} hides a built-in variable; rename it",
-                        comprehension.iter_var
-                    ));
-                }
-                self.rewrite(&mut comprehension.iter_range, depth + 1)?;
-                self.locals = vec![comprehension.iter_var.clone(), comprehension.accu_var.clone()];
-                self.rewrite(&mut comprehension.loop_step, depth + 1)?;
-                self.locals.clear();
-            }
-            Expr::Struct(_) | Expr::Unspecified => {
-                return Err("messages are not supported; write a map such as {'a': 1}".to_owned());
-            }
-            Expr::Ident(_) | Expr::Literal(_) => {}
-        }
-        children
-            .into_iter()
-            .try_for_each(|child| self.rewrite(child, depth + 1))
-    }
-
-    /// Returns the variable that replaces a path, or `None` if the library resolves the path.
-    fn variable(&mut self, root: &str, mut segments: Vec<String>) -> Result<Option<Expr>, String> {
-        let Variables { doc, params } = self.variables;
-        let input = match (root, doc, params, segments.first_mut()) {
-            _ if self.locals.iter().any(|local| local == root) || TYPE_NAMES.contains(&root) => {
-                return Ok(None);
-            }
-            ("doc", Some(_), _, None) | ("params" | "ids", _, Some(_), None) => {
-                return Err(format!(
-                    "{root} cannot be used as a whole; name a field, as in {root}.name or {root}['first name']"
-                ));
-            }
-            ("doc", Some(shape), ..) => Input::Field(shape.resolve(segments, false)?),
-            ("params" | "ids", _, Some(params), Some(name)) => {
-                let prefix = if root == "ids" { "$" } else { "" };
-                let known = || {
-                    params
-                        .keys()
-                        .filter_map(|name| name.strip_prefix(prefix))
-                        .filter(|name| !name.starts_with('$'))
-                };
-                if !known().any(|known| known == name) {
-                    return Err(format!("{root}.{name} is not declared; {}", choices(known())));
-                }
-                name.insert_str(0, prefix);
-                Input::Parameter(FieldPath::resolve(params, segments, false)?)
-            }
-            ("user", _, Some(_), Some(name)) if USER_FIELDS.contains(&name.as_str()) => return Ok(None),
-            ("user", _, Some(_), Some(name)) => {
-                return Err(format!("user has no field {name}; {}", choices(USER_FIELDS)));
-            }
-            ("user", _, Some(_), None) => Input::User,
-            ("now", _, Some(_), None) => Input::Now,
-            _ => {
-                let known = doc
-                    .map(|_| "doc")
-                    .into_iter()
-                    .chain(params.into_iter().flat_map(|_| ["params", "user", "now"]));
-                return Err(format!(
-                    "there is no variable {root} here; {}, or write a string as \"'{root}'\"",
-                    choices(known)
-                ));
-            }
-        };
-        let name = format!("@{}", self.inputs.len());
-        self.inputs.push((name.clone(), input));
-        Ok(Some(Expr::Ident(name)))
     }
 }

@@ -3,7 +3,7 @@
 use std::thread;
 
 use cel::IdedExpr;
-use cel::common::ast::{CallExpr, Expr, LiteralValue, operators};
+use cel::common::ast::{CallExpr, EntryExpr, Expr, LiteralValue, operators};
 use cel::parser::Parser;
 use pliantdb_core::shorten;
 
@@ -61,11 +61,36 @@ pub(crate) fn call(function: &str, args: Vec<IdedExpr>) -> IdedExpr {
 }
 
 /// The name of a call's function or operator, as it is written.
-pub(crate) fn function_name(tree: &IdedExpr) -> &str {
+pub(crate) fn function_name(call: &CallExpr) -> &str {
+    call.func_name.trim_matches(['_', '@'])
+}
+
+/// The operands of a node. Those of a map are its keys and values in turn.
+pub(crate) fn children(tree: &IdedExpr) -> Vec<&IdedExpr> {
     match &tree.expr {
-        Expr::Call(call) => call.func_name.trim_matches(['_', '@']),
-        _ => "a loop",
+        Expr::Call(call) => call.target.as_deref().into_iter().chain(&call.args).collect(),
+        Expr::Select(select) => vec![&select.operand],
+        Expr::List(list) => list.elements.iter().collect(),
+        Expr::Map(map) => map
+            .entries
+            .iter()
+            .flat_map(|entry| match &entry.expr {
+                EntryExpr::MapEntry(entry) => vec![&entry.key, &entry.value],
+                EntryExpr::StructField(field) => vec![&field.value],
+            })
+            .collect(),
+        Expr::Comprehension(comprehension) => vec![&comprehension.iter_range, &comprehension.loop_step],
+        Expr::Ident(_) | Expr::Literal(_) | Expr::Struct(_) | Expr::Unspecified => Vec::new(),
     }
+}
+
+/// The calls at any depth.
+pub(crate) fn calls(tree: &IdedExpr) -> Vec<&CallExpr> {
+    let mut found: Vec<_> = children(tree).into_iter().flat_map(calls).collect();
+    if let Expr::Call(call) = &tree.expr {
+        found.push(call);
+    }
+    found
 }
 
 /// The variable and the field names of `a.b['c']`.

@@ -50,6 +50,27 @@ pub(crate) fn to_cel(json: &str, field: Option<&Field>) -> Cel {
     }
 }
 
+/// Removes the nulls at any depth. Removing a list's member would move the later ones, so with `keeps_positions` the whole
+/// list is removed instead.
+pub(super) fn without_nulls(value: &Cel, keeps_positions: bool) -> Option<Cel> {
+    let strip = |value| without_nulls(value, keeps_positions);
+    match value {
+        Cel::Null => None,
+        Cel::List(members) => {
+            let kept: Vec<_> = members.iter().filter_map(strip).collect();
+            (!keeps_positions || kept.len() == members.len()).then(|| Cel::List(kept.into()))
+        }
+        Cel::Map(map) => {
+            let members = map
+                .map
+                .iter()
+                .filter_map(|(name, value)| Some((name.clone(), strip(value)?)));
+            Some(members.collect::<HashMap<_, _>>().into())
+        }
+        other => Some(other.clone()),
+    }
+}
+
 pub(crate) fn to_json(value: &Cel) -> Result<String, String> {
     Ok(match value {
         Cel::Null => "null".to_owned(),

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use pliantdb_core::CollectionName;
 
 use super::{Converter, Migration, Step};
-use crate::definition::{Definition, Field, Fields, MigrationStep};
+use crate::definition::{Collection, Definition, Field, Fields, MigrationStep};
 use crate::endpoint::refuse_keys;
 use crate::error::{At, SchemaError, ensure};
 use crate::expression::{Expression, Variables};
@@ -15,7 +15,17 @@ use crate::validation::validate;
 
 pub(crate) type Migrations = BTreeMap<CollectionName, Migration>;
 
+/// Accepts every migration that any release has stored, because its documents cannot be read without it.
 pub(crate) fn compile(old: &Definition, new: &Definition) -> Result<Migrations, SchemaError> {
+    compile_steps(old, new, false)
+}
+
+/// Also refuses the steps that cannot be evaluated. For a migration that is about to be opened.
+pub(crate) fn check(old: &Definition, new: &Definition) -> Result<(), SchemaError> {
+    compile_steps(old, new, true).map(drop)
+}
+
+fn compile_steps(old: &Definition, new: &Definition, is_checked: bool) -> Result<Migrations, SchemaError> {
     let Some(migration) = &new.migration else {
         return Ok(Migrations::new());
     };
@@ -38,8 +48,9 @@ pub(crate) fn compile(old: &Definition, new: &Definition) -> Result<Migrations, 
             .at(&at)?;
         let versions = Versions {
             collection: name.as_str(),
-            old: &old.fields,
-            new: &new.fields,
+            old,
+            new,
+            is_checked,
         };
         let mut steps = Vec::<Step>::new();
         for (position, definition) in definitions.iter().enumerate() {
@@ -178,20 +189,28 @@ fn is_same_type(old: &Field, new: &Field) -> bool {
 #[derive(Clone, Copy)]
 struct Versions<'a> {
     collection: &'a str,
-    old: &'a Fields,
-    new: &'a Fields,
+    old: &'a Collection,
+    new: &'a Collection,
+    is_checked: bool,
 }
 
 impl Versions<'_> {
-    /// Compiles an expression over a document with `fields`, whose result is stored in `target`.
-    fn expression(self, source: &str, fields: &Fields, target: Option<&Field>) -> Result<Expression, String> {
+    /// Compiles an expression over a document of `version`, whose result is stored in `target`.
+    fn expression(
+        self,
+        source: &str,
+        version: &Collection,
+        target: Option<&Field>,
+    ) -> Result<Expression, String> {
         let doc = Some(Shape {
-            collection: self.collection,
-            fields,
-            warnings: None,
+            is_strict: self.is_checked && version.strict,
+            ..Shape::declared(self.collection, version)
         });
-        let expression = Expression::parse(source, Variables { doc, params: None })?;
-        expression.check_assignable(target).map(|()| expression)
+        let variables = Variables { doc, params: None };
+        if self.is_checked {
+            Expression::parse(source, variables)?.check_assignable(target)?;
+        }
+        Expression::migrating(source, variables, target)
     }
 
     fn step(self, step: &MigrationStep, at: &str) -> Result<Step, SchemaError> {
@@ -236,10 +255,20 @@ impl Versions<'_> {
                 ("lossy", step.lossy && !matches!(kind, "compute" | "changeType")),
             ],
         )?;
+        ensure(
+            !(self.is_checked
+                && matches!(kind, "rename" | "drop")
+                && self.old.relations.contains_key(&field)),
+            at,
+            format_args!(
+                "{field} is a relation, which documents do not store; remove the step, and edit relations"
+            ),
+        )?;
         let target = step.to.as_ref().unwrap_or(&field);
-        let (old, lossy) = (self.old.get(&field), step.lossy);
+        let (old, lossy) = (self.old.fields.get(&field), step.lossy);
         let new = || {
             self.new
+                .fields
                 .get(target)
                 .ok_or_else(|| {
                     format!(
@@ -252,7 +281,7 @@ impl Versions<'_> {
         let up = step
             .up
             .as_deref()
-            .map(|up| self.expression(up, self.old, self.new.get(target)))
+            .map(|up| self.expression(up, self.old, self.new.fields.get(target)))
             .transpose()
             .at(format_args!("{at}.up"))?;
         let down = step

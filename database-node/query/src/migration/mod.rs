@@ -8,7 +8,7 @@ mod conversion;
 
 use std::borrow::Cow;
 
-pub(crate) use self::compile::{check_compatible, compile};
+pub(crate) use self::compile::{check, check_compatible, compile};
 use self::conversion::Converter;
 use crate::call::Arguments;
 use crate::error::Violation;

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use pliantdb_core::backoff::Backoff;
 use pliantdb_core::protocol::DatabaseHandle;
-use pliantdb_core::{Body, Change, ChangeAction, Consistency, Error, Precondition, Rejection, Response};
+use pliantdb_core::{Body, Change, ChangeAction, Consistency, Error, Precondition, Rejection};
 use pliantdb_query::Parameters;
 use pliantdb_queue::{Invocation, Outcome};
 
@@ -14,7 +14,6 @@ use super::{Dispatcher, EndpointRequest, sanitize_error};
 use crate::access::{Access, Caller};
 use crate::databases::Databases;
 use crate::queue::{CompiledFunctions, Lease, QueueRequest};
-use crate::work::DeclaredWork;
 
 /// How long a call is repeated while its documents keep changing. After that, the attempt counts as failed.
 const CONFLICT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -184,14 +183,12 @@ impl Dispatcher {
             let writes = self.databases.plan(&database, call).await?;
             Ok(Plan::succeeded(writes.response, writes.changes))
         } else {
-            match self
-                .databases
-                .declared(&database, DeclaredWork::Call(call), consistency)
-                .await?
-            {
-                (Response::Called(Ok(body)), _) => Ok(Plan::succeeded(body, Vec::new())),
-                _ => Err(Error::unexpected_response()),
-            }
+            let call = self
+                .open_cursor(&database, endpoint, call)
+                .await
+                .map_err(|refusal| refusal.into_error(&name))?;
+            let fetched = self.execute_call(&database, endpoint, call, consistency).await?;
+            Ok(Plan::succeeded(fetched.body, Vec::new()))
         }
     }
 

@@ -14,7 +14,6 @@ use super::{Dispatcher, Outcome};
 use crate::access::Caller;
 use crate::idempotency::IdempotencyKey;
 use crate::response_cache::{CacheReport, Cacheable, Fetched};
-use crate::work::DeclaredWork;
 
 /// How often a call is checked again because the schema changed, and the pause in between.
 const MAX_ATTEMPTS: u32 = 40;
@@ -142,6 +141,8 @@ impl Dispatcher {
                     Err(NotCalled::Failed(error)) => {
                         return Err(conceal(caller, &database.name, error).into());
                     }
+                    // The cursor may be of a newer schema than the copy.
+                    Err(NotCalled::Parameters(_)) if attempt == 0 => {}
                     result => return result,
                 },
                 // The copy may be outdated.
@@ -162,6 +163,7 @@ impl Dispatcher {
         call: Call,
     ) -> Result<Called, NotCalled> {
         let (database, consistency) = (&request.database, request.consistency);
+        let call = self.open_cursor(database, endpoint, call).await?;
         let collections = |is_read: bool| {
             let actions = endpoint.actions().into_iter();
             actions
@@ -187,14 +189,7 @@ impl Dispatcher {
                 })?;
                 return Ok(Fetched { body, position: None });
             }
-            match self
-                .databases
-                .declared(database, DeclaredWork::Call(call), consistency)
-                .await?
-            {
-                (Response::Called(Ok(body)), position) => Ok(Fetched { body, position }),
-                _ => Err(Error::unexpected_response()),
-            }
+            self.execute_call(database, endpoint, call, consistency).await
         };
         let refusal = |error| {
             unsuccessful
@@ -252,6 +247,7 @@ impl Dispatcher {
         let version = request.parameters.version().map_err(NotCalled::Parameters)?;
         let (endpoint, in_path) = schema.route(version, &request.path)?.ok_or(NotCalled::Unknown)?;
         authorize(caller, &user, database, endpoint)?;
+        endpoint.check_usable()?;
         if endpoint.is_write() && request.is_read_only {
             return Err(NotCalled::Writes);
         }

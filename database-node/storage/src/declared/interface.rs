@@ -10,7 +10,7 @@ use pliantdb_core::{
     ApiName, Body, CollectionName, DocumentId, Error, Precondition, Rejection, Request, Response,
 };
 use pliantdb_query::admin::{self, Command, Failure, Host, Report, SCHEMA_API, Status};
-use pliantdb_query::{Call, Parameters, Reader, Schema, User, Writes};
+use pliantdb_query::{Call, CursorKey, CursorSeal, Parameters, Reader, Schema, User, Writes};
 
 use super::record;
 use super::store::LocalReader;
@@ -76,7 +76,8 @@ impl Database {
         let call = || {
             let schema = self.declared_schema()?.ok_or_else(unknown)?;
             let (endpoint, _) = schema.route(version, &[name.to_string()])?.ok_or_else(unknown)?;
-            let call = endpoint
+            endpoint.check_usable()?;
+            let mut call = endpoint
                 .call(&schema, &parameters, user, self.now_ms())
                 .map_err(invalid)?;
             if !endpoint.permits(&call) {
@@ -84,11 +85,29 @@ impl Database {
                     "the user does not satisfy the rule of the endpoint {name}"
                 )));
             }
-            self.run_endpoint(&call)
+            let Some(seal) = endpoint.cursor_seal(&call) else {
+                return self.run_endpoint(&call);
+            };
+            if call.has_cursor() {
+                seal.open(&self.cursor_key()?, &mut call).map_err(invalid)?;
+            }
+            match self.run_endpoint(&call)? {
+                page if CursorSeal::has_next(&page) => seal.seal(&self.cursor_key()?, &page),
+                page => Ok(page),
+            }
         };
         retry(call, |rejection| {
             matches!(rejection, Rejection::SchemaMoved { .. })
         })
+    }
+
+    /// Reads the key, or creates it.
+    pub(super) fn cursor_key(&self) -> Result<CursorKey, Error> {
+        let send = |request| self.execute(request).map(CursorKey::from_response);
+        match send(CursorKey::read()?)? {
+            Some(key) => Ok(key),
+            None => send(CursorKey::create(rand::random())?)?.ok_or_else(Error::unexpected_response),
+        }
     }
 
     /// Runs a call that is already authorized.

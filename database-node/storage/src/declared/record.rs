@@ -72,7 +72,11 @@ pub(crate) fn load(
     let (namespace, slot) = (NAME.parse()?, extent.slots().next().ok_or(Error::Closed)?);
     let key = key_in(extent.database, &namespace, pointer, slot)?;
     let record = values::get(store, extent.database, &namespace, &key, 0).map_err(StorageError::from)?;
-    compile(&record.ok_or_else(Schema::moved)?, pointer.version)
+    let schema = compile(&record.ok_or_else(Schema::moved)?, pointer.version)?;
+    for reason in schema.disabled_endpoints() {
+        tracing::warn!(%reason, "A stored schema has a disabled endpoint");
+    }
+    Ok(schema)
 }
 
 pub(crate) fn compile(record: &Body, generation: u64) -> Result<Schema, Error> {
@@ -108,6 +112,8 @@ pub(crate) fn install(database: &Database, base: u64, schema: &Schema) -> Result
         policy: ViewPolicy::Eager,
         reduces: false,
     };
+    // Paging then needs no write, which a full disk or a lost majority would refuse.
+    database.cursor_key()?;
     let write = |slot: &Slot| {
         let action = KeyAction::Set {
             value: record.clone(),

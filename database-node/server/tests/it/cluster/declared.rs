@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::cli::text;
 use super::nodes::{TestCluster, is_settled, until};
-use crate::declared::{NEXT_SCHEMA, SCHEMA, apply, cache, fill, ok, wait_for};
+use crate::declared::{NEXT_SCHEMA, SCHEMA, apply, cache, cursors, fill, ok, wait_for};
 use crate::node::Node;
 
 const READS: [&str; 5] = [
@@ -140,6 +140,7 @@ fn shards_serve_declared_schemas() {
     until(&nodes[0], is_settled);
     behaves_like_a_standalone_node(&nodes, r#"{"shards": 4}"#);
     cache::other_nodes_invalidate(&nodes[1], &nodes[2], r#"{"shards": 4}"#);
+    cursors::work_on_every_node(&nodes, r#"{"shards": 4}"#);
 
     // The merged shard has the schema and the indexes of all four.
     let before = reads(&nodes[0]);

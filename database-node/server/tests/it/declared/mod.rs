@@ -2,6 +2,7 @@
 
 mod access;
 pub(crate) mod cache;
+pub(crate) mod cursors;
 pub(crate) mod guide;
 
 use std::path::{Path, PathBuf};

@@ -1,5 +1,7 @@
 //! Declared schemas in an embedded database.
 
+mod checks;
+mod cursors;
 mod migrations;
 mod references;
 
@@ -295,8 +297,8 @@ fn concurrent_updates_are_not_lost_while_the_schema_changes() {
             .all::<Value>()
             .unwrap()
             .len(),
-        16,
-        "one record per slot"
+        16 + 1,
+        "one record per slot, and the cursor key"
     );
 }
 

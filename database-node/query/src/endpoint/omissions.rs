@@ -1,0 +1,80 @@
+//! Warns about conditions that select unintended documents when a call omits a parameter.
+
+use cel::common::ast::operators;
+
+use crate::call::Arguments;
+use crate::definition::Fields;
+use crate::expression::{Input, Operand};
+use crate::filter::Condition;
+use crate::json::Doc;
+use crate::path::FieldPath;
+use crate::query::Query;
+
+pub(super) fn warnings(query: &Query, parameters: &Fields, is_write: bool) -> Vec<String> {
+    let pairs: Vec<_> = query
+        .conditions
+        .iter()
+        .flat_map(|condition| condition.expression.equalities())
+        .collect();
+    // A test for null shows that the author expects the omission.
+    let is_tested = |parameter: &FieldPath| {
+        pairs.iter().any(|pair| {
+            matches!(pair, (_, Operand::Input(Input::Parameter(tested)), Operand::Null) if parameter.segments.starts_with(&tested.segments))
+        })
+    };
+    let mut warnings = Vec::new();
+    for pair in &pairs {
+        let (operator, Operand::Input(Input::Parameter(parameter)), Operand::Input(Input::Field(field))) =
+            pair
+        else {
+            continue;
+        };
+        // Documents that are older than the declaration can lack a required field.
+        let can_lack =
+            !field.is_id && (is_write || !is_required(&query.collection.definition.fields, field, false));
+        let matched = match *operator {
+            _ if is_required(parameters, parameter, true) || is_tested(parameter) => continue,
+            operators::NOT_EQUALS if is_write => "has",
+            operators::EQUALS | operators::IN if can_lack => "lacks",
+            _ => continue,
+        };
+        warnings.push(format!(
+            "{}: if a call omits the parameter {parameter}, its comparison matches every document that {matched} {field}; declare the parameter with required: true, or test params.{parameter} != null",
+            query.name
+        ));
+    }
+    let skipped_by = |condition: &Condition| {
+        let guards = condition.guards.iter();
+        guards
+            .filter(|guard| guard.bind(&Arguments::default()).holds(&Doc::default()))
+            .flat_map(|guard| guard.parameters())
+            .find(|parameter| !is_required(parameters, parameter, true))
+            .map(ToString::to_string)
+    };
+    // The conditions on the user usually are row rules, which leave all of the caller's documents.
+    let selecting = query
+        .conditions
+        .iter()
+        .filter(|condition| is_write && !condition.expression.reads_user());
+    if let Some(names) = selecting
+        .map(skipped_by)
+        .collect::<Option<Vec<_>>>()
+        .filter(|names| !names.is_empty())
+    {
+        warnings.push(format!(
+            "{}: if a call omits {}, the step matches every document that the caller may change; declare a parameter with required: true",
+            query.name,
+            names.join(" and ")
+        ));
+    }
+    warnings
+}
+
+fn is_required(fields: &Fields, path: &FieldPath, default_suffices: bool) -> bool {
+    let innermost = path.segments.iter().try_fold(fields, |fields, name| {
+        let field = fields.get(name)?;
+        (field.required || (default_suffices && field.default.is_some())).then_some(&field.fields)
+    });
+    // The id of an earlier step is always set.
+    innermost.is_some() || path.top().starts_with('$')
+}

@@ -1,0 +1,199 @@
+//! Replaces the paths of a syntax tree with variables, and enforces the limits on its size.
+
+use cel::IdedExpr;
+use cel::common::ast::{EntryExpr, Expr, LiteralValue, operators};
+
+use super::{Input, Variables, syntax, time};
+use crate::definition::Pattern;
+use crate::error::choices;
+use crate::limits::{MAX_EXPRESSION_DEPTH, MAX_LOOPS};
+use crate::path::FieldPath;
+
+const USER_FIELDS: [&str; 4] = ["id", "roles", "anonymous", "claims"];
+const TYPE_NAMES: [&str; 10] = [
+    "bool",
+    "bytes",
+    "double",
+    "int",
+    "list",
+    "map",
+    "null_type",
+    "string",
+    "type",
+    "uint",
+];
+
+/// Returns the variables that the tree now has.
+pub(super) fn rewrite(tree: &mut IdedExpr, variables: Variables<'_>) -> Result<Vec<(String, Input)>, String> {
+    let mut compiler = Compiler {
+        variables,
+        inputs: Vec::new(),
+        locals: Vec::new(),
+        loops: 0,
+        is_null_test: false,
+    };
+    compiler.rewrite(tree, 0)?;
+    Ok(compiler.inputs)
+}
+
+/// Recognizes `has(user.claims.x)`, `'x' in user.claims` and `user.claims.x == null`.
+fn is_null_test(tree: &IdedExpr) -> bool {
+    let is_user = |tree: &IdedExpr| syntax::path(tree).is_some_and(|(root, _)| root == "user");
+    let is_null = |tree: &IdedExpr| tree.expr == Expr::Literal(LiteralValue::Null);
+    match &tree.expr {
+        Expr::Select(select) => select.test && is_user(&select.operand),
+        Expr::Call(call) => match (call.func_name.as_str(), call.args.as_slice()) {
+            (operators::EQUALS | operators::NOT_EQUALS, sides) => {
+                sides.iter().any(is_user) && sides.iter().any(is_null)
+            }
+            (operators::IN, [name, claims]) => matches!(name.expr, Expr::Literal(_)) && is_user(claims),
+            _ => false,
+        },
+        _ => false,
+    }
+}
+
+struct Compiler<'a> {
+    variables: Variables<'a>,
+    inputs: Vec<(String, Input)>,
+    /// The variables of the enclosing loop.
+    locals: Vec<String>,
+    loops: usize,
+    /// Whether the enclosing node only tests a value of `user` for presence or null.
+    is_null_test: bool,
+}
+
+impl Compiler<'_> {
+    fn rewrite(&mut self, tree: &mut IdedExpr, depth: usize) -> Result<(), String> {
+        if depth > MAX_EXPRESSION_DEPTH {
+            return Err(format!(
+                "it is nested more than {MAX_EXPRESSION_DEPTH} levels deep; simplify it, for example with in [...]"
+            ));
+        }
+        if let Some((root, segments)) = syntax::path(tree)
+            && let Some(variable) = self.variable(root, segments)?
+        {
+            tree.expr = variable;
+            return Ok(());
+        }
+        let outer = self.is_null_test;
+        self.is_null_test |= is_null_test(tree);
+        let mut children: Vec<&mut IdedExpr> = Vec::new();
+        match &mut tree.expr {
+            Expr::Select(select)
+                if select.test
+                    && syntax::path(&select.operand)
+                        .is_some_and(|(root, _)| matches!(root, "doc" | "params")) =>
+            {
+                select.test = false;
+                let null = syntax::node(Expr::Literal(LiteralValue::Null));
+                *tree = syntax::call(operators::NOT_EQUALS, vec![std::mem::take(tree), null]);
+                return self.rewrite(tree, depth);
+            }
+            Expr::Select(select) => children.push(&mut select.operand),
+            Expr::Call(call) => {
+                if call.func_name == "matches" {
+                    let Some(Expr::Literal(LiteralValue::String(pattern))) =
+                        call.args.last().map(|pattern| &pattern.expr)
+                    else {
+                        return Err("the pattern of matches() must be a literal; for a parameter, use contains() or startsWith()".to_owned());
+                    };
+                    Pattern::try_from(pattern.inner().to_owned())?;
+                }
+                if time::FUNCTIONS.contains(&call.func_name.as_str()) {
+                    call.func_name.insert(0, '@');
+                }
+                children.extend(call.target.as_deref_mut().into_iter().chain(&mut call.args));
+            }
+            Expr::List(list) => children.extend(&mut list.elements),
+            Expr::Map(map) => {
+                for entry in &mut map.entries {
+                    if let EntryExpr::MapEntry(entry) = &mut entry.expr {
+                        children.extend([&mut entry.key, &mut entry.value]);
+                    }
+                }
+            }
+            Expr::Comprehension(comprehension) => {
+                self.loops += 1;
+                if self.loops > MAX_LOOPS || !self.locals.is_empty() {
+                    return Err(format!(
+                        "it can use all, exists, filter and map at most {MAX_LOOPS} times, and not nested"
+                    ));
+                }
+                if matches!(
+                    comprehension.iter_var.as_str(),
+                    "doc" | "params" | "user" | "now" | "ids"
+                ) {
+                    return Err(format!(
+                        "the loop variable {} hides a built-in variable; rename it",
+                        comprehension.iter_var
+                    ));
+                }
+                self.rewrite(&mut comprehension.iter_range, depth + 1)?;
+                self.locals = vec![comprehension.iter_var.clone(), comprehension.accu_var.clone()];
+                self.rewrite(&mut comprehension.loop_step, depth + 1)?;
+                self.locals.clear();
+            }
+            Expr::Struct(_) | Expr::Unspecified => {
+                return Err("messages are not supported; write a map such as {'a': 1}".to_owned());
+            }
+            Expr::Ident(_) | Expr::Literal(_) => {}
+        }
+        children
+            .into_iter()
+            .try_for_each(|child| self.rewrite(child, depth + 1))?;
+        self.is_null_test = outer;
+        Ok(())
+    }
+
+    /// Returns the variable that replaces a path, or `None` if the library resolves the path.
+    fn variable(&mut self, root: &str, mut segments: Vec<String>) -> Result<Option<Expr>, String> {
+        let Variables { doc, params } = self.variables;
+        let input = match (root, doc, params, segments.first_mut()) {
+            _ if self.locals.iter().any(|local| local == root) || TYPE_NAMES.contains(&root) => {
+                return Ok(None);
+            }
+            ("doc", Some(_), _, None) | ("params" | "ids", _, Some(_), None) => {
+                return Err(format!(
+                    "{root} cannot be used as a whole; name a field, as in {root}.name or {root}['first name']"
+                ));
+            }
+            ("doc", Some(shape), ..) => Input::Field(shape.resolve(segments, false)?),
+            ("params" | "ids", _, Some(params), Some(name)) => {
+                let prefix = if root == "ids" { "$" } else { "" };
+                let known = || {
+                    params
+                        .keys()
+                        .filter_map(|name| name.strip_prefix(prefix))
+                        .filter(|name| !name.starts_with('$'))
+                };
+                if !known().any(|known| known == name) {
+                    return Err(format!("{root}.{name} is not declared; {}", choices(known())));
+                }
+                name.insert_str(0, prefix);
+                Input::Parameter(FieldPath::resolve(params, segments, false)?)
+            }
+            ("user", _, Some(_), Some(name)) if USER_FIELDS.contains(&name.as_str()) => return Ok(None),
+            ("user", _, Some(_), Some(name)) => {
+                return Err(format!("user has no field {name}; {}", choices(USER_FIELDS)));
+            }
+            ("user", _, Some(_), None) => Input::User {
+                keeps_nulls: self.is_null_test,
+            },
+            ("now", _, Some(_), None) => Input::Now,
+            _ => {
+                let known = doc
+                    .map(|_| "doc")
+                    .into_iter()
+                    .chain(params.into_iter().flat_map(|_| ["params", "user", "now"]));
+                return Err(format!(
+                    "there is no variable {root} here; {}, or write a string as \"'{root}'\"",
+                    choices(known)
+                ));
+            }
+        };
+        let name = format!("@{}", self.inputs.len());
+        self.inputs.push((name.clone(), input));
+        Ok(Some(Expr::Ident(name)))
+    }
+}
