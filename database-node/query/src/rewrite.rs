@@ -105,7 +105,7 @@ impl Schema {
         let ChangeAction::Put { id, .. } = &change.action else {
             return None;
         };
-        (self.open_migration(&change.collection).is_some() || self.ambiguous_revision(change).is_some())
+        (self.versions_differ(&change.collection) || self.ambiguous_revision(change).is_some())
             .then(|| (change.collection.clone(), id.clone()))
     }
 
@@ -268,11 +268,22 @@ impl Schema {
             }
             None => None,
         };
-        match stored.or_else(|| is_changed.then(|| doc.fields.to_json())) {
+        let stored = match stored.or_else(|| is_changed.then(|| doc.fields.to_json())) {
             // Defaults and migrations can nest a value more deeply.
-            Some(json) => Body::try_from(json).map_err(Error::invalid),
-            None => Ok(body.clone()),
+            Some(json) => Body::try_from(json).map_err(Error::invalid)?,
+            None => body.clone(),
+        };
+        let violations = self.violations_in_other_version(
+            model.version(),
+            collection,
+            id.as_str(),
+            stored.as_str(),
+            previous,
+        );
+        if !violations.is_empty() {
+            return Err(Violations(violations).into_error(collection, id));
         }
+        Ok(stored)
     }
 }
 

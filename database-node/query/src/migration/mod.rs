@@ -4,6 +4,7 @@
 //! What a new client writes that the old shape cannot express is stored in one extra member, [`NEXT_MEMBER`].
 
 mod compile;
+mod constraints;
 mod conversion;
 
 use std::borrow::Cow;
@@ -109,6 +110,28 @@ pub(crate) fn strip(stored: &str) -> Cow<'_, str> {
 impl Migration {
     pub(crate) fn targets(&self) -> impl Iterator<Item = &str> {
         self.0.iter().filter_map(Step::target)
+    }
+
+    /// The old version's field whose value a field of the new version takes unchanged.
+    pub(crate) fn old_name<'a>(&'a self, field: &'a str) -> Option<&'a str> {
+        match self.0.iter().find(|step| step.target() == Some(field)) {
+            Some(Step::Rename { from, .. }) => Some(from),
+            Some(_) => None,
+            None => Some(field),
+        }
+    }
+
+    fn renamed_to(&self, field: &str) -> Option<&str> {
+        self.0.iter().find(|step| step.source() == Some(field))?.target()
+    }
+
+    fn is_lossy(&self, name: &str) -> bool {
+        self.0.iter().any(|step| match step {
+            Step::Compute { field, lossy, .. } | Step::ChangeType { field, lossy, .. } => {
+                *lossy && field == name
+            }
+            _ => false,
+        })
     }
 
     /// Computes the new document, and reports the values that it would lose.
