@@ -18,3 +18,9 @@ pub use transaction::{Address, Transaction};
 
 /// The apply version that introduced the queue.
 pub const APPLY_VERSION: u16 = 5;
+
+/// The collection of a database's queued and running tasks.
+pub const UNFINISHED: &str = "pliantdb.queue.unfinished";
+
+/// A key in the namespace `pliantdb.schema`. While it is set, the schema is being replaced and no task is acknowledged.
+pub const SCHEMA_LOCK: &str = "queue-lock";

@@ -6,6 +6,7 @@
 //!                                        └─ rollback ─► Converting ───► Ready (old version)
 //! ```
 
+mod accepted;
 mod diff;
 mod evolution;
 mod inspection;
@@ -17,6 +18,7 @@ use std::sync::Arc;
 use pliantdb_core::{Body, CollectionName, Error, Rejection, Request, Response};
 use serde::{Deserialize, Serialize};
 
+pub use self::accepted::AcceptedCall;
 pub use self::report::{Check, InvalidDocument, Report, Sample};
 pub use self::status::{Progress, State, Status, ViewState};
 use crate::definition::Definition;

@@ -3,17 +3,22 @@
 use std::time::{Duration, Instant};
 
 use pliantdb_core::access::{Action, Need, Resource};
-use pliantdb_core::{Body, DatabaseName, DocumentId, Error, RequestId};
+use pliantdb_core::{Body, Consistency, DatabaseName, DocumentId, Error, Request, RequestId, Response};
+use pliantdb_query::admin::SCHEMA_API;
 use pliantdb_query::{Endpoint, Schema};
-use pliantdb_queue::{Command, Invocation, Policy, Task};
+use pliantdb_queue::{Command, Invocation, Policy, SCHEMA_LOCK, State, Task};
+use tokio::time::{sleep, timeout};
 
 use super::{Dispatcher, EndpointRequest};
 use crate::access::Caller;
 use crate::idempotency::Claim;
 use crate::queue::{MAX_WAIT, QueueRequest, QueueResponse, unknown_task};
+use crate::work::RequestOptions;
 
 /// Starts the message of the [`Error::Unavailable`] for a full queue.
 pub(crate) const QUEUE_FULL: &str = "the task queue is full";
+
+const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 const ADMINISTER: Need<'_> = Need::Action(Action::Administer, Resource::Server);
 
@@ -47,7 +52,7 @@ impl Dispatcher {
             caller: caller.identity()?,
         };
         let id = self.task_id(caller, request, policy).await?;
-        let task = Task::new(id.clone(), invocation, policy, self.databases.now_ms());
+        let mut task = Task::new(id.clone(), invocation, policy, self.databases.now_ms());
         let submission = QueueRequest::Submit {
             database: database.clone(),
             task: task.clone(),
@@ -63,16 +68,63 @@ impl Dispatcher {
             .wait
             .unwrap_or(self.max_task_wait)
             .min(self.max_task_wait.saturating_sub(arrived.elapsed()));
-        if wait.is_zero() && request.key.is_none() {
+        // The task is stored, so a failed read must not tell the caller that the call had no effect.
+        let grace = self.max_task_wait / 20;
+        if !wait.is_zero() || request.key.is_some() {
+            let awaited = timeout(wait + grace, self.await_task(&database.name, &id, wait)).await;
+            task = awaited.ok().and_then(Result::ok).flatten().unwrap_or(task);
+        }
+        if task.state.is_finished() {
             return Ok(task);
         }
-        // The task is stored, so a failure to read it must not tell the caller that the call had no effect.
-        let awaited = tokio::time::timeout(
-            wait + self.max_task_wait / 20,
-            self.await_task(&database.name, &id, wait),
-        )
-        .await;
-        Ok(awaited.ok().and_then(Result::ok).flatten().unwrap_or(task))
+        let remaining = (self.max_task_wait + grace).saturating_sub(arrived.elapsed());
+        match timeout(remaining, self.cancel_if_outdated(caller, request, schema, &id)).await {
+            Ok(Ok(Some(ended))) if ended.state == State::Cancelled => Err(Schema::moved()),
+            Ok(Ok(Some(ended))) => Ok(ended),
+            _ => Ok(task),
+        }
+    }
+
+    /// A schema change that was running when the task was stored may have missed it. If the new schema refuses the call, this
+    /// cancels the task unless it has finished, and returns it.
+    async fn cancel_if_outdated(
+        &self,
+        caller: &Caller,
+        request: &EndpointRequest,
+        checked: &Schema,
+        id: &DocumentId,
+    ) -> Result<Option<Task>, Error> {
+        let database = &request.database;
+        let lock = Request::GetKey {
+            namespace: SCHEMA_API.parse()?,
+            key: SCHEMA_LOCK.parse().map_err(Error::invalid)?,
+        };
+        let read_lock = || {
+            Box::pin(
+                self.databases
+                    .request(database, lock.clone(), RequestOptions::default()),
+            )
+        };
+        while let (Response::Value(Some(_)), _) = read_lock().await? {
+            sleep(LOCK_POLL_INTERVAL).await;
+        }
+        let schema = self.declared_schema(database, Consistency::default()).await?;
+        let schema = schema.as_deref();
+        if schema.map(Schema::generation) == Some(checked.generation())
+            || self.check_call(caller, request, schema, &mut true).is_ok()
+        {
+            return Ok(None);
+        }
+        let cancel = Body::of(&Command::Cancel { id: id.clone() }).map_err(Error::invalid)?;
+        match self
+            .databases
+            .queue(QueueRequest::Command(database.name.clone(), cancel))
+            .await
+        {
+            // A task that has finished cannot be cancelled.
+            Ok(_) | Err(Error::Invalid(_)) => self.await_task(&database.name, id, Duration::ZERO).await,
+            Err(error) => Err(error),
+        }
     }
 
     /// Makes the callers that wait for a task get its URL by `deadline`, instead of a closed connection.

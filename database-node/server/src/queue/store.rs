@@ -7,6 +7,7 @@ use pliantdb_core::{
     ApiName, Body, Change, ChangeAction, DatabaseName, Document, DocumentId, Error, Listing, Page,
     Precondition, Request, Response,
 };
+pub(super) use pliantdb_queue::UNFINISHED;
 use pliantdb_queue::{State, Task, Version};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -15,7 +16,6 @@ use super::protocol::Lease;
 use crate::databases::Databases;
 use crate::work::RequestOptions;
 
-pub(super) const UNFINISHED: &str = "pliantdb.queue.unfinished";
 pub(super) const FINISHED: &str = "pliantdb.queue.finished";
 /// Separate, because dead letters expire later and would block the sweep of results.
 pub(super) const DEAD: &str = "pliantdb.queue.dead";

@@ -12,8 +12,8 @@ use pliantdb_core::{
 use pliantdb_query::admin::{self, Command, Failure, Host, Report, SCHEMA_API, Status};
 use pliantdb_query::{Call, CursorKey, CursorSeal, Parameters, Reader, Schema, User, Writes};
 
-use super::record;
 use super::store::LocalReader;
+use super::{record, tasks};
 use crate::database::Database;
 use crate::storage::generate_document_id;
 
@@ -245,6 +245,11 @@ impl Host for Admin<'_> {
     }
 
     fn install(&self, base: u64, schema: &Schema) -> Result<(), Error> {
-        record::install(self.0, base, schema)
+        let install = || record::install(self.0, base, schema);
+        match self.schema()? {
+            Some(old) if old.generation() == base => tasks::after_draining(self.0, (&old, schema), install),
+            Some(_) => Err(Schema::moved()),
+            None => install(),
+        }
     }
 }

@@ -1,6 +1,7 @@
 //! Declared schemas in storage. `pliantdb_query` has their logic, and docs/decisions/0013-declared-schemas.md the design.
 //!
 //! - `record`: where a schema is stored, and how it is replaced
+//! - `tasks`: makes a replacement wait for accepted tasks
 //! - `store`: reads for queries, which `limit` bounds
 //! - `writes`: prepares transactions
 //! - `interface`: the methods of [`crate::Database`]
@@ -9,6 +10,7 @@ mod interface;
 mod limit;
 pub(crate) mod record;
 mod store;
+mod tasks;
 mod writes;
 
 use std::collections::HashMap;

@@ -6,6 +6,7 @@ use serde_json::json;
 
 use super::nodes::{self, TestCluster, is_settled, until};
 use crate::declared::{apply, ok};
+use crate::queue::schema_changes::confirm_under_load;
 use crate::queue::{
     ADMIN, Processes, SCHEMA, TOKEN, await_state, counter, eventually, prepare, send, submit,
 };
@@ -66,6 +67,7 @@ fn tasks_take_effect_once_on_shards_while_nodes_and_workers_are_killed() {
         await_state(&server, task, "succeeded");
     }
     assert_eq!(counter(&server, "shop"), tasks.len());
+    confirm_under_load(&server, "shop");
 }
 
 #[test]

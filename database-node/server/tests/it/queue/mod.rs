@@ -3,6 +3,7 @@
 #[cfg(feature = "functions")]
 mod functions;
 mod roles;
+pub(crate) mod schema_changes;
 mod tasks;
 
 use std::path::PathBuf;
