@@ -7,6 +7,9 @@ use crate::definition::FieldType;
 use crate::endpoint::Endpoint;
 use crate::model::Model;
 
+const BIGINT_CLIENT: &str =
+    "A client that takes and returns integers beyond `Number.MAX_SAFE_INTEGER` as bigints.";
+
 #[must_use]
 pub fn typescript(database: &DatabaseName, model: &Model) -> String {
     let Declarations { types, endpoints } = Declarations::of(model);
@@ -26,6 +29,10 @@ pub fn typescript(database: &DatabaseName, model: &Model) -> String {
             "export function createClient(options: ClientOptions) {",
             methods.collect(),
         ),
+    ) + &format!(
+        "\n/** {BIGINT_CLIENT} */\nexport function createBigIntClient(options: ClientOptions) {{\n  \
+         const exact = {{ ...options, bigint: true }};\n  \
+         return createClient(exact) as unknown as WithBigInts<ReturnType<typeof createClient>>;\n}}\n"
     )
 }
 
@@ -47,6 +54,10 @@ pub fn javascript(database: &DatabaseName, model: &Model) -> String {
         include_str!("client.js"),
         types.collect(),
         (opening, methods.collect()),
+    ) + &format!(
+        "\n/**\n * {BIGINT_CLIENT}\n * @param {{ClientOptions}} options\n */\nexport function createBigIntClient(options) {{\n  \
+         const exact = {{ ...options, bigint: true }};\n  \
+         return /** @type {{WithBigInts<ReturnType<typeof createClient>>}} */ (/** @type {{unknown}} */ (createClient(exact)));\n}}\n"
     )
 }
 
@@ -76,11 +87,27 @@ fn default(endpoint: &Endpoint) -> &'static str {
     }
 }
 
+/// The paths of the floating-point values, which the client must not take for rounded integers.
+fn floats(kind: &Type, path: &str) -> Vec<String> {
+    match kind {
+        Type::Plain(field) if field.kind == FieldType::Number => vec![path.to_owned()],
+        Type::Unknown | Type::Plain(_) => Vec::new(),
+        Type::Array(_, items) => floats(items, path),
+        Type::Object(members, _) => members
+            .iter()
+            .flat_map(|member| floats(&member.kind, &format!("{path}.{}", member.name)))
+            .collect(),
+    }
+}
+
 fn call(endpoint: &Endpoint) -> String {
+    let mut paths = floats(&Type::Object(super::types::parameters(endpoint), true), "params");
+    paths.extend(floats(&super::types::item(endpoint), "items"));
     format!(
-        "      call(target, \"{}\", \"{}\", params, init),\n",
+        "      call(target, \"{}\", \"{}\", params, init, {}),\n",
         if endpoint.is_write() { "POST" } else { "GET" },
-        endpoint.name
+        endpoint.name,
+        literal(&paths)
     )
 }
 

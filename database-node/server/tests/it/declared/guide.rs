@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
+use super::clients::LARGE_INTEGERS;
 use super::root;
 use crate::node::Node;
 
@@ -65,7 +66,8 @@ pub(crate) fn run(guide: &str, directory: &Path, [before, after]: [&str; 2]) -> 
 fn guide_works_as_written() {
     let folder = tempfile::tempdir().unwrap();
     std::os::unix::fs::symlink(root().join("examples"), folder.path().join("examples")).unwrap();
-    let text = run(GUIDE, folder.path(), ["trap 'rm -f running' EXIT", TYPE_CHECKS]);
+    let checks = [TYPE_CHECKS, LARGE_INTEGERS].concat();
+    let text = run(GUIDE, folder.path(), ["trap 'rm -f running' EXIT", &checks]);
     for expected in [
         r#""postalCode":"02110""#,
         "problems/no-match",

@@ -3,6 +3,7 @@
 mod access;
 pub(crate) mod cache;
 pub(crate) mod cursors;
+mod clients;
 pub(crate) mod guide;
 
 use std::path::{Path, PathBuf};
