@@ -24,7 +24,9 @@ struct Seen {
 
 pub(crate) struct Column {
     pub(crate) name: String,
-    /// The name as a JSON key, with its colon.
+    /// The declared field, if the header spells it differently.
+    pub(crate) renamed_to: Option<String>,
+    /// The field's name as a JSON key, with its colon.
     key: String,
     pub(crate) kind: ColumnType,
     /// `None` unless the type is inferred.
@@ -45,14 +47,18 @@ fn has_fraction(number: &str) -> bool {
     number.contains(['.', 'e', 'E']) && number.parse::<f64>().is_ok_and(|number| number.fract() != 0.0)
 }
 
+fn key_of(name: &str) -> String {
+    let mut key = String::new();
+    push_string(&mut key, name);
+    key + ":"
+}
+
 impl Column {
     pub(crate) fn new(name: String, declared: Option<ColumnType>, infer: bool) -> Self {
-        let mut key = String::new();
-        push_string(&mut key, &name);
-        key.push(':');
         Self {
+            key: key_of(&name),
             name,
-            key,
+            renamed_to: None,
             kind: declared.unwrap_or(ColumnType::String),
             seen: (infer && declared.is_none()).then(Seen::default),
             is_explicit: declared.is_some(),
@@ -62,8 +68,10 @@ impl Column {
         }
     }
 
-    /// Takes the type of the schema's field, unless `--types` names the column.
-    pub(crate) fn apply_schema(&mut self, kind: FieldType) {
+    /// Takes the name of the schema's field, and its type unless `--types` names the column.
+    pub(crate) fn apply_schema(&mut self, field: &str, kind: FieldType) {
+        self.key = key_of(field);
+        self.renamed_to = (field != self.name).then(|| field.to_owned());
         if !self.is_explicit {
             (self.kind, self.field_type, self.seen) = (kind.into(), Some(kind), None);
             self.marks = Marks::default();

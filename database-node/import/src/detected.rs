@@ -25,7 +25,7 @@ pub struct Detected {
     pub trim: bool,
     /// Whether formula escapes are removed.
     pub unescape_formulas: bool,
-    /// Inferred types, decimal commas and date orders, by column.
+    /// Matched fields, inferred types, decimal commas and date orders, by column.
     pub columns: BTreeMap<String, String>,
 }
 

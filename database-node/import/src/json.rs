@@ -1,6 +1,7 @@
 //! Turns JSON records into documents. Values keep their text, so numbers keep all their digits.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::fmt;
 
 use pliantdb_core::{Body, DocumentId, shorten};
@@ -9,10 +10,13 @@ use serde::de::{Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
 use crate::options::find_id_names;
-use crate::{SchemaFields, ids, mongo};
+use crate::{SchemaFields, ids, matching, mongo};
 
 /// The field that holds a document that cannot be merged with its id, such as an array.
 pub const BODY_FIELD: &str = "_body";
+
+/// The number of records whose names are compared with the schema.
+const CHECKED_RECORDS: usize = 100;
 
 /// The fields of a JSON object in their order, with unparsed values.
 pub struct Fields<'j>(pub Vec<(Cow<'j, str>, &'j RawValue)>);
@@ -107,9 +111,28 @@ pub(crate) struct JsonDocuments {
     pub(crate) has_converted: bool,
     /// The first line whose MongoDB wrappers were kept.
     pub(crate) unconverted_line: Option<u64>,
+    pub(crate) checked_records: usize,
+    pub(crate) name_warnings: BTreeSet<String>,
 }
 
 impl JsonDocuments {
+    /// JSON is stored as it is written, so a name that only resembles the id or a declared field gets a warning.
+    fn check_names(&mut self, fields: &Fields<'_>, has_id: bool) {
+        let names = Vec::from_iter(fields.0.iter().map(|(name, _)| &**name));
+        if !has_id {
+            self.name_warnings
+                .extend(matching::unused_id_warning(names.iter().copied()));
+        }
+        for name in &names {
+            if let Some(field) = matching::similar_fields(name, &names, &self.schema).first() {
+                self.name_warnings.insert(format!(
+                    "{:?} was kept as an undeclared field; if it means {field:?}, rename it in the file",
+                    shorten(name)
+                ));
+            }
+        }
+    }
+
     pub(crate) fn read(&mut self, record: &str, line: u64) -> Result<(Option<DocumentId>, Body), String> {
         // Concatenated files have a byte order mark in the middle.
         let record = record.strip_prefix('\u{feff}').unwrap_or(record);
@@ -124,6 +147,10 @@ impl JsonDocuments {
             wanted => find_id_names(names, wanted)
                 .map_err(|name| format!("there is no field {:?}, which --id-column names", shorten(name)))?,
         };
+        if self.checked_records < CHECKED_RECORDS {
+            self.checked_records += 1;
+            self.check_names(&fields, !id_fields.is_empty());
+        }
         let parts = id_fields.iter().map(|at| id_part(&fields.0[*at]));
         let parts = parts.collect::<Result<Vec<_>, _>>()?;
         let converts = self.is_mongo || id_fields.iter().any(|at| fields.0[*at].1.get().starts_with('{'));

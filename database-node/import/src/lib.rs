@@ -24,6 +24,7 @@ mod format;
 mod header;
 mod ids;
 mod json;
+mod matching;
 mod mongo;
 mod numbers;
 mod one_column;

@@ -107,17 +107,21 @@ impl Reader {
         })
     }
 
-    /// Takes column types from the target collection's fields, and keeps an id column that is one of them.
+    /// Takes column names and types from the target collection's fields, and keeps an id column that is one of them.
     /// [`Options::types`] takes precedence. Call it before the first record.
-    pub fn apply_schema(&mut self, fields: &SchemaFields) {
+    ///
+    /// # Errors
+    /// If a column matches several fields, or several columns match one.
+    pub fn apply_schema(&mut self, fields: &SchemaFields) -> Result<(), Error> {
         match &mut self.converter {
             Converter::Json(documents) => documents.schema.clone_from(fields),
             Converter::Table(_) if fields.is_empty() => {}
             Converter::Table(table) => {
-                table.apply_schema(fields);
+                table.apply_schema(fields)?;
                 table.observe_sample();
             }
         }
+        Ok(())
     }
 
     /// Infers column types from a whole file instead of its start. `second` is another reader of the same file.
@@ -177,7 +181,11 @@ impl Reader {
             }
             Converter::Json(_) => {}
             Converter::Table(table) => {
-                let described = |column: &Column| Some((column.name.clone(), describe(column)?));
+                let described = |column: &Column| {
+                    let field = column.renamed_to.as_ref().map(|field| format!("field {field:?}"));
+                    let parts = Vec::from_iter(field.into_iter().chain(describe(column)));
+                    (!parts.is_empty()).then(|| (column.name.clone(), parts.join(", ")))
+                };
                 detected.columns = table.columns.iter().filter_map(described).collect();
             }
         }
@@ -201,6 +209,7 @@ impl Reader {
         match &self.converter {
             Converter::Table(table) => self.warnings.extend(table.warnings()),
             Converter::Json(documents) => {
+                self.warnings.extend(documents.name_warnings.iter().cloned());
                 self.warnings.extend(documents.unconverted_line.map(|line| {
                     format!(
                         "line {line} has MongoDB wrappers such as $date, which were kept; pass --format mongoexport \

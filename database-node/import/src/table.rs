@@ -8,7 +8,7 @@ use crate::cells::{Cell, Dialect};
 use crate::column::Column;
 use crate::dialect::Candidate;
 use crate::options::{find_id_names, find_name};
-use crate::{ColumnType, Error, Options, SchemaFields, escaping, header, ids};
+use crate::{ColumnType, Error, Options, SchemaFields, escaping, header, ids, matching};
 
 /// First cells that suggest a summary row, in lower case.
 const TOTALS: [&str; 6] = ["total", "totals", "total:", "grand total", "sum", "summe"];
@@ -101,6 +101,9 @@ impl Table {
             [] => Vec::from_iter(listed().position(|name| name == ids::DEFAULT_COLUMN)),
             wanted => find_id_names(listed(), wanted).map_err(|name| missing(name, "--id-column"))?,
         };
+        if id_columns.is_empty() {
+            warnings.extend(matching::unused_id_warning(listed()));
+        }
 
         let data = || {
             sample
@@ -151,13 +154,16 @@ impl Table {
         })
     }
 
-    pub(crate) fn apply_schema(&mut self, fields: &SchemaFields) {
-        for (at, column) in self.columns.iter_mut().enumerate() {
-            if let Some(kind) = fields.get(&column.name) {
-                column.apply_schema(*kind);
+    pub(crate) fn apply_schema(&mut self, fields: &SchemaFields) -> Result<(), Error> {
+        let names = Vec::from_iter(self.columns.iter().map(|column| column.name.as_str()));
+        let matched = matching::fields_of(&names, fields).map_err(Error::Content)?;
+        for (at, (column, field)) in self.columns.iter_mut().zip(matched).enumerate() {
+            if let Some(field) = field {
+                column.apply_schema(field, fields[field]);
                 self.keeps_id |= self.id_columns == [at];
             }
         }
+        Ok(())
     }
 
     /// Whether any column's interpretation depends on its values.

@@ -62,7 +62,9 @@ pub(crate) fn run(args: &ImportArgs, out: Output) -> Result<(), Failure> {
         on_conflict: args.on_conflict,
     };
     let result = schema::fields(&writer.database, &args.collection).and_then(|fields| {
-        reader.apply_schema(&fields);
+        reader
+            .apply_schema(&fields)
+            .map_err(|error| Failure::usage(format!("cannot import {}: {error}", args.source())))?;
         import.run(reader, Some(&writer))
     });
     drop(writer);

@@ -236,7 +236,8 @@ fn header_with_a_date_in_any_notation_causes_a_warning() {
 fn foreign_file_with_a_quoted_first_name_keeps_its_apostrophes() {
     let found = csv("\"ID\",phone\nk1,'+49 30\n");
     assert_eq!(bodies(&found.documents), [r#"{"ID":"k1","phone":"'+49 30"}"#]);
-    assert_mentions(&found.warnings, &["--unescape-formulas"]);
+    assert_mentions(&found.warnings[..1], &["--id-column"]);
+    assert_mentions(&found.warnings[1..], &["--unescape-formulas"]);
 }
 
 #[test]

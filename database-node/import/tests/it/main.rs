@@ -44,7 +44,7 @@ fn read_with_schema(
 ) -> Result<Read, String> {
     let input = Cursor::new(content.as_ref().to_vec());
     let mut reader = Reader::open(input, name, options).map_err(|error| error.to_string())?;
-    reader.apply_schema(fields);
+    reader.apply_schema(fields).map_err(|error| error.to_string())?;
     let (mut documents, mut rejected) = (Vec::new(), Vec::new());
     while reader.advance().map_err(|error| error.to_string())? {
         match reader.document() {

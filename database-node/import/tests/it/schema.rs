@@ -58,3 +58,57 @@ fn cell_that_does_not_convert_rejects_only_its_row() {
         &["2: the column \"count\"", "not an integer", "schema"],
     );
 }
+
+fn read_into(fields: &[&str], content: &str) -> Result<Read, String> {
+    let fields = fields.iter().map(|name| ((*name).to_owned(), FieldType::Integer));
+    read_with_schema("a.csv", content, &Options::default(), &fields.collect())
+}
+
+#[test]
+fn headers_match_fields_regardless_of_case_and_separators() {
+    for field in ["unitPrice", "unit_price"] {
+        for header in [
+            "Unit Price",
+            " UNIT_PRICE ",
+            "unit-price",
+            "Unit\u{a0}price",
+            "\"Unit\nPrice\"",
+        ] {
+            let read = read_into(&[field, "år"], &format!("_id,{header},ÅR,Other\na,1,2,3\n")).unwrap();
+            assert_eq!(read.detected.columns["ÅR"], "field \"år\"");
+            assert_eq!(read.clean(), [format!(r#"a {{"{field}":1,"år":2,"Other":"3"}}"#)]);
+        }
+    }
+}
+
+#[test]
+fn exact_header_wins_and_ambiguous_ones_are_refused() {
+    let read = read_into(&["size", "ID"], "_id,Size,size\na,1,2\n").unwrap();
+    assert_eq!(read.clean(), [r#"a {"Size":"1","size":2}"#]);
+    let error = read_into(&["size"], "_id,Size,SIZE\na,1,2\n").unwrap_err();
+    assert_mentions(&[error], &[r#""Size" and "SIZE""#, "exact name"]);
+    let error = read_into(&["size", "Size"], "_id,SIZE\na,1\n").unwrap_err();
+    assert_mentions(&[error], &[r#""Size" and "size""#, "exact name"]);
+}
+
+#[test]
+fn unused_id_gets_a_hint() {
+    for (name, content) in [
+        ("a.csv", "ID,code\na,x\n"),
+        ("a.jsonl", r#"{"ID":"a","code":"x"}"#),
+    ] {
+        assert_mentions(
+            &read(name, content, &Options::default()).warnings,
+            &["--id-column \"ID\""],
+        );
+        let options = with(|options| options.id_columns = vec!["id".to_owned()]);
+        assert_eq!(read(name, content, &options).clean(), [r#"a {"code":"x"}"#]);
+    }
+}
+
+#[test]
+fn json_name_that_resembles_a_field_is_kept_with_a_warning() {
+    let read = read("a.jsonl", r#"{"_id":"a","Code":"x"}"#, &Options::default());
+    assert_eq!(read.documents, [r#"a {"Code":"x"}"#]);
+    assert_mentions(&read.warnings, &["\"Code\"", "\"code\""]);
+}

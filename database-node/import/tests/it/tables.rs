@@ -51,7 +51,7 @@ fn valid_comma_files_are_not_reinterpreted() {
 
 #[test]
 fn ambiguous_delimiter_is_refused_until_declared() {
-    let content = "id;part, name;bin\np1;Öse, big;4\n";
+    let content = "sku;part, name;bin\np1;Öse, big;4\n";
     assert_refused(content, &["','", "';'", "--delimiter"]);
     let semicolon = with(|options| options.delimiter = ";".parse().ok());
     assert_eq!(read("t.csv", content, &semicolon).unwrap().clean().len(), 1);
