@@ -126,7 +126,7 @@ async fn serve(app: Arc<App>, target: Target, request: Request) -> Result<Respon
     match exchange.call_endpoint(request).await? {
         Ok(called) => response(called, conditions.as_ref()),
         Err(NotCalled::Task(task)) => tasks::response(&target.database, &task, wait.is_some()),
-        Err(NotCalled::UnsupportedKey) => exchange.refuse_key().and(Err(unexpected())),
+        Err(NotCalled::UnsupportedKey) => exchange.refuse_key().and_then(|()| Err(unexpected())),
         Err(NotCalled::Unknown) => Err(problem::unknown_route(uri).await),
         Err(NotCalled::Writes) => Err(problem::method_not_allowed(method)
             .await

@@ -502,6 +502,8 @@ fn response(reply: Reply) -> Result<Response, Problem> {
 }
 
 /// A response of the wrong kind, which indicates a bug in the server.
+///
+/// Creating it logs an error, so call this only where the problem is returned.
 pub(super) fn unexpected() -> Problem {
     Error::unexpected_response().into()
 }

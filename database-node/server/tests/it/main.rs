@@ -25,6 +25,7 @@ mod idempotency;
 mod key_values;
 mod limits;
 mod listing;
+mod logging;
 mod maintenance;
 mod messages;
 mod node;
