@@ -7,6 +7,7 @@
 //! ```
 //! The files are a point-in-time copy of a data directory. Backups of an encrypted directory are encrypted too.
 
+mod cloud;
 mod creation;
 mod lock;
 mod manifest;

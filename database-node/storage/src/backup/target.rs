@@ -12,16 +12,14 @@ use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload};
 use tokio::runtime::{Builder, Handle, Runtime};
 use url::Url;
 
-use super::BackupError;
 use super::manifest::{BackupFile, BackupInfo, is_id};
+use super::{BackupError, cloud};
 
 /// The prefixes of the environment variables that configure each kind of object store, by URL scheme.
 const VARIABLE_PREFIXES: [(&str, &[&str]); 2] = [
     ("GOOGLE_", &["gs"]),
     ("AZURE_", &["az", "azure", "abfs", "abfss"]),
 ];
-/// The default time limit of a request, which transfers at most one part. It allows links as slow as 64 KiB/s.
-const REQUEST_TIMEOUT: &str = "10m";
 /// Size limit of a manifest, above any real one.
 const MAX_MANIFEST: u64 = 256 << 20;
 
@@ -111,8 +109,7 @@ impl BackupTarget {
                 "a backup in memory is lost at once; use a directory or s3://bucket/path".to_owned(),
             )),
             _ => {
-                let defaults = [("timeout".to_owned(), REQUEST_TIMEOUT.to_owned())];
-                let parsed = object_store::parse_url_opts(&url, defaults.into_iter().chain(settings));
+                let parsed = cloud::open(&url, settings);
                 let (store, prefix) = parsed.map_err(|error| invalid(error.to_string()))?;
                 Self::new(location.to_owned(), Arc::from(store), prefix)
             }

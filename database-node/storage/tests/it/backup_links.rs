@@ -7,16 +7,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use pliantdb_storage::backup::{backup, verify};
+use pliantdb_storage::backup::{BackupTarget, backup, prune, verify};
 
 use crate::backup::random_body;
 use crate::encryption::{open, put};
 use crate::s3::{S3, SECRET};
 
-/// Backs up 10 MiB through a proxy. `on_send` gets the range of all bytes sent that each block covers, and returns
-/// whether to keep the connection.
-fn back_up_through(on_send: impl Fn(std::ops::Range<u64>) -> bool + Send + Sync + 'static) {
-    let s3 = S3::start();
+/// A target behind a proxy. `on_send` gets each block and the number of bytes sent before it, and returns whether to keep
+/// the connection.
+fn proxied(s3: &S3, on_send: impl Fn(&[u8], u64) -> bool + Send + Sync + 'static) -> BackupTarget {
     let server = s3.endpoint.trim_start_matches("http://").to_owned();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let endpoint = format!("http://{}", listener.local_addr().unwrap());
@@ -31,7 +30,7 @@ fn back_up_through(on_send: impl Fn(std::ops::Range<u64>) -> bool + Send + Sync 
                 let mut block = vec![0; 64 << 10];
                 while let Ok(length @ 1..) = client.read(&mut block) {
                     let start = link.1.fetch_add(length as u64, Ordering::Relaxed);
-                    if !link.0(start..start + length as u64) || server.write_all(&block[..length]).is_err() {
+                    if !link.0(&block[..length], start) || server.write_all(&block[..length]).is_err() {
                         break;
                     }
                 }
@@ -39,10 +38,19 @@ fn back_up_through(on_send: impl Fn(std::ops::Range<u64>) -> bool + Send + Sync 
             });
         }
     });
+    S3::open_at(&endpoint, SECRET)
+}
+
+/// Backs up 10 MiB through a proxy. `on_send` gets the range of all bytes sent that each block covers.
+fn back_up_through(on_send: impl Fn(std::ops::Range<u64>) -> bool + Send + Sync + 'static) {
+    let s3 = S3::start();
+    let target = proxied(&s3, move |block, start| {
+        on_send(start..start + block.len() as u64)
+    });
     let data = tempfile::tempdir().unwrap();
     let storage = open(data.path(), None).unwrap();
     put(&storage, "large", &random_body(10 << 20));
-    let report = backup(&storage, &S3::open_at(&endpoint, SECRET)).unwrap();
+    let report = backup(&storage, &target).unwrap();
     assert!(report.sent_bytes > 9 << 20);
     verify(&s3.target(), None).unwrap();
 }
@@ -61,4 +69,13 @@ fn upload_survives_a_slow_link() {
         ));
         true
     });
+}
+
+#[test]
+fn prune_needs_no_bulk_delete() {
+    let (s3, data) = (S3::start(), tempfile::tempdir().unwrap());
+    let stored = backup(&open(data.path(), None).unwrap(), &s3.target()).unwrap();
+    let target = proxied(&s3, |block, _| !block.starts_with(b"POST "));
+    assert!(prune(&target, &[stored.backup.id]).unwrap().files > 0);
+    assert!(target.backups().unwrap().is_empty());
 }
