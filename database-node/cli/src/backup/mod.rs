@@ -1,18 +1,23 @@
 //! The `backup`, `restore` and `prune` commands.
 
 mod pull;
+mod restore;
 
 use std::path::{Path, PathBuf};
 
 use pliantdb_core::protocol::{BackupSummary, Reply, ServerRequest};
 use pliantdb_core::{Error, shorten};
-use pliantdb_storage::backup::{self, BackupError, BackupInfo, BackupTarget};
-use pliantdb_storage::encryption::key_source::master_key;
-use serde_json::json;
+use pliantdb_storage::backup::{self, BackupError, BackupTarget, Origins};
+use serde_json::{Value, json};
 
+pub use self::restore::RestoreArgs;
+pub(crate) use self::restore::restore;
 use super::failure::{Failure, Kind};
 use super::output::Output;
 use super::target::{Target, TargetArgs};
+
+/// Keeps the report of a restore within a pod's termination message.
+const MAX_NAMED_ORIGINS: usize = 5;
 
 pub(crate) const LOCATIONS_HELP: &str = "A backup location is a directory, or s3://bucket/path, gs://bucket/path or az://container/path. Configure object \
      store access with AWS_*, GOOGLE_* or AZURE_* variables, such as AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, \
@@ -38,39 +43,6 @@ pub struct BackupArgs {
 }
 
 #[derive(Debug, clap::Args)]
-pub struct RestoreArgs {
-    /// Backup location to read from
-    #[arg(long, value_name = "LOCATION")]
-    from: String,
-
-    /// Backup to restore [default: the newest]
-    #[arg(long, value_name = "NAME")]
-    backup: Option<String>,
-
-    /// Data directory to restore into; must be empty or not exist
-    #[arg(
-        long,
-        env = "PLIANT_DATA",
-        value_name = "DIR",
-        required_unless_present = "verify"
-    )]
-    data: Option<PathBuf>,
-
-    /// Verify the whole backup without restoring it
-    #[arg(long)]
-    verify: bool,
-
-    /// Succeed without restoring if the data directory already holds a database
-    #[arg(long, conflicts_with = "verify")]
-    skip_existing: bool,
-
-    /// Fail unless a node with this process's master key (PLIANT_MASTER_KEY_FILE, PLIANT_MASTER_KEY or none) can open the
-    /// backup
-    #[arg(long)]
-    check_master_key: bool,
-}
-
-#[derive(Debug, clap::Args)]
 pub struct PruneArgs {
     /// Backup location to delete from
     #[arg(long, value_name = "LOCATION")]
@@ -80,7 +52,7 @@ pub struct PruneArgs {
     #[arg(long, value_name = "NAME,…", value_delimiter = ',', conflicts_with = "keep")]
     backup: Vec<String>,
 
-    /// Delete all but this many of the newest backups
+    /// Delete all but this many of the newest backups; keeps those of other clusters or data directories than the newest one's
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u16).range(1..))]
     keep: Option<u16>,
 }
@@ -121,15 +93,11 @@ pub(crate) fn backup(args: &BackupArgs, out: Output) -> Result<(), Failure> {
         sent_bytes,
     } = summary;
     let report = json!({"backup": id, "files": files, "bytes": bytes, "sentFiles": sent_files, "sentBytes": sent_bytes});
-    if let Some(file) = &args.report_file {
-        std::fs::write(file, report.to_string()).map_err(|error| {
-            let message = format!(
-                "backup {id} is complete, but {} cannot be written: {error}",
-                file.display()
-            );
-            Failure::new(Kind::Partial, message)
-        })?;
-    }
+    write_report(
+        args.report_file.as_deref(),
+        &report,
+        &format!("backup {id} is complete"),
+    )?;
     out.result(
         &format!(
             "backup {id}: {files} files ({bytes} bytes), {sent_files} new files uploaded ({sent_bytes} bytes)"
@@ -138,69 +106,45 @@ pub(crate) fn backup(args: &BackupArgs, out: Output) -> Result<(), Failure> {
     )
 }
 
-pub(crate) fn restore(args: &RestoreArgs, out: Output) -> Result<(), Failure> {
-    if let Some(data) = args
-        .data
-        .as_ref()
-        .filter(|data| args.skip_existing && data.join("FORMAT").exists())
-    {
-        let text = format!(
-            "{} already holds a database, so nothing was restored",
-            data.display()
-        );
-        return out.result(&text, &json!({"restoredTo": null}));
-    }
-    let location = BackupTarget::from_env(&args.from).map_err(failed)?;
-    let chosen = location.info(args.backup.as_deref()).map_err(failed)?;
-    if args.check_master_key {
-        check_master_key(&chosen)?;
-    }
-    let (backup, outcome) = match &args.data {
-        Some(data) if !args.verify => {
-            let backup = backup::restore(&location, Some(&chosen.id), data).map_err(failed)?;
-            (backup, format!("was restored to {}", data.display()))
-        }
-        _ => (
-            backup::verify(&location, Some(&chosen.id)).map_err(failed)?,
-            "is intact".to_owned(),
-        ),
-    };
-    let key = match &backup.master_key {
-        Some(key) => format!("; it is encrypted with the master key {key}"),
-        None => String::new(),
-    };
-    let (files, bytes) = (backup.files.len(), backup.bytes());
-    out.result(
-        &format!(
-            "backup {} ({files} files, {bytes} bytes) {outcome}{key}",
-            backup.id
-        ),
-        &json!({
-            "backup": backup.id, "files": files, "bytes": bytes,
-            "masterKey": backup.master_key.as_ref().map(ToString::to_string),
-            "restoredTo": args.data.as_ref().filter(|_| !args.verify),
-        }),
-    )
+/// `outcome` says what has succeeded regardless.
+fn write_report(file: Option<&Path>, report: &Value, outcome: &str) -> Result<(), Failure> {
+    let Some(file) = file else { return Ok(()) };
+    std::fs::write(file, report.to_string()).map_err(|error| {
+        let message = format!("{outcome}, but {} cannot be written: {error}", file.display());
+        Failure::new(Kind::Partial, message)
+    })
 }
 
-fn check_master_key(backup: &BackupInfo) -> Result<(), Failure> {
-    let file = std::env::var_os("PLIANT_MASTER_KEY_FILE").map(PathBuf::from);
-    let own = master_key(file.as_deref()).map_err(Failure::usage)?;
-    let problem = match (&backup.master_key, own.map(|key| key.key_id())) {
-        (Some(needed), Some(own)) if *needed != own => {
-            format!(
-                "needs the master key {needed}, but the configured key is {own}; configure the original key"
-            )
-        }
-        (Some(needed), None) => {
-            format!("needs the master key {needed}, but none is configured; configure that key")
-        }
-        (None, Some(_)) => {
-            "is not encrypted, but a master key is configured; restore it without encryption".into()
-        }
-        _ => return Ok(()),
+fn newest_of_others(origins: &Origins) -> Vec<String> {
+    let newest = origins.others.iter().filter_map(|ids| ids.first().cloned());
+    newest.take(MAX_NAMED_ORIGINS).collect()
+}
+
+fn describe_others(origins: &Origins) -> Option<String> {
+    let count: usize = origins.others.iter().map(Vec::len).sum();
+    let newest = newest_of_others(origins).join(", ");
+    (count > 0).then(|| {
+        format!(
+            "{count} backups of other or unknown clusters or data directories (the newest of each: {newest})"
+        )
+    })
+}
+
+/// The backups that `--keep` deletes. A node that has started over empty must not displace the backups of its lost data.
+fn expired(location: &BackupTarget, keep: u16, out: Output) -> Result<Vec<String>, BackupError> {
+    let origins = match location.info(None) {
+        Err(BackupError::None { .. }) => return Ok(Vec::new()),
+        newest => location.origins(&newest?)?,
     };
-    Err(Failure::usage(format!("the backup {} {problem}", backup.id)))
+    if let Some(others) = describe_others(&origins) {
+        out.warning(&format!(
+            "keeping {others}; to delete them, pass --backup {}",
+            origins.others.concat().join(",")
+        ));
+    }
+    let mut ids = origins.same;
+    ids.truncate(ids.len().saturating_sub(keep.into()));
+    Ok(ids)
 }
 
 pub(crate) fn prune(args: &PruneArgs, out: Output) -> Result<(), Failure> {
@@ -213,11 +157,10 @@ pub(crate) fn prune(args: &PruneArgs, out: Output) -> Result<(), Failure> {
         return Err(Failure::usage(message));
     }
     let location = BackupTarget::from_env(&args.from).map_err(failed)?;
-    let mut ids = args.backup.clone();
-    if let Some(keep) = args.keep {
-        ids = location.backups().map_err(failed)?;
-        ids.truncate(ids.len().saturating_sub(keep.into()));
-    }
+    let ids = match args.keep {
+        Some(keep) => expired(&location, keep, out).map_err(failed)?,
+        None => args.backup.clone(),
+    };
     let report = backup::prune(&location, &ids).map_err(failed)?;
     for id in ids.iter().filter(|id| !report.backups.contains(id)) {
         out.warning(&format!("there is no backup {:?}", shorten(id)));

@@ -86,6 +86,7 @@ impl ClusterNode {
         let source = self.member().copy_source().ok_or(Error::Closed)?;
         let (mut backup, joined) = self.begin_backup(&source, sharded)?;
         backup.set_placement_filters(filters)?;
+        backup.set_origin(self.catalog()?.meta.cluster())?;
         let mut importer = Importer {
             cluster: self,
             backup,

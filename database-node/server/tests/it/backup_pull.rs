@@ -138,3 +138,63 @@ fn download_needs_an_administrator_and_does_not_delay_shutdown() {
     node.stop();
     assert!(!root.path().join("data/backup").exists());
 }
+
+#[test]
+fn node_that_starts_over_empty_does_not_displace_earlier_backups() {
+    let root = tempfile::tempdir().unwrap();
+    let to = root.path().join("backups").display().to_string();
+    let [lost, empty] = ["lost", "empty"].map(|name| {
+        let node = Node::start(&root.path().join(name));
+        let admin = format!("http://{}", node.admin);
+        [(); 2].map(|()| json(&["backup", "--to", &to, "--pull", &admin])["backup"].take())
+    });
+    let prune = ["prune", "--from", &to, "--keep", "1"];
+    assert_eq!(json(&prune)["backups"], serde_json::json!([empty[0]]));
+    let restore = ["restore", "--from", &to, "--verify"];
+    assert_eq!(json(&restore)["backup"], empty[1]);
+    for command in [&prune[..], &restore] {
+        let warning = String::from_utf8(run(command).stderr).unwrap();
+        assert!(
+            warning.contains("2 backups of other") && warning.contains(lost[1].as_str().unwrap()),
+            "{warning}"
+        );
+    }
+}
+
+#[test]
+fn restore_deletes_revoked_keys() {
+    const TOKEN: &str = "a-token-of-the-administrator";
+    let root = tempfile::tempdir().unwrap();
+    let [data, to, restored, token] =
+        ["data", "backups", "restored", "token"].map(|name| root.path().join(name).display().to_string());
+    fs::write(&token, TOKEN).unwrap();
+    let send = |node: &Node, token: &str, method: &str, body: &str| {
+        let authorization = format!("Bearer {token}");
+        let headers = [("authorization", authorization.as_str())];
+        crate::node::http_request(
+            &crate::node::agent(),
+            node.admin,
+            method,
+            "/v1/_keys",
+            &headers,
+            body,
+        )
+        .unwrap()
+    };
+    let mut node = Node::start_with(data.as_ref(), &["--token-file", &token]);
+    let keys = ["leaked", "retried", "kept"].map(|name| {
+        let key = serde_json::json!({"name": name, "roles": ["administrator"]});
+        send(&node, TOKEN, "POST", &key.to_string()).json()["key"].take()
+    });
+    node.stop();
+    json(&["backup", "--data", &data, "--to", &to]);
+    let restore = ["restore", "--from", &to, "--data", &restored, "--skip-existing"];
+    for revoked in ["leaked,unknown", "retried"] {
+        json(&[&restore[..], &["--revoke-api-keys", revoked]].concat());
+    }
+    let node = Node::start_with(restored.as_ref(), &["--token-file", &token]);
+    assert_eq!(
+        keys.map(|key| send(&node, key.as_str().unwrap(), "GET", "").status),
+        [401, 401, 200]
+    );
+}

@@ -8,7 +8,7 @@ use aws_lc_rs::digest::{Context, SHA256};
 use pliantdb_core::GroupId;
 
 use super::manifest::{BackupFile, BackupInfo, hex};
-use super::{BackupError, BackupReport, BackupTarget, upload};
+use super::{BackupError, BackupReport, BackupTarget, origin, upload};
 use crate::catalog::DatabaseEntry;
 use crate::directory::DataDirectory;
 use crate::encryption;
@@ -38,6 +38,10 @@ pub fn prepare(storage: &Storage) -> Result<PreparedBackup<'_>, BackupError> {
         return Err(failed.into());
     }
     let checkpoint = Checkpoint::create(storage.directory())?;
+    origin::record(
+        &checkpoint.path(),
+        origin::directory_id(storage.directory().path())?,
+    )?;
     let copied = storage.engine().store.inner().checkpoint(&checkpoint.state());
     copied.map_err(StorageError::from)?;
     PreparedBackup::new(checkpoint)
@@ -73,6 +77,14 @@ impl<'a> NodeBackup<'a> {
         let checkpoint = Checkpoint::create(node.directory())?;
         let state = StateCopy::create(node, checkpoint.path().join("node"))?;
         Ok(Self { state, checkpoint })
+    }
+
+    /// Records the id of the cluster as the backup's [origin](BackupInfo::origin). Call it at most once.
+    ///
+    /// # Errors
+    /// [`StorageError`], if the data directory cannot be written.
+    pub fn set_origin(&self, cluster: u128) -> Result<(), StorageError> {
+        origin::record(&self.checkpoint.path(), cluster)
     }
 
     /// The log position of a group in the backup, or `None` if the backup has no complete replica of the group.

@@ -11,6 +11,7 @@ mod cloud;
 mod creation;
 mod lock;
 mod manifest;
+mod origin;
 mod prune;
 mod restore;
 mod target;
@@ -21,6 +22,7 @@ use std::path::PathBuf;
 
 pub use creation::{NodeBackup, PreparedBackup, backup, backup_node, prepare};
 pub use manifest::{BackupFile, BackupInfo};
+pub use origin::Origins;
 pub use prune::{PruneReport, prune};
 pub use restore::{restore, verify};
 pub use target::BackupTarget;

@@ -7,6 +7,8 @@
 //! ENCRYPTION  if encrypted: the master key's id, and the wrapped directory key
 //! state/      RocksDB, plus our SYNCED (the synced length of the WAL) and torn/ (WAL tails torn by crashes)
 //! log/        on a cluster node: RocksDB with the groups' Raft logs
+//! ID          once a standalone directory has been backed up: the origin of its backups
+//! ORIGIN.*    after a restore: the origin of that backup
 //! backup/     temporary files of a backup in progress
 //! ```
 //! `FORMAT` therefore proves that all other parts were once present and synced. If it exists, a missing part is data

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use pliantdb_storage::backup::{
-    BackupError, BackupFile, BackupTarget, backup, prepare, prune, upload, verify,
+    BackupError, BackupFile, BackupTarget, backup, prepare, prune, restore, upload, verify,
 };
 
 use crate::backup::{local, random_body};
@@ -133,4 +133,33 @@ fn truncated_or_corrupt_source_leaves_no_backup_and_no_wrong_file() {
     let resumed = prepared.upload(&target).unwrap();
     assert!(resumed.sent_files < manifest.files.len());
     verify(&target, None).unwrap();
+}
+
+#[test]
+fn origin_survives_a_restart_but_not_a_restore() {
+    let root = tempfile::tempdir().unwrap();
+    let target = local(&root.path().join("backups"));
+    let store = |id: &str, directory: &str, has_origin: bool| {
+        let storage = open(&root.path().join(directory), None).unwrap();
+        let prepared = prepare(&storage).unwrap();
+        let mut manifest = prepared.manifest().clone();
+        manifest.id = id.into();
+        manifest
+            .files
+            .retain(|file| has_origin || !file.path.starts_with("ORIGIN"));
+        let open_file = |file: &BackupFile| File::open(prepared.directory().join(&file.path));
+        upload(manifest, &target, open_file, |_| {}).unwrap().backup
+    };
+    // As versions up to 0.1.1 write them.
+    store("1", "data", false);
+    let unknown = store("2", "data", false);
+    store("3", "data", true);
+    let original = store("4", "data", true);
+    restore(&target, None, &root.path().join("copy")).unwrap();
+    store("5", "copy", true);
+
+    let origins = target.origins(&original).unwrap();
+    assert_eq!(origins.same, ["3", "4"]);
+    assert_eq!(origins.others, [vec!["5"], vec!["2", "1"]]);
+    assert_eq!(target.origins(&unknown).unwrap().same, ["1", "2"]);
 }

@@ -1,0 +1,83 @@
+//! The origin of a backup: the id of the cluster, or of the standalone data directory, that it was taken from.
+//!
+//! A backup names its origin in the file `ORIGIN.<id>`. Unlike a field of the manifest, a file survives when an older
+//! release pulls the backup.
+
+use std::path::Path;
+use std::{fs, io};
+
+use super::{BackupError, BackupInfo, BackupTarget};
+use crate::error::StorageError;
+
+const FILE_PREFIX: &str = "ORIGIN.";
+/// No backup contains this file, so a restored directory gets a new id.
+const DIRECTORY_ID_FILE: &str = "ID";
+
+/// The id of a standalone data directory, which its first backup assigns. The file is not synced, because a new id only
+/// exempts the earlier backups from retention.
+pub(super) fn directory_id(directory: &Path) -> Result<u128, StorageError> {
+    let file = directory.join(DIRECTORY_ID_FILE);
+    let stored = match fs::read(&file) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+        read => read.map_err(|error| StorageError::io("read", &file, error))?,
+    };
+    u128::from_str_radix(String::from_utf8_lossy(&stored).trim(), 16).or_else(|_| {
+        let id = rand::random();
+        write_id(&file, id).map(|()| id)
+    })
+}
+
+/// Adds the origin to the files of a backup.
+pub(super) fn record(checkpoint: &Path, id: u128) -> Result<(), StorageError> {
+    write_id(&checkpoint.join(format!("{FILE_PREFIX}{id:032x}")), id)
+}
+
+fn write_id(file: &Path, id: u128) -> Result<(), StorageError> {
+    fs::write(file, format!("{id:032x}\n")).map_err(|error| StorageError::io("write", file, error))
+}
+
+impl BackupInfo {
+    /// The id of the cluster or standalone data directory that was backed up. Versions up to 0.1.1 record none.
+    #[must_use]
+    pub fn origin(&self) -> Option<&str> {
+        self.files
+            .iter()
+            .find_map(|file| file.path.strip_prefix(FILE_PREFIX))
+    }
+}
+
+/// The backups of a target, divided by their [origin](BackupInfo::origin). Backups without one count as one origin.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Origins {
+    /// The ids of the backups with the reference's origin, and of those with a damaged manifest. Oldest first.
+    pub same: Vec<String>,
+    /// The ids of the other backups, with one list per origin. The lists and their ids are ordered newest first.
+    pub others: Vec<Vec<String>>,
+}
+
+impl BackupTarget {
+    /// Compares the origin of every backup with that of `reference`. Reads every manifest.
+    ///
+    /// # Errors
+    /// [`BackupError::Target`] and [`BackupError::Newer`].
+    pub fn origins(&self, reference: &BackupInfo) -> Result<Origins, BackupError> {
+        let (mut same, mut others) = (Vec::new(), Vec::<(Option<String>, Vec<String>)>::new());
+        for id in self.backups()?.into_iter().rev() {
+            match self.read_info(id.clone()) {
+                Ok(backup) if backup.origin() != reference.origin() => {
+                    let origin = backup.origin().map(str::to_owned);
+                    match others.iter_mut().find(|(known, _)| *known == origin) {
+                        Some((_, ids)) => ids.push(id),
+                        None => others.push((origin, vec![id])),
+                    }
+                }
+                Ok(_) | Err(BackupError::Manifest { .. }) => same.push(id),
+                Err(error) => return Err(error),
+            }
+        }
+        same.reverse();
+        let others = others.into_iter().map(|(_, ids)| ids).collect();
+        Ok(Origins { same, others })
+    }
+}
