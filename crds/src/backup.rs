@@ -169,6 +169,9 @@ pub struct PliantBackupStatus {
     /// The name of the backup in its destination, for spec.bootstrap.backup.id of a PliantCluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
+    /// The status.cluster of the PliantCluster when it was backed up. Retention covers only the current id.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster_id: Option<String>,
     /// When its Job was created. The backup has every write that was acknowledged before.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started_at: Option<Time>,

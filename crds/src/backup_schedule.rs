@@ -82,7 +82,8 @@ fn default_deadline() -> Duration {
     Duration("1h".into())
 }
 
-/// A backup is deleted when it exceeds either limit. The newest completed backup is always kept.
+/// A backup is deleted when it exceeds either limit. The newest completed backup is always kept, and so are the
+/// backups of earlier clusters with the same name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new("has(self.count) || has(self.maxAge)").message("set count, maxAge or both"))]
@@ -105,7 +106,7 @@ pub struct PliantBackupScheduleStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
 
-    /// Ready, BackupMissed and, with spec.retention, RetentionFailed. docs/conditions.md lists their reasons.
+    /// Ready, BackupMissed, ForeignBackups and, with spec.retention, RetentionFailed. docs/conditions.md lists their reasons.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,

@@ -148,6 +148,12 @@ spec:
                 format: int64
                 nullable: true
                 type: integer
+              clusterId:
+                description: >-
+                  The status.cluster of the PliantCluster when it was backed up. Retention covers
+                  only the current id.
+                nullable: true
+                type: string
               duration:
                 description: The time between startedAt and finishedAt.
                 nullable: true

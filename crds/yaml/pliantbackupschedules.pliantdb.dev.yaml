@@ -209,7 +209,7 @@ spec:
                 type: string
               conditions:
                 description: >-
-                  Ready, BackupMissed and, with spec.retention, RetentionFailed.
+                  Ready, BackupMissed, ForeignBackups and, with spec.retention, RetentionFailed.
                   docs/conditions.md lists their reasons.
                 items:
                   description: >-
@@ -274,6 +274,12 @@ spec:
                     format: int64
                     nullable: true
                     type: integer
+                  clusterId:
+                    description: >-
+                      The status.cluster of the PliantCluster when it was backed up. Retention covers
+                      only the current id.
+                    nullable: true
+                    type: string
                   duration:
                     description: The time between startedAt and finishedAt.
                     nullable: true

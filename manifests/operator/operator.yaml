@@ -66,7 +66,7 @@ rules:
   - apiGroups: [apps]
     resources: [deployments]
     verbs: [get, list, create, patch, delete]
-  # To find the last working pod template when a cluster is hibernated during a rollout.
+  # To read the template of a running pod, for Jobs and for hibernation during a rollout.
   - apiGroups: [apps]
     resources: [controllerrevisions, replicasets]
     verbs: [get]

@@ -9,21 +9,21 @@ use std::time::{Duration, Instant};
 use jiff::Timestamp;
 use k8s_openapi::api::events::v1::{Event as ApiEvent, EventSeries};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
+use kube::ResourceExt;
 use kube::api::{Patch, PatchParams, PostParams};
 use kube::runtime::events::{Event, EventType};
-use kube::{Resource, ResourceExt};
-use pliant_crds::PliantCluster;
 use pliantdb_core::sync::Mutex;
 use serde_json::json;
 
 use super::context::Context;
 use super::fingerprint::fingerprint;
 use super::names;
+use super::resources::Namespaced;
 
 /// A repetition after this long starts a new series.
 const SERIES_LIFETIME: Duration = Duration::from_secs(360);
 
-/// The recent events, by the fingerprint of their cluster and contents.
+/// The recent events, by the fingerprint of their resource and contents.
 #[derive(Default)]
 pub struct EventRecorder(Mutex<HashMap<String, Series>>);
 
@@ -40,14 +40,14 @@ impl EventRecorder {
     pub async fn publish(
         &self,
         context: &Context,
-        cluster: &PliantCluster,
+        resource: &impl Namespaced,
         event: &Event,
     ) -> Result<(), kube::Error> {
         let type_ = match event.type_ {
             EventType::Normal => "Normal",
             EventType::Warning => "Warning",
         };
-        let regarding = cluster.object_ref(&());
+        let regarding = resource.object_ref(&());
         let subject = (&regarding.namespace, &regarding.name, &regarding.uid);
         let key = fingerprint(&(subject, type_, &event.reason, &event.action, &event.note));
         let now = Timestamp::now();
@@ -55,8 +55,8 @@ impl EventRecorder {
         let (first, count) = self
             .take(&key)
             .map_or((now, 1), |series| (series.first, series.count.saturating_add(1)));
-        let name = format!("{}.{:x}", cluster.name_any(), first.as_nanosecond());
-        let api = context.api::<ApiEvent>(&cluster.namespace().unwrap_or_default());
+        let name = format!("{}.{:x}", resource.name_any(), first.as_nanosecond());
+        let api = context.api::<ApiEvent>(&resource.namespace().unwrap_or_default());
         if count > 1 {
             let series = EventSeries {
                 count,
@@ -72,7 +72,7 @@ impl EventRecorder {
             let object = ApiEvent {
                 metadata: ObjectMeta {
                     name: Some(name),
-                    namespace: cluster.namespace(),
+                    namespace: resource.namespace(),
                     ..ObjectMeta::default()
                 },
                 type_: Some(type_.into()),

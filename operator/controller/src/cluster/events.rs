@@ -5,6 +5,7 @@ use kube::runtime::events::{Event, EventType};
 use pliant_crds::{ConditionType, PliantCluster, PliantClusterStatus};
 
 use super::context::Context;
+use super::resources::Namespaced;
 
 /// The API server's limit for an event's note, in bytes.
 const MAX_NOTE_LENGTH: usize = 1_000;
@@ -44,9 +45,9 @@ pub async fn publish_rebalance(
     publish(context, cluster, event(type_, reason, "Rebalance", note)).await;
 }
 
-async fn publish(context: &Context, cluster: &PliantCluster, event: Event) {
+pub(super) async fn publish(context: &Context, resource: &impl Namespaced, event: Event) {
     // Events are best effort, since the status is the source of truth. A failure is only logged.
-    if let Err(error) = context.recorder.publish(context, cluster, &event).await {
+    if let Err(error) = context.recorder.publish(context, resource, &event).await {
         tracing::warn!(reason = event.reason, %error, "Cannot publish an Event");
     }
 }
@@ -145,7 +146,7 @@ fn condition_event(condition: &Condition, before: &[Condition]) -> Option<Event>
     ))
 }
 
-fn event(type_: EventType, reason: &str, action: &str, note: &str) -> Event {
+pub(super) fn event(type_: EventType, reason: &str, action: &str, note: &str) -> Event {
     Event {
         type_,
         reason: reason.into(),

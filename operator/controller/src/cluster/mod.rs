@@ -43,6 +43,7 @@ mod rebalance;
 mod reconcile;
 mod reconcile_result;
 mod release;
+mod resource_events;
 mod resources;
 mod roles;
 mod rollout;

@@ -28,6 +28,11 @@ pub const VERSION_LABEL: &str = "app.kubernetes.io/version";
 /// With this annotation set to `true`, a PliantCluster's pods are replaced without a dry run.
 pub const SKIP_DRY_RUN_ANNOTATION: &str = "pliantdb.dev/skip-dry-run";
 
+/// The ConfigMap with the names of the API keys that the operator has revoked in a namespace.
+pub const REVOKED_KEYS: &str = "pliantdb-revoked-api-keys";
+/// Its entry, which separates the names with commas.
+pub const REVOKED_KEYS_ENTRY: &str = "names";
+
 /// The name of a node's data volume, and the prefix of its PVC's name.
 pub const DATA_VOLUME: &str = "data";
 /// The suffix of each [`release`] name.

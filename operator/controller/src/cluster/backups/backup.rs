@@ -17,15 +17,18 @@ use pliantdb_core::admin::display;
 use serde::Deserialize;
 
 use super::jobs::{self, JobState};
+use super::template;
 use crate::cluster::build::{self, Task};
 use crate::cluster::context::Context;
 use crate::cluster::controller::KindContext;
 use crate::cluster::error::{Error, FailureKind};
 use crate::cluster::resources::{self, created_at, has_elapsed};
-use crate::cluster::{connection, intervals};
+use crate::cluster::{connection, intervals, resource_events};
 
 /// How many nodes a Job tries.
 const MAX_SOURCES: usize = 3;
+/// The annotation of a Job with the id of the cluster that it backs up.
+const CLUSTER_ID_ANNOTATION: &str = "pliantdb.dev/cluster-id";
 
 /// What `pliant-node backup --report-file` writes.
 #[derive(Deserialize)]
@@ -79,18 +82,39 @@ pub(super) async fn reconcile(
         };
     }
     // A Job that has ended stays for its log.
-    if let Some(job) =
-        job.filter(|job| jobs::is_owned_by(job, &backup) && jobs::condition(job, "Failed").is_none())
-        && status.phase == BackupPhase::Failed
+    if let Some(job) = job.filter(|job| jobs::is_owned_by(job, &backup) && !jobs::has_ended(job))
+        && status.phase.is_finished()
     {
         jobs::delete(shared, &job).await?;
     }
     resources::write_status(shared, &backup, backup.status.as_ref(), &status).await?;
+    if status.phase != backup.phase() {
+        publish_phase(shared, &backup, &status).await;
+    }
     Ok(match status.phase {
         BackupPhase::Pending => Action::requeue(intervals::RESOURCE_REQUEUE_PENDING),
         BackupPhase::Running => Action::requeue(intervals::REQUEUE_JOB),
         BackupPhase::Completed | BackupPhase::Failed => Action::await_change(),
     })
+}
+
+async fn publish_phase(context: &Context, backup: &PliantBackup, status: &PliantBackupStatus) {
+    let id = id(backup);
+    match status.phase {
+        BackupPhase::Pending => {}
+        BackupPhase::Running => {
+            let note = format!("storing the backup {id} with the Job {}", backup.job_name());
+            resource_events::normal(context, backup, "BackupStarted", &note).await;
+        }
+        BackupPhase::Completed => {
+            let note = format!("stored the backup {id}");
+            resource_events::normal(context, backup, "BackupCompleted", &note).await;
+        }
+        BackupPhase::Failed => {
+            let note = status.message.as_deref().unwrap_or_default();
+            resource_events::warning(context, backup, "BackupFailed", note).await;
+        }
+    }
 }
 
 /// The name in the destination. It is known beforehand, so that a repeated Job stores no second backup.
@@ -136,19 +160,16 @@ async fn start(
     if cluster.spec.hibernated {
         return Ok(pending(connection::hibernated(name).1));
     }
-    let valid = match jobs::template_source(shared, &cluster).await? {
-        Ok(valid) => valid,
-        Err(message) => return Ok(pending(message)),
-    };
-    let mut nodes: Vec<_> = connection::ready_pods(shared, &cluster)
-        .await?
-        .iter()
-        .map(ResourceExt::name_any)
-        .collect();
+    let ready = connection::ready_pods(shared, &cluster).await?;
+    let mut nodes: Vec<_> = ready.iter().map(ResourceExt::name_any).collect();
     let leader = cluster.status.as_ref().and_then(|status| status.leader.as_ref());
     nodes.sort_by_key(|node| Some(node) == leader);
     nodes.truncate(MAX_SOURCES);
-    let (false, Some(owner)) = (nodes.is_empty(), backup.controller_owner_ref(&())) else {
+    let (Some(template), Some(cluster_id), Some(owner)) = (
+        template::running(shared, &cluster, &ready).await?,
+        cluster.status.as_ref().and_then(|status| status.cluster.clone()),
+        backup.controller_owner_ref(&()),
+    ) else {
         return Ok(pending(format!("no node of the PliantCluster {name} is ready")));
     };
     let id = id(backup);
@@ -156,12 +177,18 @@ async fn start(
         id: &id,
         nodes: &nodes,
     };
-    let job = build::job(&valid, backup.job_name(), owner, &backup.spec.destination, &task);
+    let base = template::job_base(shared, &cluster, template, &backup.spec.destination).await?;
+    let mut job = build::job(&base, backup.job_name(), owner, &backup.spec.destination, &task);
+    if let Some(job) = &mut job {
+        job.annotations_mut()
+            .insert(CLUSTER_ID_ANNOTATION.into(), cluster_id.clone());
+    }
     match jobs::create(shared, job).await {
         Err(error) if error.failure().kind == FailureKind::Refused => Ok(pending(error.to_string())),
         created => created.map(|()| PliantBackupStatus {
             phase: BackupPhase::Running,
             id: Some(id),
+            cluster_id: Some(cluster_id),
             started_at: Some(Time(now)),
             ..PliantBackupStatus::default()
         }),
@@ -190,6 +217,7 @@ fn of_job(backup: &PliantBackup, job: &Job, state: JobState, now: Timestamp) -> 
         phase,
         message,
         id: Some(id(backup)),
+        cluster_id: job.annotations().get(CLUSTER_ID_ANNOTATION).cloned(),
         started_at: Some(Time(started)),
         duration: finished_at.as_ref().map(seconds).map(display::seconds),
         finished_at,

@@ -5,14 +5,12 @@ use k8s_openapi::api::batch::v1::{Job, JobCondition};
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, Pod};
 use kube::ResourceExt;
 use kube::api::{DeleteParams, ListParams, PostParams, PropagationPolicy};
-use pliant_crds::PliantCluster;
 
 use crate::cluster::apply::with_preconditions;
 use crate::cluster::context::Context;
 use crate::cluster::error::{Error, is_not_found};
 use crate::cluster::resources::{Namespaced, created_at};
-use crate::cluster::validate::{ValidCluster, validate};
-use crate::cluster::{build, platform, pods};
+use crate::cluster::{build, pods};
 use crate::metrics::Verb;
 use crate::nodes::single_line;
 
@@ -23,29 +21,11 @@ const START_TIMEOUT: SignedDuration = SignedDuration::from_mins(10);
 pub(super) enum JobState {
     /// With the reason why its pod cannot start, or why its last attempt failed.
     Running(Option<String>),
-    /// With the termination message, unless the pod is gone.
+    /// With the termination message, unless the pod is gone. A sidecar may still keep the Job active.
     Succeeded(Option<String>),
     Failed(String),
     /// It is still active, but should be deleted.
     Stuck(String),
-}
-
-/// The cluster that a Job's pod derives from, or why its spec is invalid. The image is the one that the nodes run.
-pub(super) async fn template_source(
-    context: &Context,
-    cluster: &PliantCluster,
-) -> Result<Result<ValidCluster, String>, Error> {
-    let Ok(mut valid) = validate(cluster, &context.settings) else {
-        let name = cluster.name_any();
-        return Ok(Err(format!(
-            "the spec of the PliantCluster {name} is invalid; see its Degraded condition"
-        )));
-    };
-    valid.is_openshift = platform::is_openshift(context).await?;
-    if let Some(image) = cluster.status.as_ref().and_then(|status| status.image.clone()) {
-        valid.image = image;
-    }
-    Ok(Ok(valid))
 }
 
 /// Whether `owner` created the Job. Another one may be left from a deleted resource of the same name.
@@ -96,8 +76,12 @@ pub(super) async fn state(context: &Context, job: &Job, now: Timestamp) -> Resul
     ))
 }
 
+pub(super) fn has_ended(job: &Job) -> bool {
+    condition(job, "Complete").or(condition(job, "Failed")).is_some()
+}
+
 /// A condition of the Job, if it is true.
-pub(super) fn condition<'a>(job: &'a Job, type_: &str) -> Option<&'a JobCondition> {
+fn condition<'a>(job: &'a Job, type_: &str) -> Option<&'a JobCondition> {
     let mut conditions = job.status.as_ref()?.conditions.as_ref()?.iter();
     conditions.find(|condition| condition.type_ == type_ && condition.status == "True")
 }
@@ -112,6 +96,16 @@ fn interpret(job: &Job, mut attempts: Vec<Pod>, now: Timestamp) -> JobState {
     let error = ended().find(|ended| ended.exit_code != 0).map(error_message);
     if let Some(failed) = condition(job, "Failed") {
         return JobState::Failed(error.or(failed.message.clone()).unwrap_or_default());
+    }
+    // An injected sidecar keeps the pod running, so the Job would neither complete nor retry.
+    match attempts
+        .last()
+        .filter(|pod| has_running_container(pod))
+        .and_then(termination)
+    {
+        Some(ended) if ended.exit_code == 0 => return JobState::Succeeded(ended.message.clone()),
+        Some(ended) => return JobState::Stuck(error_message(ended)),
+        None => {}
     }
     let is_pending =
         |pod: &Pod| pod.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Pending");
@@ -131,6 +125,16 @@ fn interpret(job: &Job, mut attempts: Vec<Pod>, now: Timestamp) -> JobState {
         return JobState::Running(problem.or(error));
     }
     JobState::Stuck(problem.unwrap_or(format!("no pod has started for {START_TIMEOUT:#}; {describe}")))
+}
+
+fn has_running_container(pod: &Pod) -> bool {
+    let containers = pod
+        .status
+        .iter()
+        .flat_map(|status| status.container_statuses.iter().flatten());
+    containers
+        .filter_map(|container| container.state.as_ref())
+        .any(|state| state.running.is_some())
 }
 
 fn termination(pod: &Pod) -> Option<&ContainerStateTerminated> {
@@ -216,5 +220,22 @@ mod tests {
         );
         assert_eq!(state_after(10, "", &waiting), JobState::Stuck(problem));
         assert!(matches!(state_after(10, "", &[]), JobState::Stuck(_)));
+    }
+
+    #[test]
+    fn exit_of_the_container_decides_while_a_sidecar_keeps_running() {
+        for (code, message, expected) in [
+            (0, "{}", JobState::Succeeded(Some("{}".into()))),
+            (1, "pliant-node: denied", JobState::Stuck("denied".into())),
+        ] {
+            let mut sidecar = pod("Running", json!({"running": {}}))["containerStatuses"][0].take();
+            sidecar["name"] = "proxy".into();
+            let mut pod = pod(
+                "Running",
+                json!({"terminated": {"exitCode": code, "message": message}}),
+            );
+            pod["containerStatuses"] = json!([sidecar, pod["containerStatuses"][0]]);
+            assert_eq!(state_after(1, "", &[pod]), expected);
+        }
     }
 }

@@ -3,6 +3,7 @@
 //! - `backup`: the controller of `PliantBackup`
 //! - `schedule`, `planner`: the controller of `PliantBackupSchedule`, and its decisions
 //! - `restore`: `spec.bootstrap` of a `PliantCluster`
+//! - `template`: the pod template that Jobs derive from
 //! - `jobs`: creating Jobs and reading their results
 
 mod backup;
@@ -10,6 +11,7 @@ mod jobs;
 mod planner;
 mod restore;
 mod schedule;
+mod template;
 
 use std::sync::Arc;
 

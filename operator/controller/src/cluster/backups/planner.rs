@@ -5,6 +5,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt;
 use pliant_crds::{
     BackupLocation, BackupPhase, PliantBackup, PliantBackupSchedule, PliantBackupScheduleStatus,
+    PliantCluster,
 };
 use pliant_maintenance::{CronSchedule, WindowError};
 
@@ -13,13 +14,6 @@ use crate::cluster::resources::{self, created_at, has_elapsed};
 
 /// How many failed backups stay for inspection.
 const FAILED_HISTORY: usize = 3;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ClusterState {
-    Missing,
-    Hibernated,
-    Awake,
-}
 
 #[derive(Debug)]
 pub(super) struct Plan<'a> {
@@ -37,7 +31,7 @@ pub(super) struct Plan<'a> {
 pub(super) fn plan<'a>(
     schedule: &PliantBackupSchedule,
     backups: &'a [PliantBackup],
-    cluster: ClusterState,
+    cluster: Option<&PliantCluster>,
     now: Timestamp,
 ) -> Plan<'a> {
     let (spec, before) = (&schedule.spec, schedule.status.clone().unwrap_or_default());
@@ -60,10 +54,11 @@ pub(super) fn plan<'a>(
     let cron = parse(schedule);
     let paused = match cluster {
         _ if spec.suspend => Some(("Suspended", "spec.suspend is true".to_owned())),
-        ClusterState::Hibernated => Some(connection::hibernated(&spec.cluster)),
+        Some(cluster) if cluster.spec.hibernated => Some(connection::hibernated(&spec.cluster)),
         _ => None,
     };
-    let missing = (cluster == ClusterState::Missing)
+    let missing = cluster
+        .is_none()
         .then(|| ("ClusterNotFound", resources::cluster_not_found(&spec.cluster)));
     let not_ready = cron.as_ref().err().cloned().or(paused.clone()).or(missing);
     let is_unchanged = before.observed_generation == schedule.metadata.generation;
@@ -115,27 +110,58 @@ pub(super) fn plan<'a>(
         (None, Some((reason, message))) => ("False", *reason, message.as_str()),
         (None, None) => ("False", "OnSchedule", "no backup has failed or is overdue"),
     };
-    let conditions = [("Ready", ready), ("BackupMissed", missed_update)];
+    let completed = |is_own| {
+        let completed = in_phase(BackupPhase::Completed);
+        Vec::from_iter(completed.filter(|backup| is_of_cluster(backup, cluster) == Some(is_own)))
+    };
+    let foreign = describe_foreign(&completed(false));
+    let foreign = foreign
+        .as_deref()
+        .map(|message| ("ForeignBackups", ("True", "OtherClusterId", message)));
+    let conditions = [("Ready", ready), ("BackupMissed", missed_update)]
+        .into_iter()
+        .chain(foreign);
     let conditions = conditions
         .map(|(type_, update)| resources::condition(schedule, &before.conditions, type_, update, now));
-    let completed: Vec<_> = in_phase(BackupPhase::Completed).collect();
     Plan {
         due,
         expired: running
             .filter(|_| is_idle)
-            .map(|_| expired(schedule, &completed, now))
+            .map(|_| expired(schedule, &completed(true), now))
             .unwrap_or_default(),
         discarded: in_phase(BackupPhase::Failed).skip(FAILED_HISTORY).collect(),
         is_missed: missed.is_some(),
         status: PliantBackupScheduleStatus {
             observed_generation: schedule.metadata.generation,
-            conditions: conditions.into(),
+            conditions: conditions.collect(),
             active_since: active_since.map(Time),
             last_schedule_time: due.map(Time).or(before.last_schedule_time),
             next_schedule_time: running.and_then(|cron| cron.after(now)).map(Time),
             last_success,
         },
     }
+}
+
+/// Whether a backup has the data of this cluster, and not of an earlier one with its name. `None` until it has an id.
+fn is_of_cluster(backup: &PliantBackup, cluster: Option<&PliantCluster>) -> Option<bool> {
+    let (status, cluster) = (backup.status.as_ref()?, cluster?);
+    let id = cluster.status.as_ref()?.cluster.as_ref()?;
+    Some(match &status.cluster_id {
+        Some(recorded) => recorded == id,
+        // Version 0.1.1 records no id. A PliantCluster keeps its id for as long as it exists.
+        None => status.started_at.as_ref()?.0 > created_at(cluster),
+    })
+}
+
+fn describe_foreign(newest_first: &[&PliantBackup]) -> Option<String> {
+    let newest = newest_first.first()?;
+    Some(format!(
+        "retention keeps the backups of earlier clusters named {} ({} in total). If data is missing, restore the newest \
+         with spec.bootstrap.backup.id: {}. To discard them, run pliant-node prune and delete their PliantBackups",
+        newest.spec.cluster,
+        newest_first.len(),
+        newest.status.as_ref()?.id.as_ref()?,
+    ))
 }
 
 fn parse(schedule: &PliantBackupSchedule) -> Result<CronSchedule, NotReady> {
@@ -189,6 +215,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
+    use crate::cluster::samples;
 
     /// A time in December 2026, such as `"02T01:00"`.
     fn at(time: &str) -> Timestamp {
@@ -217,6 +244,23 @@ mod tests {
         .expect("a backup")
     }
 
+    fn cluster(id: Option<&str>, created: &str) -> PliantCluster {
+        let mut cluster = samples::cluster();
+        cluster.metadata.creation_timestamp = Some(Time(at(created)));
+        cluster.status.get_or_insert_default().cluster = id.map(Into::into);
+        cluster
+    }
+
+    fn awake() -> PliantCluster {
+        cluster(Some("a"), "01T00:00")
+    }
+
+    fn hibernated() -> PliantCluster {
+        let mut cluster = awake();
+        cluster.spec.hibernated = true;
+        cluster
+    }
+
     fn reasons<'a>(plan: &'a Plan<'_>) -> Vec<&'a str> {
         plan.status
             .conditions
@@ -228,8 +272,7 @@ mod tests {
     #[test]
     fn creates_one_backup_for_the_latest_due_time_in_the_time_zone() {
         let mut schedule = schedule(json!({}));
-        let due =
-            |schedule: &_, backups: &[_], now| plan(schedule, backups, ClusterState::Awake, at(now)).due;
+        let due = |schedule: &_, backups: &[_], now| plan(schedule, backups, Some(&awake()), at(now)).due;
         assert_eq!(due(&schedule, &[], "02T00:59"), None);
         assert_eq!(due(&schedule, &[], "02T01:00"), Some(at("02T01:00")));
         assert_eq!(due(&schedule, &[], "20T15:00"), Some(at("20T01:00")));
@@ -237,7 +280,7 @@ mod tests {
             due(&schedule, &[backup(2, "Running", "s3://b")], "20T15:00"),
             None
         );
-        schedule.status = Some(plan(&schedule, &[], ClusterState::Awake, at("20T15:00")).status);
+        schedule.status = Some(plan(&schedule, &[], Some(&awake()), at("20T15:00")).status);
         assert_eq!(due(&schedule, &[], "21T00:59"), None);
     }
 
@@ -254,7 +297,7 @@ mod tests {
             (vec![done.clone(), failed.clone()], "03T01:01", "BackupFailed"),
             (vec![done, failed, later], "04T05:00", "OnSchedule"),
         ] {
-            let plan = plan(&schedule, &backups, ClusterState::Awake, at(now));
+            let plan = plan(&schedule, &backups, Some(&awake()), at(now));
             assert_eq!(
                 (reasons(&plan)[1], plan.is_missed),
                 (reason, reason != "OnSchedule"),
@@ -268,18 +311,18 @@ mod tests {
         for (changes, cluster, expected) in [
             (
                 json!({"suspend": true}),
-                ClusterState::Awake,
+                Some(&awake()),
                 ["Suspended", "Suspended"],
             ),
             (
                 json!({}),
-                ClusterState::Hibernated,
+                Some(&hibernated()),
                 ["ClusterHibernated", "ClusterHibernated"],
             ),
-            (json!({}), ClusterState::Missing, ["ClusterNotFound", "Overdue"]),
+            (json!({}), None, ["ClusterNotFound", "Overdue"]),
             (
                 json!({"timeZone": "Berlin"}),
-                ClusterState::Awake,
+                Some(&awake()),
                 ["InvalidSpec", "InvalidSpec"],
             ),
         ] {
@@ -287,8 +330,8 @@ mod tests {
             assert_eq!((reasons(&plan), plan.due), (expected.to_vec(), None));
         }
         let mut schedule = schedule(json!({}));
-        schedule.status = Some(plan(&schedule, &[], ClusterState::Hibernated, at("09T12:00")).status);
-        let resumed = plan(&schedule, &[], ClusterState::Awake, at("09T13:00"));
+        schedule.status = Some(plan(&schedule, &[], Some(&hibernated()), at("09T12:00")).status);
+        let resumed = plan(&schedule, &[], Some(&awake()), at("09T13:00"));
         assert!(!resumed.is_missed && resumed.due.is_some());
     }
 
@@ -306,13 +349,47 @@ mod tests {
             let plan = plan(
                 &schedule(json!({"retention": retention})),
                 &backups,
-                ClusterState::Awake,
+                Some(&awake()),
                 at("09T12:00"),
             );
             let names =
                 |backups: &[&PliantBackup]| Vec::from_iter(backups.iter().map(|backup| backup.name_any()));
             assert_eq!(names(&plan.expired), expected);
             assert_eq!(names(&plan.discarded), ["05"]);
+        }
+    }
+
+    #[test]
+    fn retention_keeps_and_reports_the_backups_of_other_cluster_ids() {
+        let schedule = schedule(json!({"retention": {"count": 1, "maxAge": "1h"}}));
+        // The PliantCluster is created again between the second backup and the third.
+        let (a, b) = (Some("a"), Some("b"));
+        for (recorded, current, expired, foreign) in [
+            ([a, a, b, b], b, &["04"][..], true),
+            ([None, None, None, b], b, &["04"], true),
+            ([a, a, a, a], a, &["02", "03", "04"], false),
+            ([a, a, a, a], None, &[], false),
+        ] {
+            let backups = Vec::from_iter((2..).zip(recorded).map(|(day, id)| {
+                let mut backup = backup(day, "Completed", "s3://b");
+                backup.status.get_or_insert_default().cluster_id = id.map(Into::into);
+                backup
+            }));
+            let plan = plan(
+                &schedule,
+                &backups,
+                Some(&cluster(current, "03T12:00")),
+                at("09T12:00"),
+            );
+            assert_eq!(
+                Vec::from_iter(plan.expired.iter().map(|backup| backup.name_any())),
+                expired
+            );
+            let condition = plan.status.conditions.get(2);
+            assert_eq!(
+                condition.map(|found| found.message.contains("backup.id: 03")),
+                foreign.then_some(true)
+            );
         }
     }
 }

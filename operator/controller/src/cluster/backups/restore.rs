@@ -11,23 +11,36 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
 use kube::api::{Patch, PatchParams, PostParams};
 use pliant_crds::{BackupSource, PliantCluster};
+use serde::Deserialize;
 use serde_json::json;
 
 use super::jobs::{self, JobState};
+use super::template;
 use crate::cluster::build::{self, Task};
 use crate::cluster::context::Context;
 use crate::cluster::error::Error;
 use crate::cluster::fetch::Observed;
 use crate::cluster::fingerprint::fingerprint;
 use crate::cluster::reconcile_result::{Activity, Problem, ReconcileResult};
-use crate::cluster::validate::ValidCluster;
-use crate::cluster::{events, names, resources};
+use crate::cluster::validate::{Group, ValidCluster};
+use crate::cluster::{names, resource_events, resources};
 use crate::metrics::Verb;
 
 /// On a PVC that is being restored: a fingerprint of the request. The cluster owns the PVC meanwhile.
 const REQUEST_ANNOTATION: &str = "pliantdb.dev/restoring";
 /// On a restored PVC: the UID of the cluster.
 const RESTORED_ANNOTATION: &str = "pliantdb.dev/restored-for";
+/// On a restored PVC: the id of the backup. It outlasts the event.
+const BACKUP_ANNOTATION: &str = "pliantdb.dev/restored-backup";
+
+/// What `pliant-node restore --report-file` writes. Versions up to 0.1.1 write nothing.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Report {
+    backup: Option<String>,
+    origin: Option<String>,
+    newest_of_other_origins: Vec<String>,
+}
 
 #[derive(Debug, PartialEq)]
 enum Step<'a> {
@@ -128,7 +141,7 @@ pub async fn reconcile(
                 created.map_err(Error::api(format!("create the PVC {}", pvc.name_any())))?;
                 in_progress("creating the volume for the restore".into())
             }
-            (Step::RunJob(pvc), Some(source)) => run_job(context, cluster, valid, source, pvc).await?,
+            (Step::RunJob(pvc), Some(source)) => run_job(context, cluster, valid, group, source, pvc).await?,
         },
     ))
 }
@@ -147,6 +160,7 @@ async fn run_job(
     context: &Context,
     cluster: &PliantCluster,
     valid: &ValidCluster,
+    group: &Group,
     source: &BackupSource,
     pvc: &PersistentVolumeClaim,
 ) -> Result<ReconcileResult, Error> {
@@ -157,9 +171,16 @@ async fn run_job(
             id: source.id.as_deref(),
             pvc: &pvc_name,
         };
+        let base = template::job_base(
+            context,
+            cluster,
+            build::release(valid, group).template,
+            &source.source,
+        )
+        .await?;
         jobs::create(
             context,
-            build::job(valid, name, valid.owner.clone(), &source.source, &task),
+            build::job(&base, name, valid.owner.clone(), &source.source, &task),
         )
         .await?;
         return Ok(result);
@@ -173,9 +194,13 @@ async fn run_job(
             jobs::delete(context, &job).await?;
             result = ReconcileResult::blocked(failed(error));
         }
-        JobState::Succeeded(_) => {
+        JobState::Succeeded(report) => {
+            let mut report: Report = report
+                .and_then(|report| serde_json::from_str(&report).ok())
+                .unwrap_or_default();
+            report.backup = report.backup.or(source.id.clone());
             // From now on, `spec.storage.retention` decides about the PVC.
-            let annotations = json!({REQUEST_ANNOTATION: null, RESTORED_ANNOTATION: valid.uid});
+            let annotations = json!({REQUEST_ANNOTATION: null, RESTORED_ANNOTATION: valid.uid, BACKUP_ANNOTATION: report.backup});
             let patch =
                 json!({"metadata": {"uid": pvc.uid(), "ownerReferences": null, "annotations": annotations}});
             context.metrics.record_write(Verb::Patch, "PersistentVolumeClaim");
@@ -185,20 +210,30 @@ async fn run_job(
                 .await;
             marked.map_err(Error::api(format!("annotate the PVC {pvc_name}")))?;
             jobs::delete(context, &job).await?;
-            let backup = source
-                .id
-                .as_ref()
-                .map_or("the newest backup".into(), |id| format!("the backup {id}"));
-            events::publish_action(
-                context,
-                cluster,
-                "RestoredBackup",
-                format!("restored {backup} into {pvc_name}"),
-            )
-            .await;
+            publish_report(context, cluster, report, &pvc_name).await;
         }
     }
     Ok(result)
+}
+
+async fn publish_report(context: &Context, cluster: &PliantCluster, report: Report, pvc: &str) {
+    let backup = report
+        .backup
+        .map_or("the newest backup".into(), |id| format!("the backup {id}"));
+    let origin = report
+        .origin
+        .map(|id| format!(" of the cluster {id}"))
+        .unwrap_or_default();
+    let note = format!("restored {backup}{origin} into {pvc}");
+    resource_events::normal(context, cluster, "RestoredBackup", &note).await;
+    if !report.newest_of_other_origins.is_empty() {
+        let note = format!(
+            "restored {backup}, but the source also has backups of other or unknown clusters (the newest of each: {}). If \
+             data is missing, create a cluster with one of them as spec.bootstrap.backup.id",
+            report.newest_of_other_origins.join(", ")
+        );
+        resource_events::warning(context, cluster, "ForeignBackups", &note).await;
+    }
 }
 
 #[cfg(test)]

@@ -10,12 +10,12 @@ use kube::{Resource, ResourceExt};
 use pliant_crds::{PliantBackup, PliantBackupSchedule, PliantBackupSpec, PliantCluster, SCHEDULE_LABEL};
 
 use super::jobs::{self, JobState};
-use super::planner::{self, ClusterState};
+use super::{planner, template};
 use crate::cluster::build::{self, Task};
 use crate::cluster::context::Context;
 use crate::cluster::controller::KindContext;
 use crate::cluster::error::{Error, is_conflict};
-use crate::cluster::{intervals, names, resources};
+use crate::cluster::{connection, intervals, names, resource_events, resources};
 use crate::metrics::Verb;
 
 /// The annotation of a prune Job with the ids of the backups that it deletes.
@@ -50,13 +50,8 @@ pub(super) async fn reconcile(
     let backups = context.api::<PliantBackup>(&namespace).list(&own).await;
     let backups = backups.map_err(Error::api("list the PliantBackups"))?.items;
     let cluster = resources::read_cluster(context, &schedule, &schedule.spec.cluster).await?;
-    let state = match &cluster {
-        None => ClusterState::Missing,
-        Some(cluster) if cluster.spec.hibernated => ClusterState::Hibernated,
-        Some(_) => ClusterState::Awake,
-    };
     let now = resources::now();
-    let mut plan = planner::plan(&schedule, &backups, state, now);
+    let mut plan = planner::plan(&schedule, &backups, cluster.as_ref(), now);
     let before = schedule.status.clone().unwrap_or_default();
     let last_success = plan
         .status
@@ -99,6 +94,7 @@ pub(super) async fn reconcile(
         plan.status.conditions.push(condition);
     }
     resources::write_status(context, &schedule, schedule.status.as_ref(), &plan.status).await?;
+    resource_events::conditions(context, &schedule, &before.conditions, &plan.status.conditions).await;
     created?;
     for failed in &plan.discarded {
         jobs::delete(context, *failed).await?;
@@ -166,20 +162,22 @@ async fn prune(
         if expired.is_empty() {
             return Ok(Pruning::Idle);
         }
-        let (valid, owner) = match (
-            jobs::template_source(context, cluster).await?,
+        let ready = connection::ready_pods(context, cluster).await?;
+        // A cluster without a ready node may need its backups.
+        let (Some(template), Some(owner)) = (
+            template::running(context, cluster, &ready).await?,
             schedule.controller_owner_ref(&()),
-        ) {
-            (Ok(valid), Some(owner)) => (valid, owner),
-            (valid, _) => return Ok(Pruning::Failed(valid.err().unwrap_or_default())),
+        ) else {
+            return Ok(Pruning::Idle);
         };
+        let base = template::job_base(context, cluster, template, &schedule.spec.destination).await?;
         let ids: Vec<_> = expired
             .iter()
             .filter_map(|backup| id(backup))
             .take(PRUNE_BATCH)
             .collect();
         let mut job = build::job(
-            &valid,
+            &base,
             name,
             owner,
             &schedule.spec.destination,
@@ -213,7 +211,10 @@ async fn prune(
             {
                 jobs::delete(context, backup).await?;
             }
-            jobs::delete(context, &job).await.map(|()| Pruning::Running)
+            jobs::delete(context, &job).await?;
+            let note = format!("deleted the expired backups {}", deleted.join(", "));
+            resource_events::normal(context, schedule, "BackupsPruned", &note).await;
+            Ok(Pruning::Running)
         }
     }
 }

@@ -98,7 +98,9 @@ fn environment(cluster: &ValidCluster, component: Component) -> Vec<EnvVar> {
         .groups
         .iter()
         .flat_map(|group| (0..group.nodes).map(|ordinal| names::pod(&group.set, ordinal)));
-    let storage: Vec<_> = pods.map(|pod| pod::admin_url(cluster, &pod)).collect();
+    let storage: Vec<_> = pods
+        .map(|pod| pod::admin_url(&cluster.name, &cluster.namespace, &cluster.domain, &pod))
+        .collect();
     let mut own = vec![
         ("PLIANT_STORAGE", storage.join(",")),
         ("PLIANT_STORAGE_CA_FILE", pod::NODES_AUTHORITY_FILE.into()),

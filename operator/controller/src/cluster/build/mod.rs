@@ -22,7 +22,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 
 pub use config_map::{RECORD_KEY, config_map, record};
 pub use deployment::deployment;
-pub use job::{Task, job};
+pub use job::{JobBase, Task, job};
 pub use pod::{CONTAINER, RESERVED_FOLDERS, RESERVED_VOLUMES, is_storage};
 pub use pod_disruption_budget::{max_unavailable, node_budget, server_budget};
 pub use secret::{TOKEN_KEY, admin_secret};

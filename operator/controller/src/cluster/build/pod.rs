@@ -204,7 +204,7 @@ fn environment(cluster: &ValidCluster, group: &Group) -> Vec<EnvVar> {
         .collect()
 }
 
-pub(super) fn master_key_variable(cluster: &ValidCluster) -> Option<EnvVar> {
+fn master_key_variable(cluster: &ValidCluster) -> Option<EnvVar> {
     let file = || variable("PLIANT_MASTER_KEY_FILE", format!("{MASTER_KEY_FOLDER}/key"));
     cluster.encryption.is_some().then(file)
 }
@@ -230,12 +230,8 @@ pub(super) fn feature_variables(cluster: &ValidCluster) -> impl Iterator<Item = 
 }
 
 /// The URL of a node's admin listener.
-pub(super) fn admin_url(cluster: &ValidCluster, pod: &str) -> String {
-    let (service, namespace, domain) = (
-        names::nodes_service(&cluster.name),
-        &cluster.namespace,
-        &cluster.domain,
-    );
+pub(super) fn admin_url(cluster: &str, namespace: &str, domain: &str, pod: &str) -> String {
+    let service = names::nodes_service(cluster);
     format!("https://{pod}.{service}.{namespace}.svc.{domain}:{ADMIN_PORT}")
 }
 
