@@ -142,6 +142,10 @@ pub struct PliantUserStatus {
     /// When the key in the Secret was issued.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key_issued_at: Option<Time>,
+
+    /// The names of the current API key and of those in their grace period. The operator revokes its other keys.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub api_keys: Option<Vec<String>>,
 }
 
 /// The desired state of the role.

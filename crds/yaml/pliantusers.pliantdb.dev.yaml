@@ -141,6 +141,14 @@ spec:
             description: The observed state of the user.
             nullable: true
             properties:
+              apiKeys:
+                description: >-
+                  The names of the current API key and of those in their grace period. The
+                  operator revokes its other keys.
+                items:
+                  type: string
+                nullable: true
+                type: array
               conditions:
                 description: Ready. docs/conditions.md lists its reasons.
                 items:

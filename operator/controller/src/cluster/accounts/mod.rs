@@ -3,7 +3,10 @@
 //!
 //! - `role`, `user`: applying each kind
 //! - `secret`: a user's Secret, and when its API key is replaced
+//! - `keys`, `revocations`: which API keys are revoked, and the list that keeps them revoked after a restore
 
+mod keys;
+mod revocations;
 mod role;
 mod secret;
 mod user;

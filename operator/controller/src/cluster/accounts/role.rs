@@ -13,7 +13,7 @@ use crate::cluster::connection::Connection;
 use crate::cluster::controller::KindContext;
 use crate::cluster::error::Error;
 use crate::cluster::ownership::Manager;
-use crate::cluster::resources;
+use crate::cluster::{resource_events, resources};
 
 pub(super) async fn reconcile(
     cached: Arc<PliantRole>,
@@ -32,6 +32,7 @@ pub(super) async fn reconcile(
         conditions: vec![ready],
     };
     resources::write_status(&context.shared, &role, role.status.as_ref(), &status).await?;
+    resource_events::conditions(&context.shared, &role, &before.conditions, &status.conditions).await;
     Ok(Action::requeue(requeue))
 }
 

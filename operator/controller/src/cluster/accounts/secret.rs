@@ -1,4 +1,4 @@
-//! The Secret of a `PliantUser`. Its annotations are the only record of the current API key. Pure.
+//! The Secret of a `PliantUser`. Its annotations describe the current API key. Pure.
 
 use jiff::Timestamp;
 use k8s_openapi::ByteString;
@@ -50,6 +50,7 @@ impl IssuedKey {
         let is_old = rotation
             .interval
             .as_ref()
+            .filter(|_| check_rotation(rotation).is_ok())
             .is_some_and(|interval| has_elapsed(interval, self.issued_at, now));
         keys.contains(&self.name) && self.revision == rotation.revision && !is_old
     }

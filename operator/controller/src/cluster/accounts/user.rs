@@ -6,7 +6,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt;
@@ -17,14 +16,13 @@ use pliantdb_core::UserName;
 use serde_json::json;
 
 use super::secret::{self, IssuedKey};
-use super::{Blocked, conclude, parse, prepare};
+use super::{Blocked, conclude, keys, parse, prepare, revocations};
 use crate::cluster::connection::Connection;
 use crate::cluster::context::Context;
 use crate::cluster::controller::KindContext;
 use crate::cluster::error::Error;
 use crate::cluster::ownership::Manager;
-use crate::cluster::resources::{self, has_elapsed};
-use crate::cluster::{build, names};
+use crate::cluster::{build, names, resource_events, resources};
 use crate::metrics::Verb;
 
 /// Distinguishes the operator's API keys from others of the same user.
@@ -38,96 +36,162 @@ pub(super) async fn reconcile(
     else {
         return Ok(Action::await_change());
     };
-    let (before, outcome) = (
-        user.status.clone().unwrap_or_default(),
-        apply(&context, &user).await,
-    );
+    let before = user.status.clone().unwrap_or_default();
+    let mut status = before.clone();
+    let outcome = apply(&context, &user, &mut status).await;
     let Some((ready, requeue)) = conclude(&user, &before.conditions, &outcome) else {
         return Ok(Action::await_change());
     };
-    let issued_at = outcome.ok();
-    let status = PliantUserStatus {
-        observed_generation: user.metadata.generation,
-        conditions: vec![ready],
-        secret_name: issued_at.map(|_| user.secret_name()).or(before.secret_name),
-        key_issued_at: issued_at.map(Time).or(before.key_issued_at),
-    };
+    status.observed_generation = user.metadata.generation;
+    status.conditions = vec![ready];
     resources::write_status(&context.shared, &user, user.status.as_ref(), &status).await?;
+    resource_events::conditions(&context.shared, &user, &before.conditions, &status.conditions).await;
     Ok(Action::requeue(requeue))
 }
 
-/// Returns when the current key was issued.
-async fn apply(context: &KindContext<PliantUser>, user: &PliantUser) -> Result<Timestamp, Blocked> {
-    if user.metadata.deletion_timestamp.is_some()
-        && user.spec.deletion_policy == AccountDeletionPolicy::Retain
-    {
+/// Records the keys in `status`, also if a later step fails.
+async fn apply(
+    context: &KindContext<PliantUser>,
+    user: &PliantUser,
+    status: &mut PliantUserStatus,
+) -> Result<(), Blocked> {
+    let is_deleted = user.metadata.deletion_timestamp.is_some();
+    if is_deleted && user.spec.deletion_policy == AccountDeletionPolicy::Retain {
         release_secret(&context.shared, user).await?;
     }
-    let (cluster, Connection { client, node, .. }) =
-        prepare(context, user, user.spec.deletion_policy, "users").await?;
-    let (context, rotation, now) = (&*context.shared, &user.spec.rotation, resources::now());
-    let name: UserName = parse("name", user.subject().1)?;
-    let roles: BTreeSet<_> = user
-        .spec
-        .roles
-        .iter()
-        .map(|role| parse("roles", role))
-        .collect::<Result<_, _>>()?;
-    secret::check_rotation(rotation)?;
-    let live = resources::read::<Secret>(context, user, &user.secret_name()).await?;
-    secret::check_owner(user, live.as_ref())?;
-    let authority = authority(context, &cluster).await?;
-
-    if !client
-        .users(&node)
-        .await?
-        .iter()
-        .any(|live| live.name == name && live.roles == roles)
+    let prepared = prepare(context, user, user.spec.deletion_policy, "users").await;
+    let context = &*context.shared;
+    if matches!(prepared, Err(Blocked::Released))
+        && user.spec.deletion_policy == AccountDeletionPolicy::Delete
     {
-        client.set_user(&node, &name, &roles).await?;
+        revocations::record(context, user, status.api_keys.as_deref().unwrap_or_default()).await;
     }
-    let keys = client
-        .api_keys(&node)
-        .await?
-        .into_iter()
-        .filter(|key| key.user.as_ref() == Some(&name));
-    let keys: Vec<_> = keys
-        .map(|key| key.name.to_string())
-        .filter(|key| key.starts_with(KEY_PREFIX))
-        .collect();
-    let current = live
-        .as_ref()
-        .and_then(IssuedKey::read)
-        .filter(|key| key.is_current(rotation, &keys, now));
-    let is_new = current.is_none();
-    let key = match current {
-        Some(key) => key,
-        None => {
-            let key_name = format!("{KEY_PREFIX}{:016x}", rand::random::<u64>());
-            IssuedKey {
-                token: client.create_api_key(&node, &key_name, &name).await?,
-                name: key_name,
-                issued_at: now,
-                revision: rotation.revision,
-            }
-        }
+    let (cluster, connection) = prepared?;
+    let name: UserName = parse("name", user.subject().1)?;
+    let secret = resources::read::<Secret>(context, user, &user.secret_name()).await?;
+    secret::check_owner(user, secret.as_ref())?;
+
+    // No error in the rest of the spec may keep a leaked key valid, or the application without a new one.
+    let account = Account {
+        context,
+        user,
+        connection,
+        name,
     };
-    let urls = build::client_urls(&cluster, &context.settings.cluster_domain);
-    let desired = secret::build(user, &key, urls, authority);
-    if !live.is_some_and(|live| secret::matches(&live, &desired)) {
-        let written = write(context, &desired).await;
-        if written.is_err() && is_new {
-            // Otherwise every retry would leave a key behind.
-            client.delete_account(&node, "keys", &key.name).await?;
+    let current = account
+        .revoke_keys(secret.as_ref().and_then(IssuedKey::read), status)
+        .await?;
+    let roles = account.set_roles().await;
+    let written = account.write_secret(&cluster, secret, current, status).await;
+    roles.and(written)?;
+    Ok(secret::check_rotation(&user.spec.rotation)?)
+}
+
+/// A user in a reachable cluster. It may not exist yet.
+struct Account<'a> {
+    context: &'a Context,
+    user: &'a PliantUser,
+    connection: Connection,
+    name: UserName,
+}
+
+impl Account<'_> {
+    /// Returns the key of the Secret, unless it must be replaced.
+    async fn revoke_keys(
+        &self,
+        issued: Option<IssuedKey>,
+        status: &mut PliantUserStatus,
+    ) -> Result<Option<IssuedKey>, Blocked> {
+        let Connection { client, node, .. } = &self.connection;
+        let (rotation, now) = (&self.user.spec.rotation, resources::now());
+        let live = client.api_keys(node).await?.into_iter();
+        let live = live.filter(|key| key.user.as_ref() == Some(&self.name));
+        let live = Vec::from_iter(
+            live.map(|key| key.name.to_string())
+                .filter(|key| key.starts_with(KEY_PREFIX)),
+        );
+        let valid = keys::valid(status.api_keys.as_deref(), &live, issued.as_ref(), rotation, now);
+        // Only this resource's keys are listed. In a restored copy, the others may still be valid in the original.
+        let own = BTreeSet::from_iter(
+            status
+                .api_keys
+                .iter()
+                .flatten()
+                .chain(issued.iter().map(|key| &key.name)),
+        );
+        let revoked = Vec::from_iter(own.into_iter().filter(|key| !valid.contains(key)).cloned());
+        revocations::record(self.context, self.user, &revoked).await;
+        let valid = status.api_keys.insert(valid);
+        for key in live.iter().filter(|key| !valid.contains(key)) {
+            client.delete_account(node, "keys", key).await?;
+            let note = format!("revoked the API key {key}");
+            resource_events::normal(self.context, self.user, "KeyRevoked", &note).await;
         }
-        written?;
+        Ok(issued.filter(|key| key.is_current(rotation, &live, now)))
     }
-    if has_elapsed(&rotation.grace_period, key.issued_at, now) {
-        for old in keys.iter().filter(|old| **old != key.name) {
-            client.delete_account(&node, "keys", old).await?;
+
+    async fn set_roles(&self) -> Result<(), Blocked> {
+        let Connection { client, node, .. } = &self.connection;
+        let roles = self.user.spec.roles.iter().map(|role| parse("roles", role));
+        let roles: BTreeSet<_> = roles.collect::<Result<_, _>>()?;
+        let users = client.users(node).await?;
+        if !users
+            .iter()
+            .any(|live| live.name == self.name && live.roles == roles)
+        {
+            client.set_user(node, &self.name, &roles).await?;
         }
+        Ok(())
     }
-    Ok(key.issued_at)
+
+    /// Issues a key unless there is a `current` one.
+    async fn write_secret(
+        &self,
+        cluster: &PliantCluster,
+        live: Option<Secret>,
+        current: Option<IssuedKey>,
+        status: &mut PliantUserStatus,
+    ) -> Result<(), Blocked> {
+        let (Self { context, user, .. }, Connection { client, node, .. }) = (self, &self.connection);
+        let authority = authority(context, cluster).await?;
+        let is_new = current.is_none();
+        let key = match current {
+            Some(key) => key,
+            None => {
+                let name = format!("{KEY_PREFIX}{:016x}", rand::random::<u64>());
+                IssuedKey {
+                    token: client.create_api_key(node, &name, &self.name).await?,
+                    name,
+                    issued_at: resources::now(),
+                    revision: user.spec.rotation.revision,
+                }
+            }
+        };
+        let urls = build::client_urls(cluster, &context.settings.cluster_domain);
+        let desired = secret::build(user, &key, urls, authority);
+        if !live.is_some_and(|live| secret::matches(&live, &desired)) {
+            let written = write(context, &desired).await;
+            if written.is_err() && is_new {
+                // Otherwise every retry would add a key to the list of revocations.
+                client.delete_account(node, "keys", &key.name).await?;
+            }
+            written?;
+        }
+        status.secret_name = Some(user.secret_name());
+        status.key_issued_at = Some(Time(key.issued_at));
+        if is_new {
+            let note = format!(
+                "wrote the new API key {} to the Secret {}",
+                key.name,
+                user.secret_name()
+            );
+            resource_events::normal(context, *user, "KeyIssued", &note).await;
+            let keys = status.api_keys.get_or_insert_default();
+            keys.push(key.name);
+            keys.sort();
+        }
+        Ok(())
+    }
 }
 
 /// Keeps the Secret from being garbage-collected, if the policy changed to `Retain` during the deletion.
