@@ -5,7 +5,7 @@ use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{Function, FunctionStatus, RawObject, SchemaStatus};
+use crate::{Function, FunctionStatus, RawObject, SchemaStatus, SchemaVersion};
 
 /// The desired state of the database.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, CustomResource, KubeSchema)]
@@ -140,6 +140,10 @@ pub struct PliantDatabaseStatus {
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,
 
+    /// The status.cluster of the PliantCluster in which the database was last seen.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster_id: Option<String>,
+
     /// The number of shards that the database has.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shards: Option<i32>,
@@ -155,6 +159,11 @@ pub struct PliantDatabaseStatus {
     /// The schema that the database serves. Present only with spec.schema.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schema: Option<SchemaStatus>,
+
+    /// The last 100 versions that spec.schema has had, ending with the current one. The operator uses them to detect that
+    /// a database lacks a migration, as after a restore.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub schema_history: Vec<SchemaVersion>,
 
     /// The functions that this resource has deployed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -64,7 +64,7 @@ pub use rebalance::{
 };
 pub use resources::ComputeResources;
 pub use roles::{Roles, RolesStatus, Servers, Workers};
-pub use schema::{IndexStatus, InvalidDocuments, SchemaStatus};
+pub use schema::{IndexStatus, InvalidDocuments, SchemaStatus, SchemaVersion};
 pub use service_account::ServiceAccountTemplate;
 pub use services::{ExternalTrafficPolicy, Protocol, ServiceTemplate, ServiceType, Services};
 pub use status::{

@@ -48,3 +48,18 @@ pub struct InvalidDocuments {
     /// If false, count is a lower bound.
     pub complete: bool,
 }
+
+/// A version that spec.schema has had.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct SchemaVersion {
+    /// Its number.
+    pub version: i64,
+    /// The version that it replaced. Absent if the operator did not observe that change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub previous: Option<i64>,
+    /// Whether it has migration steps.
+    pub has_migration: bool,
+    /// Whether it has been the default version of the database.
+    pub served: bool,
+}

@@ -64,6 +64,13 @@ fn schema_is_served_survives_an_invalid_edit_and_converts_in_a_window() {
             .ok()
     };
 
+    let mut invalid = schema(1, "name");
+    invalid["collections"]["customers"]["fields"]["country"]["type"] = "text".into();
+    declare(&invalid);
+    await_schema("InvalidSchema");
+    await_reason(&namespace, "shop", "Ready", "SchemaNotApplied");
+    namespace.await_event("InvalidSchema");
+
     declare(&schema(1, "name"));
     kubectl_wait();
     assert_eq!(status()["indexes"][0]["state"], "Ready");
@@ -75,8 +82,6 @@ fn schema_is_served_survives_an_invalid_edit_and_converts_in_a_window() {
     }
     await_customer(&cluster, "name");
 
-    let mut invalid = schema(1, "name");
-    invalid["collections"]["customers"]["fields"]["country"]["type"] = "text".into();
     declare(&invalid);
     let message = await_schema("InvalidSchema");
     assert!(

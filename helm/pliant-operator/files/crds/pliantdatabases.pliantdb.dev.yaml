@@ -194,6 +194,10 @@ spec:
             description: The observed state of the database.
             nullable: true
             properties:
+              clusterId:
+                description: The status.cluster of the PliantCluster in which the database was last seen.
+                nullable: true
+                type: string
               conditions:
                 description: >-
                   Ready, Placed and, with spec.schema, SchemaReady. docs/conditions.md lists
@@ -374,6 +378,37 @@ spec:
                 required:
                 - state
                 type: object
+              schemaHistory:
+                description: >-
+                  The last 100 versions that spec.schema has had, ending with the current one.
+                  The operator uses them to detect that a database lacks a migration, as after a
+                  restore.
+                items:
+                  description: A version that spec.schema has had.
+                  properties:
+                    hasMigration:
+                      description: Whether it has migration steps.
+                      type: boolean
+                    previous:
+                      description: >-
+                        The version that it replaced. Absent if the operator did not observe that
+                        change.
+                      format: int64
+                      nullable: true
+                      type: integer
+                    served:
+                      description: Whether it has been the default version of the database.
+                      type: boolean
+                    version:
+                      description: Its number.
+                      format: int64
+                      type: integer
+                  required:
+                  - hasMigration
+                  - served
+                  - version
+                  type: object
+                type: array
               shards:
                 description: The number of shards that the database has.
                 format: int32

@@ -4,8 +4,10 @@
 //! - `layout`: whether the database can have the spec's shards and slots
 //! - `schema`: the declared schema and its migrations
 //! - `functions`: the WebAssembly functions
+//! - `data_loss`: the warning for a database that is created again
 //! - `status`: the conditions
 
+mod data_loss;
 mod functions;
 mod layout;
 mod reconcile;

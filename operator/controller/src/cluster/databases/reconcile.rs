@@ -11,12 +11,12 @@ use pliantdb_core::DatabaseName;
 use pliantdb_core::admin::placement::{Explanation, Placement};
 
 use super::status::{Outcome, status};
-use super::{DatabaseContext, functions, layout, schema};
+use super::{DatabaseContext, data_loss, functions, layout, schema};
 use crate::cluster::connection::{self, Connection, NotReady};
 use crate::cluster::context::Context;
 use crate::cluster::error::Error;
 use crate::cluster::resources::{self, has_finalizer, read_cluster, set_finalizer};
-use crate::cluster::{health, intervals, ownership, rebalance};
+use crate::cluster::{health, intervals, ownership, rebalance, resource_events};
 use crate::nodes::{Layout, NodeError};
 
 const KIND: &str = "PliantDatabase";
@@ -35,8 +35,8 @@ pub(super) struct Target {
 enum Checked {
     /// The database exists and has the rule.
     Applied(Explanation),
-    /// The rule can be set. The layout is empty unless the database must be created.
-    Applicable(Layout),
+    /// The rule can be set. There is a layout if the database must be created.
+    Applicable(Option<Layout>),
     Blocked(Outcome),
 }
 
@@ -49,7 +49,7 @@ pub(super) async fn reconcile(
     else {
         return Ok(Action::await_change());
     };
-    let mut functions = None;
+    let (mut functions, mut seen_in) = (None, None);
     let (outcome, schema) = if database.metadata.deletion_timestamp.is_some() {
         let Some(blocked) = delete(shared, &database).await? else {
             set_finalizer(shared, &database, FINALIZER, false).await?;
@@ -63,20 +63,28 @@ pub(super) async fn reconcile(
         match prepare(shared, &database, owner).await? {
             Ok(target) => {
                 let outcome = apply(shared, &database, &target).await?;
+                seen_in =
+                    matches!(outcome, Outcome::Applied(_)).then(|| target.connection.status.cluster.clone());
                 functions = functions::reconcile(shared, &database, &target).await;
                 (outcome, schema::reconcile(&context, &database, &target).await)
             }
             Err(blocked) => (blocked, None),
         }
     };
-    let status = status(
+    let mut status = status(
         &database,
         &outcome,
         schema.as_ref(),
         functions.as_ref(),
         Timestamp::now(),
     );
+    status.cluster_id = seen_in.or(status.cluster_id);
     resources::write_status(shared, &database, database.status.as_ref(), &status).await?;
+    let before = database
+        .status
+        .as_ref()
+        .map_or(&[][..], |status| &status.conditions);
+    resource_events::conditions(shared, &database, before, &status.conditions).await;
     let is_deploying = functions.is_some_and(|report| report.obstacle.is_some());
     let requeue = if is_deploying {
         intervals::RESOURCE_REQUEUE_PENDING
@@ -133,7 +141,7 @@ async fn apply(context: &Context, database: &PliantDatabase, target: &Target) ->
     let (client, node) = (&connection.client, &connection.node);
     let (spec, mode) = (&database.spec, cluster.spec.mode);
     let (current, layout) = match check(connection, spec, mode, name, rule).await {
-        Ok(Checked::Applied(current)) => (Some(current), Layout::default()),
+        Ok(Checked::Applied(current)) => (Some(current), None),
         Ok(Checked::Applicable(layout)) => (None, layout),
         Ok(Checked::Blocked(refused)) => return Ok(refused),
         Err(error) => return Ok(failed(error)),
@@ -143,11 +151,24 @@ async fn apply(context: &Context, database: &PliantDatabase, target: &Target) ->
     if spec.deletion_policy == DeletionPolicy::Delete {
         set_finalizer(context, database, FINALIZER, true).await?;
     }
+    // Before the request, because its response can be lost.
+    let is_missing = layout.is_some();
+    if let Some(note) = data_loss::warning(database, cluster, is_missing) {
+        resource_events::warning(context, database, "DatabaseRecreated", &note).await;
+    }
     let applied = async {
         let explanation = match current {
             Some(current) => current,
-            None => client.set_placement(node, name, rule, layout, false).await?,
+            None => {
+                client
+                    .set_placement(node, name, rule, layout.unwrap_or_default(), false)
+                    .await?
+            }
         };
+        if is_missing {
+            let note = format!("created the empty database {name}");
+            resource_events::normal(context, database, "DatabaseCreated", &note).await;
+        }
         if let Some(minimum) = layout::changed_minimum(spec, &explanation) {
             client.set_minimum_shards(node, name, minimum).await?;
         }
@@ -206,11 +227,13 @@ async fn check(
     }
     let layout = match current {
         Some(current) if current.placement == *rule => return Ok(Checked::Applied(current)),
-        Some(_) => Layout::default(),
-        None => layout::requested(spec, desired_mode),
+        Some(_) => None,
+        None => Some(layout::requested(spec, desired_mode)),
     };
     // Unlike an error response, a dry run explains a refusal node by node.
-    let trial = client.set_placement(node, name, rule, layout, true).await?;
+    let trial = client
+        .set_placement(node, name, rule, layout.unwrap_or_default(), true)
+        .await?;
     Ok(match trial.refusal {
         Some(_) => Checked::Blocked(Outcome::Refused(trial)),
         None => Checked::Applicable(layout),
@@ -237,6 +260,10 @@ async fn delete(context: &Context, database: &PliantDatabase) -> Result<Option<S
     Ok(match connect(context, &cluster).await? {
         Ok(Connection { client, node, .. }) => {
             let deleted = client.delete_database(&node, &name).await;
+            if deleted.is_ok() {
+                let note = format!("deleted the database {name}");
+                resource_events::normal(context, database, "DatabaseDeleted", &note).await;
+            }
             deleted
                 .err()
                 .map(|error| format!("cannot delete the database {name}: {error}"))

@@ -79,6 +79,19 @@ pub(super) fn status(
         .map_or(&[][..], |status| &status.conditions);
     let condition =
         |type_: &str, update: (&str, &str, &str)| resources::condition(database, before, type_, update, now);
+    let was_ready = before
+        .iter()
+        .any(|found| found.type_ == "Ready" && found.status == "True");
+    let lacks_schema =
+        database.spec.schema.is_some() && !schema.and_then(schema::Report::has_schema).unwrap_or(was_ready);
+    let ready = match ready {
+        ("True", ..) if lacks_schema => (
+            "False",
+            "SchemaNotApplied",
+            "the database validates no documents until its first schema applies; see the SchemaReady condition",
+        ),
+        ready => ready,
+    };
     let mut conditions = vec![condition("Ready", ready), condition("Placed", placed)];
     if database.spec.schema.is_some() {
         let not_applied = (
@@ -116,6 +129,10 @@ pub(super) fn status(
     PliantDatabaseStatus {
         observed_generation: database.metadata.generation,
         conditions,
+        cluster_id: database
+            .status
+            .as_ref()
+            .and_then(|status| status.cluster_id.clone()),
         shards: match outcome {
             Outcome::Applied(explanation) => Some(layout::shard_count(explanation)),
             Outcome::Refused(explanation) => explanation.shards.map(i32::from),
@@ -125,6 +142,10 @@ pub(super) fn status(
         replication_factor: explanation.map(|explanation| explanation.replication_factor.into()),
         nodes: nodes.collect(),
         schema: schema.and_then(|schema| schema.status.clone()),
+        schema_history: schema::history::updated(
+            database,
+            schema.and_then(|schema| schema.status.as_ref()?.version),
+        ),
         // The list says which functions to delete, so it survives an outage.
         functions: functions
             .map(|report| &report.functions)

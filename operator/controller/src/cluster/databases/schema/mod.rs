@@ -1,11 +1,13 @@
 //! Applies `spec.schema` and drives its migrations.
 //!
 //! - `planner`: the next schema change
+//! - `history`: whether that change would skip a migration
 //! - `permit`: when stored documents may be converted
 //! - `report`: the `SchemaReady` condition and `status.schema`
 //! - `attempts`: the last change of each resource
 
 mod attempts;
+pub(super) mod history;
 mod permit;
 mod planner;
 mod report;
@@ -58,7 +60,13 @@ async fn converge(
     let desired = Desired::of(schema);
     let mut last = context.state.get(database);
     let mut observed = observe(database, target).await?;
-    for _ in 0..MAX_CHANGES {
+    let is_restored = target.cluster.spec.bootstrap.is_some();
+    let live = observed.status.version.or(is_restored.then_some(0));
+    // A migration that is already open can be finished.
+    let live = live.filter(|_| observed.status.next_version != desired.version);
+    let obstacle = live.and_then(|live| history::obstacle(database, &desired, live));
+    let changes = if obstacle.is_some() { 0 } else { MAX_CHANGES };
+    for _ in 0..changes {
         let now = Timestamp::now();
         let Some(command) = planner::next(&desired, &observed, last.as_ref(), now) else {
             break;
@@ -89,7 +97,10 @@ async fn converge(
         // The nodes refuse this only if the conversion has just finished.
         client.change_schema(node, name, &command).await?;
     }
-    Ok(Report::new(&desired, status, &errors, permit, now))
+    Ok(match obstacle {
+        Some(message) => Report::migration_missing(message, status),
+        None => Report::new(&desired, status, &errors, permit, now),
+    })
 }
 
 async fn observe(database: &PliantDatabase, target: &Target) -> Result<Observed, NodeError> {

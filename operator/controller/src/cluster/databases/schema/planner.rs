@@ -12,6 +12,7 @@ use crate::cluster::intervals;
 pub(super) struct Desired {
     source: String,
     pub(super) version: Option<u32>,
+    pub(super) has_steps: bool,
     confirmed: bool,
     pub(super) maintenance_window: Option<bool>,
 }
@@ -20,11 +21,15 @@ impl Desired {
     pub(super) fn of(schema: &RawObject) -> Self {
         let schema = json!(schema);
         let flag = |name| schema.get("migration")?.get(name)?.as_bool();
+        let steps = schema
+            .pointer("/migration/steps")
+            .and_then(|steps| steps.as_object());
         Self {
             source: schema.to_string(),
             version: schema
                 .get("version")
                 .and_then(|version| version.as_u64()?.try_into().ok()),
+            has_steps: steps.is_some_and(|steps| !steps.is_empty()),
             confirmed: flag("confirmed") == Some(true),
             maintenance_window: flag("maintenanceWindow"),
         }

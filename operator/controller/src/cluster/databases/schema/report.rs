@@ -26,6 +26,7 @@ enum Reason {
     WaitingForWindow,
     Building,
     InvalidSchema,
+    MigrationMissing,
     IndexFailed,
     UpgradeRequired,
     Retrying,
@@ -71,6 +72,16 @@ impl Report {
         }
     }
 
+    pub(super) fn migration_missing(message: String, status: &Status) -> Self {
+        Self {
+            reason: Reason::MigrationMissing,
+            message,
+            status: Some(summary(status)),
+            // An annotation triggers no reconciliation.
+            requeue: RESOURCE_REQUEUE_PENDING,
+        }
+    }
+
     pub(super) fn upgrade_required(cluster: &str) -> Self {
         Self {
             reason: Reason::UpgradeRequired,
@@ -92,6 +103,14 @@ impl Report {
         }
     }
 
+    /// Whether the database has any declared schema. `None` if its status could not be read.
+    pub fn has_schema(&self) -> Option<bool> {
+        match &self.status {
+            Some(status) => Some(status.version.is_some()),
+            None => (self.reason == Reason::UpgradeRequired).then_some(false),
+        }
+    }
+
     /// The status, reason and message of the condition.
     pub fn condition(&self) -> (&str, &str, &str) {
         let (status, reason) = match self.reason {
@@ -101,6 +120,7 @@ impl Report {
             Reason::WaitingForWindow => ("True", "WaitingForWindow"),
             Reason::Building => ("False", "Building"),
             Reason::InvalidSchema => ("False", "InvalidSchema"),
+            Reason::MigrationMissing => ("False", "MigrationMissing"),
             Reason::IndexFailed => ("False", "IndexFailed"),
             Reason::UpgradeRequired => ("False", "UpgradeRequired"),
             Reason::Retrying => ("Unknown", "Retrying"),
@@ -305,5 +325,30 @@ mod tests {
                 .contains("secret")
         );
         assert_eq!(report.status.expect("a status").invalid_documents[0].count, 7);
+    }
+
+    #[test]
+    fn database_is_not_ready_until_its_first_schema_applies() {
+        use crate::cluster::databases::status::{self as resource, Outcome};
+
+        let database = json!({"metadata": {}, "spec": {"cluster": "shop", "schema": {}}});
+        let mut database: pliant_crds::PliantDatabase =
+            serde_json::from_value(database).expect("a PliantDatabase");
+        let explanation = json!({"database": "orders", "placement": {}, "replicationFactor": 3, "satisfied": true, "nodes": []});
+        let outcome = Outcome::Applied(serde_json::from_value(explanation).expect("an explanation"));
+        let typo = json!([{"field": "schema", "message": "unknown field"}]);
+        let refused = |status: &Status| report(json!({}), status, typo.clone(), Permit::Unlimited);
+        let unreadable = || Report::retrying(&NodeError::Refused("busy".into()));
+        for (report, reason) in [
+            (Report::upgrade_required("shop"), "SchemaNotApplied"),
+            (refused(&Status::default()), "SchemaNotApplied"),
+            (unreadable(), "SchemaNotApplied"),
+            (refused(&status(State::Ready, None)), "Applied"),
+            (unreadable(), "Applied"),
+        ] {
+            let status = resource::status(&database, &outcome, Some(&report), None, Timestamp::UNIX_EPOCH);
+            assert_eq!(status.conditions[0].reason, reason);
+            database.status = Some(status);
+        }
     }
 }
