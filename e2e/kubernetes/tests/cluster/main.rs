@@ -29,6 +29,7 @@ mod quickstart;
 mod rebalancing;
 mod restarts;
 mod restored_placement;
+mod restores;
 mod retention;
 mod roles;
 mod rolling_updates;
