@@ -45,6 +45,7 @@ mod reconcile_result;
 mod release;
 mod resource_events;
 mod resources;
+mod revisions;
 mod roles;
 mod rollout;
 #[cfg(test)]

@@ -1,6 +1,5 @@
 //! The pod template that Jobs derive from.
 
-use k8s_openapi::api::apps::v1::ControllerRevision;
 use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec, Secret};
 use kube::ResourceExt;
 use pliant_crds::{BackupLocation, PliantCluster};
@@ -8,7 +7,7 @@ use pliant_crds::{BackupLocation, PliantCluster};
 use crate::cluster::build::JobBase;
 use crate::cluster::context::Context;
 use crate::cluster::error::Error;
-use crate::cluster::{names, resources};
+use crate::cluster::{names, resources, revisions};
 
 /// The template of one of the `ready` pods, preferably of the first node group.
 ///
@@ -22,20 +21,12 @@ pub(super) async fn running(
     let first_group = cluster.spec.node_groups.first().map(|group| &group.name);
     let mut pods = Vec::from_iter(ready);
     pods.sort_by_key(|pod| pod.labels().get(names::GROUP_LABEL) != first_group);
-    for name in pods
-        .iter()
-        .filter_map(|pod| pod.labels().get("controller-revision-hash"))
-    {
-        let revision = resources::read::<ControllerRevision>(context, cluster, name).await?;
-        if let Some(template) = revision.and_then(template_of) {
+    for pod in pods {
+        if let Some(template) = revisions::node_template(context, pod).await? {
             return Ok(Some(template));
         }
     }
     Ok(None)
-}
-
-fn template_of(revision: ControllerRevision) -> Option<PodTemplateSpec> {
-    serde_json::from_value(revision.data?.0.pointer_mut("/spec/template")?.take()).ok()
 }
 
 pub(super) async fn job_base(
@@ -77,7 +68,8 @@ mod tests {
             );
         }
         let ready = ["deleted", "running"].map(|revision| {
-            let pod = json!({"metadata": {"labels": {"controller-revision-hash": revision}}});
+            let pod =
+                json!({"metadata": {"namespace": "store", "labels": {"controller-revision-hash": revision}}});
             serde_json::from_value(pod).expect("a Pod")
         });
         let template = running(&samples::context(&api), &samples::cluster(), &ready).await;

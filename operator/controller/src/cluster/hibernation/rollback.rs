@@ -1,7 +1,7 @@
 //! Workloads that are stopped in the middle of a rollout. Their template is not known to work, and every pod would start
-//! from it. They therefore get back the template of their former pods, which Kubernetes keeps for `kubectl rollout undo`.
+//! from it. They therefore get back the template of their former pods.
 
-use k8s_openapi::api::apps::v1::{ControllerRevision, Deployment, ReplicaSet, StatefulSet};
+use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
 use kube::ResourceExt;
 
 use super::ROLLOUT_ANNOTATION;
@@ -9,10 +9,9 @@ use crate::cluster::context::Context;
 use crate::cluster::error::Error;
 use crate::cluster::fetch::NodeSet;
 use crate::cluster::names::Component;
-use crate::cluster::resources::Namespaced;
 use crate::cluster::roles::ObservedRoles;
 use crate::cluster::validate::ValidCluster;
-use crate::cluster::{build, pods, rollout, volumes};
+use crate::cluster::{build, pods, revisions, rollout, volumes};
 
 /// The StatefulSet without replicas and with the template of an outdated pod that works. `None` if there is no such pod.
 pub(super) async fn stateful_set(
@@ -24,24 +23,25 @@ pub(super) async fn stateful_set(
     let working =
         rollout::old_pods(set).filter(|pod| pods::is_running(pod) && pods::failure_message(pod).is_none());
     let oldest = working.min_by_key(|pod| pod.creation_timestamp());
-    let name = oldest.and_then(|pod| pod.labels().get(rollout::REVISION_LABEL));
-    let revision = read::<ControllerRevision>(context, valid, name).await?;
-    Ok(revision.and_then(|revision| {
-        let group = valid.groups.iter().find(|group| group.set == live.name_any())?;
-        let params = build::StatefulSetParams {
-            set: &group.set,
-            group: group.name.as_deref(),
-            replicas: 0,
-            claim_size: &volumes::template_size(live)?,
-            storage_class_name: volumes::template_class(live),
-            template: serde_json::from_value(revision.data?.0.pointer_mut("/spec/template")?.take()).ok()?,
-        };
-        let mut stopped = build::stateful_set(valid, params);
-        stopped
-            .annotations_mut()
-            .insert(ROLLOUT_ANNOTATION.into(), group.spec_fingerprint.clone());
-        Some(stopped)
-    }))
+    let Some(pod) = oldest else { return Ok(None) };
+    Ok(revisions::node_template(context, pod)
+        .await?
+        .and_then(|template| {
+            let group = valid.groups.iter().find(|group| group.set == live.name_any())?;
+            let params = build::StatefulSetParams {
+                set: &group.set,
+                group: group.name.as_deref(),
+                replicas: 0,
+                claim_size: &volumes::template_size(live)?,
+                storage_class_name: volumes::template_class(live),
+                template,
+            };
+            let mut stopped = build::stateful_set(valid, params);
+            stopped
+                .annotations_mut()
+                .insert(ROLLOUT_ANNOTATION.into(), group.spec_fingerprint.clone());
+            Some(stopped)
+        }))
 }
 
 /// The Deployment without replicas and with the template of its oldest ready pod. `None` if it is complete or has no such pod.
@@ -55,29 +55,13 @@ pub(super) async fn deployment(
     let oldest = working
         .min_by_key(|pod| pod.creation_timestamp())
         .filter(|_| roles.is_incomplete(component));
-    let name = oldest.and_then(|pod| Some(&pod.owner_references().first()?.name));
-    let replica_set = read::<ReplicaSet>(context, valid, name).await?;
-    Ok(replica_set.and_then(|replica_set| {
-        let mut template = replica_set.spec?.template?;
-        template
-            .metadata
-            .as_mut()?
-            .labels
-            .as_mut()?
-            .remove("pod-template-hash");
-        let mut stopped = build::deployment(valid, component)?;
-        let spec = stopped.spec.as_mut()?;
-        (spec.replicas, spec.template) = (Some(0), template);
-        Some(stopped)
-    }))
-}
-
-async fn read<K: Namespaced>(
-    context: &Context,
-    valid: &ValidCluster,
-    name: Option<&String>,
-) -> Result<Option<K>, Error> {
-    let Some(name) = name else { return Ok(None) };
-    let found = context.api::<K>(&valid.namespace).get_opt(name).await;
-    found.map_err(Error::api(format!("read the {} {name}", K::kind(&()))))
+    let Some(pod) = oldest else { return Ok(None) };
+    Ok(revisions::stateless_template(context, pod)
+        .await?
+        .and_then(|template| {
+            let mut stopped = build::deployment(valid, component)?;
+            let spec = stopped.spec.as_mut()?;
+            (spec.replicas, spec.template) = (Some(0), template);
+            Some(stopped)
+        }))
 }
