@@ -91,6 +91,16 @@ fn schema_is_served_survives_an_invalid_edit_and_converts_in_a_window() {
     await_reason(&namespace, "shop", "Ready", "Applied");
     await_customer(&cluster, "name");
 
+    let mut risky = schema(1, "name");
+    risky["endpoints"]["remove"] = json!({
+        "parameters": {"country": {"type": "string"}},
+        "write": [{"delete": "customers", "where": "doc.country == params.country"}],
+    });
+    declare(&risky);
+    let message = await_schema("Applied");
+    assert!(message.contains("required: true"), "{message}");
+    namespace.await_event("SchemaWarning");
+
     // The window is always open, apart from the exclusion.
     let exclude = |from: &str, to: &str| {
         cluster.change(&json!({"maintenance": {

@@ -27,3 +27,4 @@ pub use error::{NodeError, single_line};
 pub use exchange::Address;
 pub use rebalance::Layout;
 pub use report::NodeReport;
+pub use schema::SchemaDiagnostics;

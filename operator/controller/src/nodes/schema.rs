@@ -6,11 +6,21 @@ use hyper::Method;
 use pliantdb_core::DatabaseName;
 use pliantdb_query::admin::{Command, Status};
 use pliantdb_query::{SchemaError, SchemaErrors};
+use serde::Deserialize;
 use serde_json::Value;
 
 use super::client::{CHANGE_TIMEOUT, NodeClient, READ_TIMEOUT, check_status, read};
 use super::error::{NodeError, Problem, single_line};
 use super::exchange::{Address, Response};
+
+/// A node's response to a schema change.
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[serde(default)]
+pub struct SchemaDiagnostics {
+    /// Empty if the node accepted the change.
+    pub errors: Vec<SchemaError>,
+    pub warnings: Vec<String>,
+}
 
 impl NodeClient {
     /// The state of a database's declared schema.
@@ -31,7 +41,7 @@ impl NodeClient {
         read(&check_status(response.await?)?)
     }
 
-    /// Changes a database's schema. Returns the validation errors, which are empty if the node accepted the command.
+    /// Changes a database's schema.
     ///
     /// # Errors
     /// [`NodeError`].
@@ -40,12 +50,12 @@ impl NodeClient {
         node: &Address,
         database: &DatabaseName,
         command: &Command,
-    ) -> Result<Vec<SchemaError>, NodeError> {
+    ) -> Result<SchemaDiagnostics, NodeError> {
         let response = self
             .schema_command(node, database, command, CHANGE_TIMEOUT)
             .await?;
         if !Problem::of(&response).is("invalid-schema") {
-            return check_status(response).map(|_| Vec::new());
+            return read(&check_status(response)?);
         }
         let SchemaErrors { errors } = read(&response)?;
         if errors.is_empty() {
@@ -55,7 +65,10 @@ impl NodeClient {
             field: single_line(&error.field),
             message: single_line(&error.message),
         });
-        Ok(bounded.collect())
+        Ok(SchemaDiagnostics {
+            errors: bounded.collect(),
+            warnings: Vec::new(),
+        })
     }
 
     async fn schema_command(

@@ -335,7 +335,7 @@ async fn schema_change_separates_validation_errors_from_retryable_ones() {
     let errors = json!([{"field": "version", "message": "it is\n0"}]);
     let invalid = json!({"type": "https://pliantdb.dev/problems/invalid-schema", "errors": errors});
     let replies = vec![
-        response(200, &json!({"applied": true})),
+        response(200, &json!({"applied": true, "warnings": ["add required: true"]})),
         response(422, &invalid),
         problem(503, "busy"),
     ];
@@ -343,8 +343,12 @@ async fn schema_change_separates_validation_errors_from_retryable_ones() {
     let (client, database) = (client(&authority), "shop".parse().expect("a name"));
     let command = pliantdb_query::admin::Command::Rollback;
     let change = || client.change_schema(&node.address, &database, &command);
-    assert_eq!(change().await, Ok(Vec::new()));
-    assert_eq!(change().await.expect("errors")[0].to_string(), "version: it is 0");
+    let accepted = change().await.expect("accepted");
+    assert!(accepted.errors.is_empty() && accepted.warnings == ["add required: true"]);
+    assert_eq!(
+        change().await.expect("errors").errors[0].to_string(),
+        "version: it is 0"
+    );
     assert!(matches!(change().await, Err(NodeError::Unavailable(_))));
     let request = node.requests.recv().await.expect("a request");
     assert!(

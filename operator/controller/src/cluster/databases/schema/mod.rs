@@ -12,6 +12,8 @@ mod permit;
 mod planner;
 mod report;
 
+use std::collections::BTreeSet;
+
 use jiff::Timestamp;
 use pliant_crds::{PliantDatabase, RawObject};
 use pliantdb_query::admin::Command;
@@ -23,7 +25,8 @@ use super::DatabaseContext;
 use super::reconcile::Target;
 use crate::cluster::connection::Connection;
 use crate::cluster::fingerprint::fingerprint;
-use crate::nodes::NodeError;
+use crate::cluster::resource_events;
+use crate::nodes::{NodeError, SchemaDiagnostics};
 
 /// The apply version that introduced declared schemas.
 const APPLY_VERSION: u16 = 4;
@@ -72,7 +75,10 @@ async fn converge(
             break;
         };
         let state = observed.status.state;
-        let errors = client.change_schema(node, name, &command).await?;
+        let SchemaDiagnostics { errors, warnings } = client.change_schema(node, name, &command).await?;
+        if !warnings.is_empty() && last.as_ref().is_none_or(|last| last.warnings != warnings) {
+            resource_events::warning(&context.shared, database, "SchemaWarning", &warnings.join("; ")).await;
+        }
         observed = observe(database, target).await?;
         // After a rollback, the spec still has to be applied.
         if command != Command::Rollback || !errors.is_empty() {
@@ -81,13 +87,14 @@ async fn converge(
                 state,
                 at: now,
                 errors,
+                warnings,
             };
             context.state.record(database, attempt.clone(), &context.cached);
             last = Some(attempt);
         }
     }
     let last = last.filter(|last| last.fingerprint == observed.fingerprint);
-    let errors = last.map(|last| last.errors).unwrap_or_default();
+    let (errors, warnings) = last.map(|last| (last.errors, last.warnings)).unwrap_or_default();
 
     // The conversion belongs to the schema that is served, so an invalid spec does not hold it up.
     let (status, now) = (&observed.status, Timestamp::now());
@@ -99,16 +106,17 @@ async fn converge(
     }
     Ok(match obstacle {
         Some(message) => Report::migration_missing(message, status),
-        None => Report::new(&desired, status, &errors, permit, now),
+        None => Report::new(&desired, status, &errors, permit, now).with_warnings(&warnings),
     })
 }
 
 async fn observe(database: &PliantDatabase, target: &Target) -> Result<Observed, NodeError> {
-    let Connection { client, node, .. } = &target.connection;
+    let Connection { client, node, status } = &target.connection;
+    let versions = BTreeSet::from_iter(status.nodes.iter().map(|node| &node.version));
     let stored = client.stored_schema(node, &target.name).await?;
     let metadata = &database.metadata;
     Ok(Observed {
-        fingerprint: fingerprint(&(&metadata.uid, metadata.generation, stored)),
+        fingerprint: fingerprint(&(&metadata.uid, metadata.generation, stored, versions)),
         status: client.schema_status(node, &target.name).await?,
     })
 }

@@ -42,7 +42,7 @@ impl Desired {
 }
 
 pub(super) struct Observed {
-    /// Covers the resource's generation and the stored schema, so it changes with either.
+    /// Covers the resource's generation, the stored schema and the nodes' versions, whose checks may differ.
     pub(super) fingerprint: String,
     pub(super) status: Status,
 }
@@ -57,6 +57,7 @@ pub(super) struct Attempt {
     pub(super) at: Timestamp,
     /// Empty if the change was accepted.
     pub(super) errors: Vec<SchemaError>,
+    pub(super) warnings: Vec<String>,
 }
 
 pub(super) fn next(
@@ -128,6 +129,7 @@ mod tests {
             state: State::Ready,
             at: Timestamp::UNIX_EPOCH,
             errors: Vec::new(),
+            warnings: Vec::new(),
         }
     }
 

@@ -13,7 +13,7 @@ use super::APPLY_VERSION;
 use super::permit::Permit;
 use super::planner::Desired;
 use crate::cluster::intervals::{RESOURCE_REQUEUE_IDLE, RESOURCE_REQUEUE_PENDING};
-use crate::nodes::NodeError;
+use crate::nodes::{NodeError, single_line};
 
 /// How many errors or builds a message names.
 const MAX_NAMED: usize = 5;
@@ -70,6 +70,17 @@ impl Report {
             status: Some(summary(status)),
             requeue,
         }
+    }
+
+    pub(super) fn with_warnings(mut self, warnings: &[String]) -> Self {
+        if !warnings.is_empty() {
+            self.message = format!(
+                "{}. Warnings: {}",
+                self.message,
+                list(warnings.iter().map(|warning| single_line(warning)))
+            );
+        }
+        self
     }
 
     pub(super) fn migration_missing(message: String, status: &Status) -> Self {
