@@ -76,6 +76,13 @@ impl Known {
         }
     }
 
+    fn can_equal(&self, other: &Self) -> bool {
+        let others = other.samples();
+        self.samples()
+            .iter()
+            .any(|one| others.iter().any(|other| values::can_equal(one, other)))
+    }
+
     /// A function that accepts any of the possible values accepts one of these.
     fn samples(&self) -> Vec<Value> {
         let strings = ["1", "1s", "2026-01-31", "UTC", "true"].map(Value::from);
@@ -179,9 +186,18 @@ fn check_call(call: &CallExpr, operands: &[Known]) -> Result<Known, String> {
             is_boolean(condition).then(|| Known::one_of(branches))
         }
         (operators::EQUALS | operators::NOT_EQUALS, [left, right]) => {
-            let others = right.samples();
-            let can_equal = |one: &Value| others.iter().any(|other| values::can_equal(one, other));
-            left.samples().iter().any(can_equal).then_some(boolean)
+            left.can_equal(right).then_some(boolean)
+        }
+        (operators::IN, [value, list]) if matches!(list.example(), Some(Value::List(_))) => {
+            let member = list.member();
+            if !value.can_equal(&member) {
+                return Err(format!(
+                    "a value of type {} never equals a value of type {}; convert one with double(), int(), string() or timestamp()",
+                    describe(std::slice::from_ref(value), false),
+                    describe(&[member], false)
+                ));
+            }
+            Some(boolean)
         }
         (operators::INDEX, [object, Known::Constant(Value::String(name))]) => Some(object.field(name)?),
         (operators::INDEX, [container, index]) => match container.example() {

@@ -31,26 +31,50 @@ pub(super) fn rewrite(tree: &mut IdedExpr, variables: Variables<'_>) -> Result<V
         locals: Vec::new(),
         loops: 0,
         is_null_test: false,
+        nullable: Vec::new(),
     };
     compiler.rewrite(tree, 0)?;
     Ok(compiler.inputs)
 }
 
-/// Recognizes `has(user.claims.x)`, `'x' in user.claims` and `user.claims.x == null`.
-fn is_null_test(tree: &IdedExpr) -> bool {
-    let is_user = |tree: &IdedExpr| syntax::path(tree).is_some_and(|(root, _)| root == "user");
+/// The field that `has(VARIABLE.x)`, `'x' in VARIABLE` or `VARIABLE.x == null` tests, also at the end of a longer path.
+fn null_tested_field(tree: &IdedExpr, variable: &str) -> Option<String> {
+    let segments = |tree: &IdedExpr| {
+        syntax::path(tree)
+            .filter(|(root, _)| *root == variable)
+            .map(|(_, segments)| segments)
+    };
     let is_null = |tree: &IdedExpr| tree.expr == Expr::Literal(LiteralValue::Null);
     match &tree.expr {
-        Expr::Select(select) => select.test && is_user(&select.operand),
+        Expr::Select(select) if select.test => segments(&select.operand).map(|_| select.field.clone()),
         Expr::Call(call) => match (call.func_name.as_str(), call.args.as_slice()) {
-            (operators::EQUALS | operators::NOT_EQUALS, sides) => {
-                sides.iter().any(is_user) && sides.iter().any(is_null)
+            (operators::EQUALS | operators::NOT_EQUALS, sides) if sides.iter().any(is_null) => {
+                sides.iter().find_map(segments)?.pop()
             }
-            (operators::IN, [name, claims]) => matches!(name.expr, Expr::Literal(_)) && is_user(claims),
-            _ => false,
+            (
+                operators::IN,
+                [
+                    IdedExpr {
+                        expr: Expr::Literal(LiteralValue::String(name)),
+                        ..
+                    },
+                    object,
+                ],
+            ) => segments(object).map(|_| name.inner().to_owned()),
+            _ => None,
         },
-        _ => false,
+        _ => None,
     }
+}
+
+/// [`null_tested_field`] at any depth.
+fn null_tested_fields(tree: &IdedExpr, variable: &str) -> Vec<String> {
+    let (mut fields, mut pending) = (Vec::new(), vec![tree]);
+    while let Some(tree) = pending.pop() {
+        fields.extend(null_tested_field(tree, variable));
+        pending.extend(syntax::children(tree));
+    }
+    fields
 }
 
 struct Compiler<'a> {
@@ -61,6 +85,8 @@ struct Compiler<'a> {
     loops: usize,
     /// Whether the enclosing node only tests a value of `user` for presence or null.
     is_null_test: bool,
+    /// Within the range of a loop, the fields that its body tests for presence or null.
+    nullable: Vec<String>,
 }
 
 impl Compiler<'_> {
@@ -77,7 +103,7 @@ impl Compiler<'_> {
             return Ok(());
         }
         let outer = self.is_null_test;
-        self.is_null_test |= is_null_test(tree);
+        self.is_null_test |= null_tested_field(tree, "user").is_some();
         let mut children: Vec<&mut IdedExpr> = Vec::new();
         match &mut tree.expr {
             Expr::Select(select)
@@ -129,7 +155,13 @@ impl Compiler<'_> {
                         comprehension.iter_var
                     ));
                 }
+                let outer = self.nullable.len();
+                self.nullable.extend(null_tested_fields(
+                    &comprehension.loop_step,
+                    &comprehension.iter_var,
+                ));
                 self.rewrite(&mut comprehension.iter_range, depth + 1)?;
+                self.nullable.truncate(outer);
                 self.locals = vec![comprehension.iter_var.clone(), comprehension.accu_var.clone()];
                 self.rewrite(&mut comprehension.loop_step, depth + 1)?;
                 self.locals.clear();
@@ -179,6 +211,7 @@ impl Compiler<'_> {
             }
             ("user", _, Some(_), None) => Input::User {
                 keeps_nulls: self.is_null_test,
+                nullable: self.nullable.clone(),
             },
             ("now", _, Some(_), None) => Input::Now,
             _ => {

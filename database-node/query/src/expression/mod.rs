@@ -42,7 +42,10 @@ pub(crate) struct Variables<'a> {
 pub(crate) enum Input {
     Field(FieldPath),
     Parameter(FieldPath),
-    User { keeps_nulls: bool },
+    User {
+        keeps_nulls: bool,
+        nullable: Vec<String>,
+    },
     Now,
 }
 
@@ -215,10 +218,15 @@ impl Expression {
                     path,
                     params.get_or_insert_with(|| Doc::new("", &arguments.params)),
                 ),
-                Input::User { keeps_nulls: false } if is_condition && arguments.user.contains("null") => {
-                    values::without_nulls(&values::to_cel(&arguments.user, None), self.uses_positions())
-                        .unwrap_or(Value::Null)
-                }
+                Input::User {
+                    keeps_nulls: false,
+                    nullable,
+                } if is_condition && arguments.user.contains("null") => values::without_nulls(
+                    &values::to_cel(&arguments.user, None),
+                    self.uses_positions(),
+                    nullable,
+                )
+                .unwrap_or(Value::Null),
                 Input::User { .. } => values::to_cel(&arguments.user, None),
                 Input::Now => Value::Timestamp(
                     DateTime::from_timestamp_millis(arguments.now)

@@ -51,9 +51,9 @@ pub(crate) fn to_cel(json: &str, field: Option<&Field>) -> Cel {
 }
 
 /// Removes the nulls at any depth. Removing a list's member would move the later ones, so with `keeps_positions` the whole
-/// list is removed instead.
-pub(super) fn without_nulls(value: &Cel, keeps_positions: bool) -> Option<Cel> {
-    let strip = |value| without_nulls(value, keeps_positions);
+/// list is removed instead. The fields that `nullable` names stay null.
+pub(super) fn without_nulls(value: &Cel, keeps_positions: bool, nullable: &[String]) -> Option<Cel> {
+    let strip = |value| without_nulls(value, keeps_positions, nullable);
     match value {
         Cel::Null => None,
         Cel::List(members) => {
@@ -61,10 +61,11 @@ pub(super) fn without_nulls(value: &Cel, keeps_positions: bool) -> Option<Cel> {
             (!keeps_positions || kept.len() == members.len()).then(|| Cel::List(kept.into()))
         }
         Cel::Map(map) => {
-            let members = map
-                .map
-                .iter()
-                .filter_map(|(name, value)| Some((name.clone(), strip(value)?)));
+            let members = map.map.iter().filter_map(|(name, value)| {
+                let stays =
+                    *value == Cel::Null && nullable.iter().any(|field| *name == field.as_str().into());
+                Some((name.clone(), if stays { Cel::Null } else { strip(value)? }))
+            });
             Some(members.collect::<HashMap<_, _>>().into())
         }
         other => Some(other.clone()),

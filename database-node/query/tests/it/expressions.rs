@@ -168,6 +168,9 @@ fn call_that_always_fails_is_refused() {
             "doc.n == 1 || doc.n == {'a': int('x' + 'y')}.a",
             "int always fails",
         ),
+        ("!(doc.id in [1, 2])", "never equals"),
+        ("doc.n == 1 || !(doc.at in ['2021-01-01'])", "never equals"),
+        ("!(1 in doc.tags)", "never equals"),
         ("doc.extra / 0 == 1", "divides by zero"),
         ("doc.n == [1][1]", "always fails"),
         ("doc.n < 9223372036854775807 + 1", "overflows"),
@@ -225,7 +228,7 @@ fn ids_for(rule: &str, claims: &Value) -> String {
 
 #[test]
 fn null_or_missing_claim_matches_nothing() {
-    let nulls = json!({"t": null, "org": {"t": null}, "list": [null, "acme"]});
+    let nulls = json!({"t": null, "org": {"t": null}, "list": [null, "acme"], "orgs": [{"name": "acme", "until": null}, {"name": null, "until": null}]});
     for rule in [
         "doc.tenant == X",
         "X != doc.tenant",
@@ -258,6 +261,14 @@ fn null_or_missing_claim_matches_nothing() {
         ("doc.tenant == user.claims.t || doc.n == 3", "a"),
         ("!has(user.claims.t) || doc.tenant == user.claims.t", ""),
         ("!('t' in user.claims) || doc.tenant == user.claims.t", ""),
+        (
+            "user.claims.orgs.exists(o, o.name == doc.tenant && o.until == null)",
+            "a",
+        ),
+        (
+            "user.claims.orgs.exists(o, o.name == doc.tenant && !has(o.until))",
+            "",
+        ),
         ("user.claims.t == null && doc.n == 3", "a"),
     ] {
         assert_eq!(ids_for(rule, &nulls), expected, "{rule}");
