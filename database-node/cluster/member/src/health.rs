@@ -10,7 +10,7 @@ use pliantdb_cluster::group::Role;
 use pliantdb_cluster::group::config::Members;
 use pliantdb_cluster::meta::GroupRecord;
 use pliantdb_cluster::wire::ReplicaReport;
-use pliantdb_cluster::{META, Meta, Mode, NodeId, ReplicaId};
+use pliantdb_cluster::{Epoch, META, Meta, Mode, NodeId, ReplicaId};
 use pliantdb_core::GroupId;
 use pliantdb_core::admin::display;
 use pliantdb_core::admin::health::GroupHealth;
@@ -34,12 +34,10 @@ pub fn group_health<'a>(
     meta: &Meta,
     nodes: impl IntoIterator<Item = (NodeId, Duration, &'a [ReplicaReport])>,
 ) -> Vec<GroupHealth> {
-    let mut unreachable = BTreeSet::new();
+    let mut contacts = BTreeMap::new();
     let mut reports: BTreeMap<GroupId, Vec<&ReplicaReport>> = BTreeMap::new();
     for (node, since_contact, replicas) in nodes {
-        if since_contact >= UNREACHABLE_AFTER {
-            unreachable.insert(node);
-        }
+        contacts.insert(node, since_contact);
         for replica in replicas {
             reports.entry(replica.group).or_default().push(replica);
         }
@@ -57,7 +55,7 @@ pub fn group_health<'a>(
             meta,
             record,
             reports,
-            unreachable: &unreachable,
+            contacts: &contacts,
         }
         .health()
     });
@@ -68,7 +66,8 @@ struct ObservedGroup<'a> {
     meta: &'a Meta,
     record: &'a GroupRecord,
     reports: Vec<&'a ReplicaReport>,
-    unreachable: &'a BTreeSet<NodeId>,
+    /// The time since each node's last report.
+    contacts: &'a BTreeMap<NodeId, Duration>,
 }
 
 impl ObservedGroup<'_> {
@@ -128,6 +127,15 @@ impl ObservedGroup<'_> {
         let report = self.reports.iter().find(|report| report.replica == replica);
         let exists = match report {
             Some(report) => report.halted.is_none() && !report.config.members.voters.is_empty(),
+            None if self.reports.is_empty()
+                && self.record.settled != Epoch::default()
+                && self
+                    .contacts
+                    .get(&node)
+                    .is_some_and(|since| *since < UNREACHABLE_AFTER) =>
+            {
+                false
+            }
             // A new shard or meta leader has no reports for half a second, which must not look like an outage.
             None => self
                 .record
@@ -143,7 +151,7 @@ impl ObservedGroup<'_> {
             .unwrap_or(0);
         if !exists || !self.meta.nodes().contains_key(&node) {
             Voter::Lost
-        } else if self.unreachable.contains(&node) {
+        } else if self.contacts.get(&node) >= Some(&UNREACHABLE_AFTER) {
             Voter::Unreachable
         } else if report.is_some_and(|report| report.is_installing || applied - report.applied >= MAX_LAG) {
             Voter::Lagging

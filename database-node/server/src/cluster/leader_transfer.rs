@@ -102,7 +102,9 @@ async fn eligible_followers(member: &Member, meta: &Meta, own: NodeId) -> Vec<No
         .map(|status| status.nodes)
         .unwrap_or_default()
     {
-        if node.node != own && is_eligible(&node) && is_available(member, node.node).await {
+        // A placement filter withholds a database from some nodes of a restored cluster.
+        let holds_all = node.holds >= meta.shards().count();
+        if node.node != own && holds_all && is_eligible(&node) && is_available(member, node.node).await {
             followers.push(node);
         }
     }

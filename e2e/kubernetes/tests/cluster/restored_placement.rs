@@ -67,4 +67,10 @@ fn restored_databases_obey_their_filters_while_the_window_is_closed() {
     // That of the database `default`.
     let log = namespace.kubectl(&["logs", "restored-1"]).ok();
     assert_eq!(log.matches("installed a snapshot").count(), 1, "{log}");
+
+    // A refused change does not hold up a rollout, which may bring the labels that it needs.
+    restored.change(&json!({"nodes": 4}));
+    namespace.await_condition("restored", "Degraded", "True", "ChangeRefused");
+    restored.change(&json!({"podTemplate": {"labels": {"restart": "1"}}}));
+    namespace.await_event("RestartingNode");
 }

@@ -103,3 +103,38 @@ fn filter_can_be_set_before_other_nodes_join_and_survives_a_restart() {
     drop((source, first));
     assert_only_eligible_nodes_get_replicas(&cluster, &cluster.start("us-1", &AMERICA));
 }
+
+#[test]
+fn automatic_failover_promotes_no_excluded_node() {
+    let cluster = TestCluster::new();
+    let backups = cluster.path("backups");
+    let source = Node::start_with(
+        &cluster.path("source"),
+        &["--backup-places", backups.to_str().unwrap()],
+    );
+    assert_eq!(source.put("/v1/shop", "").status, 201);
+    let first = restore_from(&cluster, &source);
+    text(&first, &["placement", "set", "shop", "--filter", IN_EUROPE]);
+    let [second, _third] = ["us-2", "us-3"].map(|name| cluster.join(name, &token(&first), &AMERICA));
+    until(&first, |status| names(status).len() == 3 && is_settled(status));
+    text(&first, &["failover", "automatic", "--delay", "3s"]);
+    assert_eq!(first.put(DOCUMENT, "2").status, 200);
+    // No status shows when the supervisor has armed the failover, which takes two of its rounds.
+    std::thread::sleep(std::time::Duration::from_secs(2));
+    drop(first);
+    let status = until(&second, |status| {
+        status["nodes"][0]["silentSeconds"].as_f64() > Some(8.0)
+    });
+    assert_eq!(status["leader"], "us-1");
+
+    // The forced leader has no replica of the database, which must not count as a voter.
+    text(
+        &second,
+        &["promote", "us-2", "--force", "--old-leader-is-gone", "--no-wait"],
+    );
+    until(&second, |status| {
+        let mut unhealthy = status["health"]["unhealthy"].as_array().into_iter().flatten();
+        status["leader"] == "us-2"
+            && unhealthy.any(|group| group["database"] == "shop" && group["hasQuorum"] == false)
+    });
+}

@@ -75,7 +75,13 @@ pub fn successor(status: &ClusterStatus, may_lead: impl Fn(&NodeStatus) -> bool)
         .nodes
         .iter()
         .filter(|node| !is_sole_leader(status, &node.name));
-    let eligible = others.filter(|node| has_caught_up(node) && may_lead(node));
+    // A placement filter withholds a database from some nodes of a restored cluster.
+    let leader = status
+        .nodes
+        .iter()
+        .find(|node| is_sole_leader(status, &node.name));
+    let holds_all = |node: &NodeStatus| leader.is_none_or(|leader| node.holds >= leader.holds);
+    let eligible = others.filter(|node| has_caught_up(node) && holds_all(node) && may_lead(node));
     eligible.min_by_key(|node| (node.lag, names::sort_key(&node.name)))
 }
 

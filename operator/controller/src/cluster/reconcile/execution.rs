@@ -54,16 +54,16 @@ impl Reconciliation<'_> {
         // A restart can be planned only now. If a StatefulSet has just changed, its observed revision is stale, and
         // would select the wrong pod.
         let (restart, refusal) = next_restart(context, valid, &self.observed, &mut operations, now).await?;
-        plan.add_restart(restart);
-        let needs_all_nodes = match &plan.next {
-            Next::Restart(pod) => pods::is_ready(pod),
-            Next::Do(Step::Mode(_)) => plan.starts.is_some(),
-            _ => false,
-        };
-        if needs_all_nodes && let Some(pod) = self.exclude_evictions().await? {
-            plan.next = Next::Wait(format!("waiting for {pod}, which is stopping"));
-        }
+        plan.add_restart(restart.clone());
         let mut result = self.act(&mut plan, &mut operations).await?;
+        // New node labels may be what the refused change needs, and they take effect only with a restart.
+        if matches!(
+            (&result.problem, &restart),
+            (Some(Problem::ChangeRefused(_)), Next::Restart(_) | Next::Do(_))
+        ) {
+            plan.next = restart;
+            result.activity = self.act(&mut plan, &mut operations).await?.activity;
+        }
 
         pvcs::protect(context, valid, &self.observed).await;
         if let Some(status) = planner::cluster_status(&self.observed.nodes) {
@@ -99,7 +99,15 @@ impl Reconciliation<'_> {
         Ok(result)
     }
 
-    async fn act(&self, plan: &mut Plan, operations: &mut Operations) -> Result<ReconcileResult, Error> {
+    async fn act(&mut self, plan: &mut Plan, operations: &mut Operations) -> Result<ReconcileResult, Error> {
+        let needs_all_nodes = match &plan.next {
+            Next::Restart(pod) => pods::is_ready(pod),
+            Next::Do(Step::Mode(_)) => plan.starts.is_some(),
+            _ => false,
+        };
+        if needs_all_nodes && let Some(pod) = self.exclude_evictions().await? {
+            plan.next = Next::Wait(format!("waiting for {pod}, which is stopping"));
+        }
         Ok(match plan.next.clone() {
             Next::Nothing if operations.is_held => ReconcileResult::new(Activity::UpdateHeld),
             Next::Nothing => ReconcileResult::new(Activity::Idle),

@@ -264,3 +264,19 @@ fn restart_waits_while_it_would_cost_a_shard_its_majority() {
         assert!(matches!(next_with(&["a", "b"]), Next::Restart(pod) if pod.name_any() == "c"));
     }
 }
+
+#[test]
+fn leadership_goes_to_a_node_that_holds_every_database() {
+    let mut status = samples::status("a", &["a", "b", "c"]);
+    status.nodes[1].holds = 0;
+    let sets = sets(
+        2,
+        2,
+        &[
+            pod("a", "old", true),
+            pod("b", "new", true),
+            pod("c", "new", true),
+        ],
+    );
+    assert_eq!(next_of(&sets, Some(&status)), transfer_leadership("c".into()));
+}

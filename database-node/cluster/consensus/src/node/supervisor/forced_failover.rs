@@ -442,9 +442,15 @@ fn plan_failover(
         });
     }
     let leader = match (meta.mode(), leader) {
-        (Mode::OneLeader { .. }, None) => node_with_most_survivors(&survivors),
+        (Mode::OneLeader { .. }, None) => node_with_most_survivors(meta, &survivors),
         (_, leader) => leader,
     };
+    // The leader gets every database. Only an administrator may override a filter.
+    if consent == Consent::LeaseExpired
+        && leader.is_some_and(|leader| meta.one_leader_obstacle(leader).is_some())
+    {
+        return Err("a placement filter excludes every surviving node");
+    }
     Ok(Force {
         as_of: meta.epoch(),
         max_seen_epoch: Epoch::default(),
@@ -454,8 +460,11 @@ fn plan_failover(
     })
 }
 
-/// The node with the most surviving replicas, so that the fewest groups have to move.
-fn node_with_most_survivors(survivors: &BTreeMap<GroupId, (ReplicaId, EntryId)>) -> Option<NodeId> {
+/// The node with the most surviving replicas, so that the fewest groups have to move. Nodes that a filter excludes come last.
+fn node_with_most_survivors(
+    meta: &Meta,
+    survivors: &BTreeMap<GroupId, (ReplicaId, EntryId)>,
+) -> Option<NodeId> {
     let nodes: BTreeSet<NodeId> = survivors.values().map(|(replica, _)| replica.node()).collect();
     let count = |node: &NodeId| {
         survivors
@@ -463,5 +472,7 @@ fn node_with_most_survivors(survivors: &BTreeMap<GroupId, (ReplicaId, EntryId)>)
             .filter(|(replica, _)| replica.node() == *node)
             .count()
     };
-    nodes.into_iter().max_by_key(count)
+    nodes
+        .into_iter()
+        .max_by_key(|node| (meta.one_leader_obstacle(*node).is_none(), count(node)))
 }
