@@ -131,7 +131,13 @@ fn revoke(data: &Path, keys: &[ApiKeyName], out: Output) -> Result<(), Failure> 
     };
     let storage = Storage::open_with(data, options).map_err(Error::from)?;
     let (_, accounts) = storage.accounts().current();
-    for (name, _) in accounts.keys().filter(|(name, _)| keys.contains(name)) {
+    let found = Vec::from_iter(accounts.keys().filter(|(name, _)| keys.contains(name)));
+    out.note(&format!(
+        "the data has {} of the {} API keys to revoke",
+        found.len(),
+        keys.len()
+    ));
+    for (name, _) in found {
         let change = AccountsChange::DeleteApiKey { name: name.clone() };
         storage
             .execute(Operation::ChangeAccounts(change))

@@ -29,6 +29,8 @@ pub struct Objects {
     pub unknown: Option<&'static str>,
     /// The message with which admission refuses dry runs.
     pub refusal: Option<String>,
+    /// A status field that the installed CRDs lack.
+    pub undeclared: Option<&'static str>,
 }
 
 impl Api {
@@ -75,6 +77,12 @@ impl Objects {
         }
         if uri.query().is_some_and(|query| query.contains("dryRun=All")) {
             return self.dry_run(path, body);
+        }
+        if self
+            .undeclared
+            .is_some_and(|field| !body["status"][field].is_null())
+        {
+            return failure(500, "field not declared in schema");
         }
         match &mut self.writes_left {
             Some(0) => return failure(500, "InternalError"),

@@ -63,7 +63,12 @@ fn predecessor(history: &[SchemaVersion], version: i64) -> Option<i64> {
 
 /// Why the spec must not be applied to a database with the version `live`, and how to continue. Version 0 is a restored
 /// database without a schema, whose documents may predate the first one.
-pub(super) fn obstacle(database: &PliantDatabase, desired: &Desired, live: u32) -> Option<String> {
+pub(super) fn obstacle(
+    database: &PliantDatabase,
+    desired: &Desired,
+    live: u32,
+    is_restored: bool,
+) -> Option<String> {
     let (live, target) = (i64::from(live), i64::from(desired.version?));
     let jump = format!("{live}-{target}");
     if target <= live || database.annotations().get(ALLOW_ANNOTATION) == Some(&jump) {
@@ -87,7 +92,10 @@ pub(super) fn obstacle(database: &PliantDatabase, desired: &Desired, live: u32) 
             )
         }
         Some(version) => format!("lacks the migration of version {version}"),
-        None => match newest_unknown(&history, live, target)? {
+        // The spec's own steps may have been removed since the backup was taken.
+        None => match newest_unknown(&history, live, target)
+            .or((is_restored && history.len() == 1 && !desired.has_steps).then_some(target))?
+        {
             last if last == live + 1 => format!("may lack a migration of version {last}"),
             last => format!("may lack migrations of versions {} to {last}", live + 1),
         },
@@ -142,7 +150,7 @@ mod tests {
     }
 
     fn held(database: &PliantDatabase, live: u32) -> Option<String> {
-        obstacle(database, &Desired::of(database.spec.schema.as_ref()?), live)
+        obstacle(database, &Desired::of(database.spec.schema.as_ref()?), live, true)
     }
 
     #[test]
@@ -155,6 +163,7 @@ mod tests {
             ("1! 2m 3m 4 2m! 4", 2, "the migration of version 3."),
             ("1! 2m? 3", 1, "a migration of version 2."),
             ("1! 2m!", 0, "lacks version 1 "),
+            ("2", 1, "a migration of version 2."),
             ("3", 1, "a migration of version 2."),
             ("2! 3!", 1, "a migration of version 2."),
             ("5 2m! 5", 2, "migrations of versions 3 to 4."),

@@ -67,7 +67,7 @@ async fn converge(
     let live = observed.status.version.or(is_restored.then_some(0));
     // A migration that is already open can be finished.
     let live = live.filter(|_| observed.status.next_version != desired.version);
-    let obstacle = live.and_then(|live| history::obstacle(database, &desired, live));
+    let obstacle = live.and_then(|live| history::obstacle(database, &desired, live, is_restored));
     let changes = if obstacle.is_some() { 0 } else { MAX_CHANGES };
     for _ in 0..changes {
         let now = Timestamp::now();
