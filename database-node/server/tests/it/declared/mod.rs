@@ -2,8 +2,8 @@
 
 mod access;
 pub(crate) mod cache;
-pub(crate) mod cursors;
 mod clients;
+pub(crate) mod cursors;
 pub(crate) mod guide;
 
 use std::path::{Path, PathBuf};
