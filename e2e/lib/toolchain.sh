@@ -73,8 +73,9 @@ need_cargo_tool() {
     if [[ ! -x $directory/bin/$1 ]]; then
         log "installing $1 $2"
         if ! conda_install "$directory" "$1=$2"; then
-            # An unoptimized build takes a third of the time and is fast enough.
-            (cd / && CARGO_TARGET_DIR=$directory/build cargo install --quiet --locked --debug --root "$directory" "$1@$2") ||
+            # An unoptimized build takes a third of the time and is fast enough. Some tools optimize their dependencies.
+            (cd / && CARGO_TARGET_DIR=$directory/build cargo install --quiet --locked --debug --root "$directory" \
+                --config 'profile.dev.package."*".opt-level=0' --config profile.dev.debug=false "$1@$2") ||
                 fail "could not install $1 $2: see the messages above"
             rm -rf "$directory/build"
         fi
