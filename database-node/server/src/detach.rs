@@ -5,6 +5,15 @@ use std::task::{Context, Poll};
 
 use tokio::runtime::Handle;
 
+tokio::task_local! {
+    static DETACHED: ();
+}
+
+/// Whether the current task continues a future that its caller has dropped.
+pub(crate) fn is_detached() -> bool {
+    DETACHED.try_with(|()| ()).is_ok()
+}
+
 /// Wraps a future. If dropped before completion, it spawns the future as a task and discards the output. The future
 /// keeps its resources until it completes.
 pub(crate) struct DetachOnDrop<F: Future<Output: Send> + Send + 'static> {
@@ -42,7 +51,7 @@ impl<F: Future<Output: Send> + Send + 'static> Drop for DetachOnDrop<F> {
         if let Some(future) = self.future.take()
             && let Ok(runtime) = Handle::try_current()
         {
-            runtime.spawn(async move { drop(future.await) });
+            runtime.spawn(DETACHED.scope((), async move { drop(future.await) }));
         }
     }
 }

@@ -41,6 +41,7 @@ use pliantdb_storage::shard::operation_slot;
 use pliantdb_storage::{AsyncDatabase, AsyncDatabaseSnapshot, Found, StateStore};
 
 use crate::cluster::Cluster;
+use crate::detach;
 use crate::executor::Executor;
 use crate::patch::Patch;
 use crate::work::{Output, RequestOptions, Served, Work, outdated_node};
@@ -178,6 +179,11 @@ impl Router {
             }
             if !delay.is_zero() {
                 Box::pin(self.catalog.wait_for_change(&catalog, delay)).await;
+            }
+            // The client may have repeated the write on another node, and had it rejected. The log does not remember
+            // rejections, so a late attempt would take effect after that response.
+            if matches!(access, Access::Write(_)) && detach::is_detached() {
+                return Err(route.give_up(&failure));
             }
             catalog = self.catalog()?;
             group = self

@@ -1,5 +1,6 @@
 //! Multi-node cluster tests.
 
+mod abandoned_writes;
 mod administration;
 mod backup;
 mod bootstrap;
