@@ -7,7 +7,9 @@ use kube::api::{ListParams, Patch, PatchParams};
 use serde_json::json;
 
 use super::Reconciliation;
+use crate::cluster::apply::apply;
 use crate::cluster::error::Error;
+use crate::cluster::validate::validate;
 use crate::cluster::{build, disruption, names, pods};
 use crate::metrics::Verb;
 
@@ -45,6 +47,22 @@ impl Reconciliation<'_> {
         {
             return Ok(());
         }
+        // After a patch, the auxiliary objects' reconciliation would write the budget a second time.
+        if let Ok(valid) = validate(self.cluster, &self.context.settings) {
+            let (budget, inventory) = (
+                build::node_budget(&valid, is_closed),
+                &mut self.observed.inventory,
+            );
+            let applied = apply(self.context, &valid, inventory.get(&budget), &budget).await?;
+            inventory.add::<PodDisruptionBudget>(applied.map(|budget| budget.metadata));
+        } else {
+            self.patch_budget(is_closed).await?;
+        }
+        self.observed.is_budget_closed = Some(is_closed);
+        Ok(())
+    }
+
+    async fn patch_budget(&self, is_closed: bool) -> Result<(), Error> {
         let name = names::main(&self.cluster.name_any());
         let patch = Patch::Merge(json!({"spec": {"maxUnavailable": build::max_unavailable(is_closed)}}));
         let api = self
@@ -55,7 +73,6 @@ impl Reconciliation<'_> {
             .record_write(Verb::Patch, "PodDisruptionBudget");
         let patched = api.patch(&name, &PatchParams::default(), &patch).await;
         patched.map_err(Error::api(format!("update the PodDisruptionBudget {name}")))?;
-        self.observed.is_budget_closed = Some(is_closed);
         Ok(())
     }
 }

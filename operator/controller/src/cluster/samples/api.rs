@@ -22,6 +22,8 @@ pub struct Objects {
     /// The paths that were read, with the label selector for lists.
     pub reads: Vec<String>,
     pub writes: u64,
+    /// The writes that opened or closed a PodDisruptionBudget.
+    pub pdb_changes: u64,
     pub last_write: String,
     /// The number of writes that succeed before all further ones fail.
     pub writes_left: Option<u64>,
@@ -122,6 +124,9 @@ impl Objects {
         metadata["resourceVersion"] = self.writes.to_string().into();
         if metadata["uid"].is_null() {
             metadata["uid"] = format!("u-{}", self.writes).into();
+        }
+        if !spec.is_null() && object["spec"]["maxUnavailable"] != spec["maxUnavailable"] {
+            self.pdb_changes += 1;
         }
         if object["spec"] != spec {
             let generation = object["metadata"]["generation"].as_i64().unwrap_or_default();

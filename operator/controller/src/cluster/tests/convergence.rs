@@ -416,13 +416,20 @@ async fn assert_converges(events: Vec<Event>, last: DesiredState) {
         ..last
     };
     let (before, previous_nodes) = (testbed.api.objects().writes, testbed.listening.len());
+    testbed.api.objects().pdb_changes = 0;
     testbed.set_spec(&last);
     testbed.settle().await;
 
     let mut expected = cluster();
     last.apply_to(&mut expected);
     let nodes = usize::try_from(expected.spec.total_nodes()).expect("few");
-    let writes = testbed.api.objects().writes - before;
+    // The PodDisruptionBudget closes and opens once per node, and for a mode switch and a promotion.
+    let pdb_changes = testbed.api.objects().pdb_changes;
+    assert!(
+        pdb_changes <= 2 * (previous_nodes + nodes + 2) as u64,
+        "{pdb_changes} changes of the PodDisruptionBudget"
+    );
+    let writes = testbed.api.objects().writes - before - pdb_changes;
     let budget = WRITE_BUDGET.0 + WRITE_BUDGET.1 * (previous_nodes + nodes) as u64;
     println!("{writes} writes of {budget}, {previous_nodes} nodes before and {nodes} after");
     assert!(writes <= budget, "{writes} writes");
