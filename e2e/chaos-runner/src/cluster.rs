@@ -25,6 +25,8 @@ pub struct ClusterConfig {
     pub program: PathBuf,
     /// A second binary, which some nodes run first.
     pub other_program: Option<PathBuf>,
+    /// The highest apply version that `other_program` supports.
+    pub other_apply_version: u16,
     /// The nodes that start with `other_program`.
     pub others: Vec<usize>,
     /// Whether each start instead chooses one of the binaries at random.
@@ -48,6 +50,7 @@ pub struct Cluster {
     hosts: Hosts,
     mode: Mode,
     builds: Builds,
+    other_apply_version: u16,
     folder: PathBuf,
     token_file: PathBuf,
     /// The administrator's token.
@@ -100,6 +103,7 @@ impl Cluster {
             hosts,
             mode: config.mode,
             builds,
+            other_apply_version: config.other_apply_version,
             folder: config.folder.clone(),
             token_file,
             token,
@@ -168,9 +172,11 @@ impl Cluster {
     /// Starts a node's process with the binary selected for this start.
     fn launch(&mut self, index: usize) -> Result<(), Failure> {
         let (drawn, has_other) = (self.builds.draw(), self.builds.has_other());
+        let version = self.other_apply_version;
         let (node, hosts) = self.node(index)?;
         // A bootstrap node of the newer build would raise the version before nodes of the older one have joined.
-        node.allows_rollback = drawn.is_some() || (has_other && node.endpoint.starts() == 0);
+        let allows_rollback = drawn.is_some() || (has_other && node.endpoint.starts() == 0);
+        node.max_apply_version = allows_rollback.then_some(version);
         if let Some(program) = drawn {
             progress(&format!("{} starts as {}", node.name(), program.display()));
             node.program = program;

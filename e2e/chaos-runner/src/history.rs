@@ -20,6 +20,8 @@ pub const MESSAGES: &str = "messages.jsonl";
 pub const ENTRIES: &str = "ledger.jsonl";
 /// The file of [`IncarnationEvent`]s.
 pub const INCARNATIONS: &str = "lives.jsonl";
+/// The file of the shop's [`Call`](crate::shop::history::Call)s.
+pub const SHOP: &str = "shop.jsonl";
 /// The file of failures detected during the run, one string each.
 pub const FAILURES: &str = "failures.jsonl";
 

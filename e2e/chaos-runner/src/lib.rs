@@ -6,6 +6,7 @@
 //! - [`cluster`]: the set of nodes; [`builds`]: the binary each node runs; [`nemesis`]: executes the plan
 //! - [`resharding`]: requests splits and merges
 //! - [`clients`]: the workload; [`external`]: the same workload against an externally managed cluster
+//! - [`shop`]: a workload on a declared schema, with its own history and checks
 //! - [`history`]: the recorded data; [`verify`]: the checks on it; [`report`]: the summary
 //!
 //! `go/` holds two programs: `network`, the network emulator, and `checker`, a linearizability checker built on
@@ -21,5 +22,6 @@ pub mod plan;
 pub mod report;
 pub mod resharding;
 pub mod rng;
+pub mod shop;
 pub mod testbed;
 pub mod verify;

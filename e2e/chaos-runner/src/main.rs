@@ -16,6 +16,8 @@ use chaos::history::{IncarnationEvent, PROTOCOLS};
 use chaos::nemesis::{Interrupted, Nemesis, progress};
 use chaos::plan::{Kind, PlanConfig, plan};
 use chaos::report::{Run, check_run};
+use chaos::shop::MIN_APPLY_VERSION;
+use chaos::shop::workload::Shop;
 use chaos::testbed::control::Mode;
 use chaos::testbed::hosts::enter_namespace;
 use chaos::testbed::{PREFIX, cleanup};
@@ -46,7 +48,7 @@ struct Arguments {
     /// Number of nodes.
     #[arg(long, default_value_t = 3)]
     nodes: usize,
-    /// Initial number of shards. More than one needs quorum mode, and adds bank transfers to the workload.
+    /// Initial number of shards. More than one needs quorum mode, and adds a bank and a shop to the workload.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=64))]
     shards: u16,
     /// Number of reading and writing clients, spread over all protocols and nodes.
@@ -62,6 +64,9 @@ struct Arguments {
     /// A second pliant-node binary. Every second node (with --rolling, every node) runs it until upgraded.
     #[arg(long, value_name = "PATH")]
     other_binary: Option<PathBuf>,
+    /// The highest apply version that the second binary supports. --other-commit sets it.
+    #[arg(long, value_name = "VERSION", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..))]
+    other_apply_version: u16,
     /// Choose one of the two binaries at random on every node start, instead of upgrading.
     #[arg(long, requires = "other_binary", conflicts_with = "rolling")]
     mixed: bool,
@@ -177,10 +182,17 @@ fn run(arguments: &Arguments) -> Result<bool, Failure> {
     if arguments.mode == Mode::Quorum && arguments.nodes < 3 {
         return Err("--mode quorum needs at least --nodes 3".into());
     }
-    if arguments.shards > 1 && (arguments.mode != Mode::Quorum || arguments.other_binary.is_some()) {
+    if arguments.shards > 1 && arguments.mode != Mode::Quorum {
+        return Err(format!("--shards {} needs --mode quorum", arguments.shards).into());
+    }
+    if arguments.shards > 1
+        && arguments.other_binary.is_some()
+        && arguments.other_apply_version < MIN_APPLY_VERSION
+    {
         return Err(format!(
-            "--shards {} needs --mode quorum, without a second binary",
-            arguments.shards
+            "--shards needs apply version {MIN_APPLY_VERSION}, but the second binary has {}: \
+             use a later --other-commit, or set --other-apply-version",
+            arguments.other_apply_version
         )
         .into());
     }
@@ -222,6 +234,7 @@ fn run(arguments: &Arguments) -> Result<bool, Failure> {
         mode: arguments.mode,
         program: arguments.program.clone(),
         other_program: arguments.other_binary.clone(),
+        other_apply_version: arguments.other_apply_version,
         others: plan_config.to_upgrade.clone(),
         mixed: arguments.mixed,
         network: arguments.network.clone(),
@@ -333,6 +346,7 @@ fn record_history(task: &Task<'_>, cluster_config: &ClusterConfig) -> Result<(),
         majority_gap_ms: guarantees.majority_gap.map(millis),
         always: guarantees.always_available,
         fails_over: auto_failover,
+        has_shop: arguments.shards > 1,
         followers: followers::names(&PROTOCOLS),
     };
     run.save(&cluster_config.folder)
@@ -355,10 +369,12 @@ fn run_workload(
         if task.arguments.failover == Failover::Automatic {
             cluster.enable_auto_failover(FAILOVER_DELAY_SECONDS)?;
         }
-        let bank = match task.arguments.shards {
+        let sharded = match task.arguments.shards {
             1 => None,
             // Only runtime threads are in the clients' network namespace.
-            count => Some(tokio::spawn(start_bank(Arc::clone(shared), count, task.plan_config.seed)).await??),
+            count => {
+                Some(tokio::spawn(start_sharded(Arc::clone(shared), count, task.plan_config.seed)).await??)
+            }
         };
         let mut nemesis = Nemesis {
             cluster,
@@ -393,7 +409,7 @@ fn run_workload(
         progress("reading everything from every node");
         let mut interrupted = task.interrupted.clone();
         tokio::select! {
-            read = read_all(shared, bank) => read?,
+            read = read_all(shared, sharded) => read?,
             _ = interrupted.wait_for(|is| *is) => return Err(Interrupted.into()),
         }
         // Let the last published messages arrive.
@@ -406,16 +422,18 @@ fn run_workload(
     })
 }
 
-/// Gives the database `count` shards, and starts transfers across them.
-async fn start_bank(shared: Arc<Shared>, count: u16, seed: u64) -> Result<Bank, Failure> {
+/// Gives the database `count` shards, and starts the workloads that span them.
+async fn start_sharded(shared: Arc<Shared>, count: u16, seed: u64) -> Result<(Bank, Shop), Failure> {
     shards::recreate(&shared, count).await?;
-    Bank::start(shared, seed).await
+    let shop = Shop::start(Arc::clone(&shared), seed).await?;
+    Ok((Bank::start(shared, seed).await?, shop))
 }
 
 /// Reads the final state from every node.
-async fn read_all(shared: &Arc<Shared>, bank: Option<Bank>) -> Result<(), Failure> {
-    if let Some(bank) = bank {
+async fn read_all(shared: &Arc<Shared>, sharded: Option<(Bank, Shop)>) -> Result<(), Failure> {
+    if let Some((bank, shop)) = sharded {
         tokio::spawn(bank.finish()).await??;
+        tokio::spawn(shop.finish()).await??;
     }
     final_reads::objects(shared).await?;
     let reading = Arc::clone(shared);

@@ -10,8 +10,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::history::{
     ENTRIES, Entry, FAILURES, FEEDS, FeedRead, INCARNATIONS, IncarnationEvent, MESSAGES, MessageEvent,
-    OPERATIONS, Operation, Outcome, PERIODS, Period, read,
+    OPERATIONS, Operation, Outcome, PERIODS, Period, SHOP, read,
 };
+use crate::shop;
 use crate::testbed::node::Endpoint;
 use crate::verify::availability::Guarantees;
 use crate::verify::incarnations::{Losses, windows};
@@ -48,6 +49,9 @@ pub struct Run {
     /// Whether automatic failover was on, so that a leader's last acknowledged writes may be lost.
     #[serde(default)]
     pub fails_over: bool,
+    /// Whether the workload included the shop.
+    #[serde(default)]
+    pub has_shop: bool,
     /// The names of the feed followers.
     pub followers: Vec<String>,
 }
@@ -77,6 +81,7 @@ impl Run {
             majority_gap_ms: None,
             always: false,
             fails_over: false,
+            has_shop: false,
             followers,
         }
     }
@@ -128,6 +133,9 @@ pub struct Summary {
     #[serde(skip_serializing_if = "Option::is_none")]
     lost: Option<usize>,
     transactions: BTreeMap<String, usize>,
+    /// The successful calls of each action.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    shop: BTreeMap<&'static str, usize>,
 }
 
 /// Checks the history in `folder`. Returns the summary and the failures.
@@ -158,6 +166,16 @@ pub fn check_run(folder: &Path, checker: &Path) -> Result<(Summary, Vec<String>)
     failures.extend(availability::check(&operations, &periods, &run.guarantees()));
     let (order, illegal) = linearizability::check(checker, folder, &losses.windows)?;
     failures.extend(illegal);
+    let calls = if run.has_shop {
+        read(folder, SHOP)?
+    } else {
+        Vec::new()
+    };
+    failures.extend(shop::verify::check(&calls));
+    let successes = shop::verify::successes(&calls, run.load);
+    if run.has_shop && run.is_complete {
+        failures.extend(shop::verify::check_progress(&successes));
+    }
     let count = |wanted: &[Outcome]| {
         let matching = operations
             .iter()
@@ -213,6 +231,7 @@ pub fn check_run(folder: &Path, checker: &Path) -> Result<(Summary, Vec<String>)
         failovers: run.fails_over.then_some(failovers),
         lost: run.fails_over.then_some(losses.ids.len()),
         transactions,
+        shop: successes,
     };
     Ok((summary, failures))
 }

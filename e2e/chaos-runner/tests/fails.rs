@@ -140,6 +140,7 @@ fn write_history(folder: &Path, lost: bool) {
         majority_gap_ms: None,
         always: true,
         fails_over: false,
+        has_shop: false,
         followers: chaos::clients::followers::names(&chaos::history::PROTOCOLS),
     };
     run.save(folder).unwrap();
@@ -208,6 +209,7 @@ fn add_failover(folder: &Path, second: u64) {
     );
     let run = Run {
         fails_over: true,
+        has_shop: false,
         followers: chaos::clients::followers::names(&chaos::history::PROTOCOLS),
         ..Run::load(folder).unwrap()
     };

@@ -30,7 +30,8 @@ pub struct Request {
     pub if_absent: bool,
     /// The value of Idempotency-Key.
     pub idempotency_key: Option<String>,
-    /// A JSON value, if any.
+    /// The media type of the body. Defaults to JSON.
+    pub content_type: Option<&'static str>,
     pub body: String,
 }
 
@@ -74,7 +75,7 @@ impl Response {
     }
 
     /// The last segment of the problem type, and the detail.
-    fn problem(&self) -> (String, String) {
+    pub(crate) fn problem(&self) -> (String, String) {
         let json = self.json();
         let text = |name: &str| {
             json.get(name)
@@ -169,8 +170,9 @@ impl Connection {
         }
         if !request.body.is_empty() {
             let length = request.body.len();
+            let content_type = request.content_type.unwrap_or("application/json");
             text.push_str(&format!(
-                "Content-Type: application/json\r\nContent-Length: {length}\r\n"
+                "Content-Type: {content_type}\r\nContent-Length: {length}\r\n"
             ));
         }
         text.push_str("\r\n");

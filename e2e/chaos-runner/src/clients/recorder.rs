@@ -13,8 +13,9 @@ use serde::Serialize;
 
 use crate::history::{
     ENTRIES, Entry, FAILURES, FEEDS, FeedRead, INCARNATIONS, IncarnationEvent, MESSAGES, MessageEvent,
-    OPERATIONS, Operation, PERIODS, Period,
+    OPERATIONS, Operation, PERIODS, Period, SHOP,
 };
+use crate::shop::history::Call;
 
 type Lines = Mutex<BufWriter<File>>;
 
@@ -27,6 +28,7 @@ pub struct Recorder {
     messages: Lines,
     entries: Lines,
     incarnations: Lines,
+    shop: Lines,
     failures: Lines,
     keys: Mutex<BTreeSet<String>>,
     count: AtomicU64,
@@ -49,6 +51,7 @@ impl Recorder {
             messages: file(MESSAGES)?,
             entries: file(ENTRIES)?,
             incarnations: file(INCARNATIONS)?,
+            shop: file(SHOP)?,
             failures: file(FAILURES)?,
             keys: Mutex::default(),
             count: AtomicU64::new(0),
@@ -116,6 +119,11 @@ impl Recorder {
         self.line(&self.incarnations, event);
     }
 
+    /// Records a call of the shop.
+    pub fn shop_call(&self, call: &Call) {
+        self.line(&self.shop, call);
+    }
+
     /// Records a failure that was detected during the run.
     pub fn failure(&self, failure: &str) {
         self.line(&self.failures, &failure);
@@ -144,6 +152,7 @@ impl Recorder {
             &self.messages,
             &self.entries,
             &self.incarnations,
+            &self.shop,
             &self.failures,
         ];
         for lines in all {

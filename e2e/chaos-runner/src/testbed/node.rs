@@ -120,8 +120,8 @@ pub struct Node {
     pub wall_clock: WallClock,
     /// The binary for its next start.
     pub program: PathBuf,
-    /// Whether it keeps the cluster at apply version 1, so that any node can restart as the released build.
-    pub allows_rollback: bool,
+    /// The apply version at which it keeps the cluster, so that any node can restart as the other build.
+    pub max_apply_version: Option<u16>,
     /// Whether it bootstraps, joins or runs standalone.
     pub start_mode: StartMode,
     /// Whether its disk has been full since the cluster last recovered.
@@ -150,7 +150,7 @@ impl Node {
             disk,
             wall_clock,
             program,
-            allows_rollback: false,
+            max_apply_version: None,
             start_mode: StartMode::Standalone,
             was_full: false,
             token_file,
@@ -185,7 +185,10 @@ impl Node {
             .arg(&self.program)
             .args(arguments)
             .envs(self.wall_clock.environment())
-            .envs(self.allows_rollback.then_some(("PLIANT_MAX_APPLY_VERSION", "1")))
+            .envs(
+                self.max_apply_version
+                    .map(|version| ("PLIANT_MAX_APPLY_VERSION", version.to_string())),
+            )
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(Stdio::piped())

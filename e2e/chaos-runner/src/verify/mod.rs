@@ -27,7 +27,7 @@ pub struct Failures {
 }
 
 impl Failures {
-    fn add(&mut self, failure: impl FnOnce() -> String) {
+    pub(crate) fn add(&mut self, failure: impl FnOnce() -> String) {
         if self.listed.len() < MAX_LISTED {
             self.listed.push(failure());
         } else {
