@@ -103,12 +103,37 @@ pub fn cost_line(
     rounds: &[(f64, f64)],
     goal: Option<f64>,
 ) -> Option<String> {
-    let (ours, theirs): (Vec<f64>, Vec<f64>) = rounds.iter().copied().unzip();
     let ratios: Vec<f64> = rounds.iter().map(|(ours, theirs)| theirs / ours).collect();
-    let ratio = median(&ratios)?;
+    peer_line(bench, metric, peer, rounds, &ratios, goal)
+}
+
+/// Like [`cost_line`], for a metric in which more is better. The ratio is PliantDB's value divided by the peer's.
+#[must_use]
+pub fn rate_line(
+    bench: &str,
+    metric: &str,
+    peer: &str,
+    rounds: &[(f64, f64)],
+    goal: Option<f64>,
+) -> Option<String> {
+    let ratios: Vec<f64> = rounds.iter().map(|(ours, theirs)| ours / theirs).collect();
+    peer_line(bench, metric, peer, rounds, &ratios, goal)
+}
+
+fn peer_line(
+    bench: &str,
+    metric: &str,
+    peer: &str,
+    rounds: &[(f64, f64)],
+    ratios: &[f64],
+    goal: Option<f64>,
+) -> Option<String> {
+    let (ours, theirs): (Vec<f64>, Vec<f64>) = rounds.iter().copied().unzip();
+    let ratio = median(ratios)?;
     let line = serde_json::json!({
         "bench": bench, "metric": metric, "pliantdb": median(&ours).map(round),
-        "peer": median(&theirs).map(round), "peer_name": peer, "ratio": round(ratio), "spread": spread(&ratios),
+        "peer": median(&theirs).map(round), "peer_name": peer, "ratio": round(ratio), "spread": spread(ratios),
+        "pliantdb_spread": spread(&ours), "peer_spread": spread(&theirs),
         "goal": goal, "met": goal.map(|goal| ratio >= goal),
     });
     Some(line.to_string())

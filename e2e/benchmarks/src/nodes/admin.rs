@@ -6,7 +6,7 @@ use std::time::Duration;
 use load::Failure;
 use load::http::Connection;
 use pliantdb_core::admin::rebalance::{MoveKind, Plan, PlannerState, RebalanceStatus};
-use pliantdb_core::admin::shards::Shards;
+use pliantdb_core::admin::shards::{ShardStatus, Shards};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
@@ -80,6 +80,12 @@ impl Admin {
         }
     }
 
+    pub async fn shards(&self, database: &str) -> Result<Vec<ShardStatus>, Failure> {
+        let path = format!("/shards?database={database}");
+        let Shards { shards, .. } = serde_json::from_slice(&self.request("GET", &path, None).await?)?;
+        Ok(shards)
+    }
+
     /// Splits a database's widest shard. Returns when the shard map has changed.
     pub async fn split(&self, database: &str) -> Result<(), Failure> {
         let path = format!("/databases/{database}/shards/split");
@@ -92,13 +98,8 @@ impl Admin {
         self.request("PUT", &path, Some(json!({"minimum": 1}))).await?;
         let start = Instant::now();
         loop {
-            let Shards { shards, .. } = serde_json::from_slice(&self.request("GET", "/shards", None).await?)?;
-            if shards
-                .iter()
-                .filter(|shard| shard.database.as_str() == database)
-                .count()
-                == 1
-            {
+            let shards = self.shards(database).await?;
+            if shards.len() == 1 {
                 return Ok(());
             }
             if start.elapsed() > TIMEOUT {

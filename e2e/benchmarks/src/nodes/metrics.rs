@@ -6,7 +6,7 @@ use pliantdb_testkit::NodeProcess;
 
 use super::cluster::Cluster;
 
-const LEADERSHIPS: &str = "pliantdb_cluster_leaderships_total";
+pub const LEADERSHIPS: &str = "pliantdb_cluster_leaderships_total";
 
 /// One scrape of a node.
 pub struct Metrics(String);

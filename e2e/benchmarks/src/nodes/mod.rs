@@ -4,7 +4,7 @@
 //!
 //! `e2e/bench nodes` passes the part to run and the binaries, and lists the environment variables.
 //!
-//! `e2e/bench backup`, `e2e/bench rebalance` and `e2e/bench shards` run the other parts, and list their variables.
+//! The benchmarks `application`, `backup`, `rebalance` and `shards` run the other parts, and list their variables.
 
 mod admin;
 mod backup;
@@ -33,6 +33,7 @@ use crate::data_directory;
 
 const USAGE: &str = "usage: benchmarks nodes quorum PLIANT-NODE GO-PROGRAMS POSTGRES-PROGRAMS, \
      benchmarks nodes documents|scale-out PLIANT-NODE GO-PROGRAMS MONGOD, \
+     benchmarks nodes application PLIANT-NODE GO-PROGRAMS [MONGOD], \
      benchmarks nodes backup|sharded-backup PLIANT-NODE GO-PROGRAMS MONGOD MONGO-TOOLS, \
      or benchmarks nodes one-leader|failover|switch|rebalance|shards|stalls PLIANT-NODE";
 
@@ -50,6 +51,10 @@ pub fn run(arguments: &[&str]) -> Result<(), Failure> {
         ("switch", [node]) => switch::run(&runtime, node, directory),
         ("rebalance", [node]) => rebalance::run(&runtime, node, directory),
         ("shards", [node]) => shards::run(&runtime, node, directory),
+        ("application", [node, go]) => shards::application::run(&runtime, node, go, None, directory),
+        ("application", &[node, go, mongod]) => {
+            shards::application::run(&runtime, node, go, Some(mongod), directory)
+        }
         ("stalls", [node]) => shards::stalls::run(&runtime, node, directory),
         ("scale-out", [node, go, mongod]) => shards::scale_out::run(&runtime, node, go, mongod, directory),
         ("backup" | "sharded-backup", &[node, go, mongod, mongo_tools]) => {

@@ -17,14 +17,14 @@ use super::peer::Members;
 /// A replica set or a standalone server. Dropping this kills its members.
 pub struct MongoDb {
     /// Empty for a standalone server.
-    name: &'static str,
+    name: String,
     members: Members,
     addresses: Vec<String>,
 }
 
 /// A `mongos` process. Dropping this kills it.
 pub struct Mongos {
-    _process: Members,
+    process: Members,
     address: String,
 }
 
@@ -58,7 +58,7 @@ impl MongoDb {
     pub fn start_set(
         mongod: &Path,
         directory: &Path,
-        name: &'static str,
+        name: &str,
         count: usize,
         arguments: &[&str],
     ) -> Result<Self, Failure> {
@@ -75,7 +75,7 @@ impl MongoDb {
             addresses.push(address);
         }
         Ok(Self {
-            name,
+            name: name.to_owned(),
             members,
             addresses,
         })
@@ -83,7 +83,7 @@ impl MongoDb {
 
     pub fn url(&self) -> String {
         let hosts = self.addresses.join(",");
-        match self.name {
+        match self.name.as_str() {
             "" => format!("mongodb://{hosts}"),
             name => format!("mongodb://{hosts}/?replicaSet={name}"),
         }
@@ -107,13 +107,14 @@ impl Mongos {
             command.args(["--configdb", &config.seed_list()]),
             &directory.join("mongos.log"),
         )?;
-        Ok(Self {
-            _process: process,
-            address,
-        })
+        Ok(Self { process, address })
     }
 
     pub fn url(&self) -> String {
         format!("mongodb://{}", self.address)
+    }
+
+    pub fn pids(&self) -> Vec<u32> {
+        self.process.pids()
     }
 }

@@ -8,7 +8,8 @@ import (
 	"go.mongodb.org/mongo-driver/v2/bson"
 	"go.mongodb.org/mongo-driver/v2/mongo"
 	"go.mongodb.org/mongo-driver/v2/mongo/options"
-	"go.mongodb.org/mongo-driver/v2/mongo/writeconcern"
+
+	"pliantdb/bench/peers/internal/mongoclient"
 )
 
 const (
@@ -21,20 +22,8 @@ type mongoDB struct {
 	documents *mongo.Collection
 }
 
-// connectMongoDB leaves reads at the driver's defaults: read preference primary and read concern local.
 func connectMongoDB(url string, clients int) (mongoDB, error) {
-	journal := true
-	settings := options.Client().ApplyURI(url).
-		SetWriteConcern(&writeconcern.WriteConcern{W: "majority", Journal: &journal}).
-		// No client waits for a connection, and the pool fills during the warm-up.
-		SetMaxPoolSize(uint64(clients)).
-		SetMaxConnecting(uint64(clients))
-	// A retryable write also updates a session record on every member. The PliantDB client does not ask for that
-	// guarantee, so MongoDB does not pay for it unless the URL says so.
-	if settings.RetryWrites == nil {
-		settings.SetRetryWrites(false)
-	}
-	client, err := mongo.Connect(settings)
+	client, err := mongoclient.Connect(url, clients)
 	if err != nil {
 		return mongoDB{}, err
 	}

@@ -1,14 +1,12 @@
 package main
 
 import (
-	"bufio"
 	"encoding/json"
 	"fmt"
-	"io"
-	"net"
-	"net/http"
 	"strconv"
 	"time"
+
+	"pliantdb/bench/peers/internal/keepalive"
 )
 
 const schema = `
@@ -40,47 +38,18 @@ endpoints:
 // Like the PostgreSQL driver, each client owns one connection and uses it from its own goroutine.
 type pliantDB struct {
 	address     string
-	connections []*connection
-}
-
-type connection struct {
-	socket   net.Conn
-	reader   *bufio.Reader
-	lastUsed time.Time
+	connections []keepalive.Connection
 }
 
 func connectPliantDB(address string) (*pliantDB, error) {
-	db := &pliantDB{address, make([]*connection, max(*clients, 4))}
+	db := &pliantDB{address, make([]keepalive.Connection, max(*clients, 4))}
 	return db, db.setPlacedIndex(false)
 }
 
 func (db *pliantDB) send(client int, method, path string, body []byte, result any) error {
-	// The node closes idle connections.
-	if old := db.connections[client]; old == nil || time.Since(old.lastUsed) > 2*time.Second {
-		socket, err := net.Dial("tcp", db.address)
-		if err != nil {
-			return err
-		}
-		if old != nil {
-			old.socket.Close()
-		}
-		db.connections[client] = &connection{socket: socket, reader: bufio.NewReaderSize(socket, 32<<10)}
-	}
-	link := db.connections[client]
-	link.lastUsed = time.Now()
-	if _, err := fmt.Fprintf(link.socket, "%s %s HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n%s", method, path, len(body), body); err != nil {
-		return err
-	}
-	response, err := http.ReadResponse(link.reader, nil)
+	text, err := db.connections[client].Send(db.address, method, path, body)
 	if err != nil {
 		return err
-	}
-	text := make([]byte, max(response.ContentLength, 0))
-	if _, err := io.ReadFull(response.Body, text); err != nil {
-		return err
-	}
-	if response.StatusCode != http.StatusOK {
-		return fmt.Errorf("%s %s: %s: %s", method, path, response.Status, text)
 	}
 	return json.Unmarshal(text, result)
 }

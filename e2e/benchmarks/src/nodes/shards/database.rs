@@ -43,7 +43,7 @@ pub fn create(
 }
 
 /// Retries, because a new cluster refuses shards until all nodes have reported their version.
-async fn create_over_http(address: SocketAddr, name: &str, shards: usize) -> Result<(), Failure> {
+pub async fn create_over_http(address: SocketAddr, name: &str, shards: usize) -> Result<(), Failure> {
     let (path, body) = (format!("/v1/{name}"), json!({ "shards": shards }).to_string());
     let start = Instant::now();
     loop {

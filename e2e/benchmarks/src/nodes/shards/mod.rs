@@ -3,6 +3,7 @@
 //! Both databases are on the same three nodes. A second cluster has eight shards on six nodes. All load comes from the
 //! client library. Each round runs every job once, so that the two sides of a comparison alternate.
 
+pub mod application;
 mod database;
 pub mod scale_out;
 pub mod stalls;

@@ -1,0 +1,120 @@
+//! Runs a shop's requests on a database of eight shards, and compares it with a database of one shard on the same nodes
+//! or with a sharded MongoDB.
+//!
+//! The Go program `shop-load` defines the requests, generates all load and checks the results.
+
+mod contender;
+mod report;
+mod setup;
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::process::Command;
+
+use load::{Failure, env_number};
+use tokio::runtime::Runtime;
+
+use super::{EIGHT_SHARDS, IDLE_TIMEOUT, ONE_SHARD, SHARDS};
+use crate::nodes::rounds::wait_until_idle;
+use contender::Contender;
+
+/// An operation of `shop-load`, and the goals for eight shards relative to one.
+struct Row {
+    name: &'static str,
+    min_rate: f64,
+    max_busiest_cpu: Option<f64>,
+}
+
+const BUY: &str = "buy";
+const BUY_HOT: &str = "buy_hot";
+
+const ROWS: &[Row] = &[
+    Row::new("get", 0.85, Some(1.0)),
+    Row::new("put", 0.8, Some(1.0)),
+    Row::new("by_email", 0.6, Some(1.0)),
+    Row::new("history", 0.4, None),
+    Row::new("sign_up", 0.5, None),
+    Row::new(BUY, 0.4, None),
+    Row::new(BUY_HOT, 0.3, None),
+    Row::new("put_order_hot", 0.4, None),
+];
+
+impl Row {
+    const fn new(name: &'static str, min_rate: f64, max_busiest_cpu: Option<f64>) -> Self {
+        Self {
+            name,
+            min_rate,
+            max_busiest_cpu,
+        }
+    }
+}
+
+/// Compares with MongoDB if `mongod` is given, and otherwise with one shard.
+pub fn run(
+    runtime: &Runtime,
+    node: &Path,
+    go_programs: &Path,
+    mongod: Option<&Path>,
+    directory: &Path,
+) -> Result<Vec<String>, Failure> {
+    let rows = selected_rows()?;
+    let rounds = env_number("APPLICATION_ROUNDS", 3)?.max(1);
+    let milliseconds = env_number("APPLICATION_MILLISECONDS", 5000)?;
+    let nodes = usize::try_from(env_number("APPLICATION_NODES", 6)?)?;
+    if nodes < setup::REPLICAS {
+        return Err(format!(
+            "APPLICATION_NODES is {nodes}: set it to {} or more",
+            setup::REPLICAS
+        )
+        .into());
+    }
+    let cluster = setup::cluster(runtime, node, &directory.join("pliantdb"), nodes)?;
+    let database = |name, shards| {
+        let database = setup::database(runtime, &cluster, shards)?;
+        Contender::pliantdb(name, go_programs, &cluster, &database)
+    };
+    let mut sharded = database(EIGHT_SHARDS, SHARDS)?;
+    let mongodb = mongod
+        .map(|mongod| setup::ShardedMongoDb::start(mongod, go_programs, directory, nodes))
+        .transpose()?;
+    let mut baseline = match &mongodb {
+        Some(mongodb) => Contender::mongodb(go_programs, mongodb)?,
+        None => database(ONE_SHARD, 1)?,
+    };
+
+    let pids: BTreeSet<u32> = sharded.pids.iter().chain(&baseline.pids).copied().collect();
+    for round in 0..rounds {
+        for row in &rows {
+            let mut order = [&mut baseline, &mut sharded];
+            order.rotate_left(usize::from(round % 2 == 1));
+            for contender in order {
+                wait_until_idle(&pids, IDLE_TIMEOUT)?;
+                Command::new("sync").status()?;
+                contender.measure(runtime, row.name, milliseconds)?;
+            }
+        }
+    }
+    baseline.verify()?;
+    sharded.verify()?;
+    Ok(match mongodb {
+        Some(_) => report::against_mongodb(&rows, &sharded, &baseline),
+        None => report::against_one_shard(&rows, &sharded, &baseline),
+    })
+}
+
+fn selected_rows() -> Result<Vec<&'static Row>, Failure> {
+    let names = std::env::var("APPLICATION_ROWS").unwrap_or_default();
+    if names.trim().is_empty() {
+        return Ok(ROWS.iter().collect());
+    }
+    let find = |name: &str| {
+        ROWS.iter().find(|row| row.name == name).ok_or_else(|| {
+            let known: Vec<_> = ROWS.iter().map(|row| row.name).collect();
+            Failure::from(format!(
+                "APPLICATION_ROWS contains '{name}': use {}",
+                known.join(", ")
+            ))
+        })
+    };
+    names.split_whitespace().map(find).collect()
+}
