@@ -12,7 +12,6 @@ use tokio_util::sync::CancellationToken;
 
 use crate::metrics::Metrics;
 use crate::patch::{Patch, Patcher};
-use crate::queue::Broker;
 use crate::schemas::Schemas;
 use crate::work::{Output, Work};
 
@@ -26,7 +25,6 @@ pub(crate) struct Executor {
     writes: Arc<Semaphore>,
     /// Cancelled on shutdown, which ends long polls for changes.
     stopping: CancellationToken,
-    pub(crate) broker: Arc<Broker>,
     pub(crate) patcher: Patcher,
     pub(crate) permits: declared::Permits,
 }
@@ -34,7 +32,6 @@ pub(crate) struct Executor {
 impl Executor {
     pub(crate) fn new(metrics: Arc<Metrics>, schemas: Arc<Schemas>, stopping: CancellationToken) -> Self {
         Self {
-            broker: Arc::new(Broker::new(metrics.queue.clone())),
             metrics,
             schemas,
             writes: Arc::new(Semaphore::new(pliantdb_storage::QUEUE_CAPACITY)),

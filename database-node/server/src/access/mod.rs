@@ -283,7 +283,7 @@ impl Access {
         let hash = secrets::hash(token.expose().as_bytes());
         let is_shared = matches!(
             self.databases(),
-            Ok(Databases::Clustered(_) | Databases::Remote(_))
+            Ok(Databases::Clustered(..) | Databases::Remote(_))
         ) && token.expose().starts_with(login_sessions::PREFIX)
             && sessions.find(token).is_none()
             && !sessions.was_ended(hash);

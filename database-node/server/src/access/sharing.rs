@@ -19,7 +19,7 @@ impl Access {
         }
         match self.databases().ok()? {
             Databases::Standalone(_) => None,
-            Databases::Clustered(node) => node.session(hash).await,
+            Databases::Clustered(node, _) => node.session(hash).await,
             Databases::Remote(remote) => match remote.call(StorageRequest::FindSession(hash)).await {
                 Ok(StorageResponse::Session(session)) => session,
                 _ => None,
@@ -32,7 +32,7 @@ impl Access {
         self.0.sessions.adopt(hash, session.clone());
         match self.databases()? {
             Databases::Standalone(_) => {}
-            Databases::Clustered(node) => node.share_session(hash, session),
+            Databases::Clustered(node, _) => node.share_session(hash, session),
             Databases::Remote(remote) => {
                 drop(remote.call(StorageRequest::StoreSession(hash, session)).await?);
             }
@@ -45,7 +45,7 @@ impl Access {
         self.0.sessions.end_by_hash(hash);
         match self.databases() {
             Ok(Databases::Standalone(_)) | Err(_) => {}
-            Ok(Databases::Clustered(node)) => node.end_session(hash).await,
+            Ok(Databases::Clustered(node, _)) => node.end_session(hash).await,
             Ok(Databases::Remote(remote)) => {
                 if let Err(error) = remote.call(StorageRequest::EndSession(hash)).await {
                     tracing::warn!(%error, "Failed to end a session on the storage nodes");

@@ -21,7 +21,6 @@ mod replicas;
 mod rpc_handler;
 mod sessions;
 mod shard_leaders;
-mod snapshots;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -44,19 +43,19 @@ use tokio_util::sync::CancellationToken;
 use crate::cluster::{Cluster, FINGERPRINT, HTTP, QUIC};
 use crate::executor::Executor;
 use crate::login_sessions::Sessions;
-use crate::queue::Broker;
 use crate::router::{Catalog, Router, SnapshotRegistry};
 use crate::schemas::Schemas;
 use crate::work::{Output, RequestOptions, Served, Work};
 
 use pubsub::{Subscribers, Undelivered};
+pub(crate) use queue::QueueHandler;
 use readiness::LaggingGroups;
 pub(crate) use replicas::ReplicaContext;
 
 pub(crate) struct ClusterNode {
     pub(crate) router: Arc<Router>,
     pub(crate) cluster: Arc<Cluster>,
-    pub(crate) broker: Arc<Broker>,
+    broker: QueueHandler,
     schemas: Arc<Schemas>,
     pub(crate) accounts: Arc<SharedAccounts>,
     sessions: Arc<Sessions>,
@@ -78,6 +77,7 @@ impl ClusterNode {
         context: ReplicaContext,
         cluster: Arc<Cluster>,
         executor: Arc<Executor>,
+        broker: QueueHandler,
         sessions: Arc<Sessions>,
         retention: Duration,
         snapshot_lifetime: Duration,
@@ -85,7 +85,6 @@ impl ClusterNode {
         let member = cluster.member();
         let (node, meta) = member.joined().await?;
         cluster.warn_if_unencrypted(&meta);
-        let broker = Arc::clone(&executor.broker);
         let router = Router::new(
             node,
             Arc::clone(&cluster),

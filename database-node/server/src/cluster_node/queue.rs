@@ -3,18 +3,23 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures::future::BoxFuture;
 use pliantdb_cluster::NodeId;
 use pliantdb_cluster::routing::{Failure, RETRY_TIMEOUT};
 use pliantdb_core::Error;
 use tokio::time::sleep;
 
 use super::ClusterNode;
-use crate::databases::Databases;
 use crate::queue::{QueueRequest, QueueResponse};
 use crate::router::rpc;
 
 /// The delay before a retry, and how often a pending request checks who leads.
 const INTERVAL: Duration = Duration::from_millis(100);
+
+/// Passes a request to this node's broker.
+pub(crate) type QueueHandler = Box<
+    dyn Fn(Arc<ClusterNode>, QueueRequest) -> BoxFuture<'static, Result<QueueResponse, Error>> + Send + Sync,
+>;
 
 impl ClusterNode {
     pub(crate) fn meta_leader(&self) -> Option<(NodeId, u64)> {
@@ -51,11 +56,7 @@ impl ClusterNode {
         self: &Arc<Self>,
         request: QueueRequest,
     ) -> Result<QueueResponse, Failure> {
-        match self
-            .broker
-            .serve(&Databases::Clustered(Arc::clone(self)), request)
-            .await
-        {
+        match (self.broker)(Arc::clone(self), request).await {
             Err(Error::Closed) => Err(Failure::Retryable(
                 "the task queue is moving to another node".to_owned(),
             )),

@@ -3,6 +3,7 @@
 
 mod messages;
 mod remote;
+mod snapshots;
 mod standalone;
 pub(crate) mod storage_api;
 
@@ -29,7 +30,7 @@ pub(crate) use storage_api::STORAGE_API;
 use storage_api::{StorageRequest, StorageResponse};
 
 use crate::backup_place::{self, backup_error};
-use crate::cluster_node::ClusterNode;
+use crate::cluster_node::{ClusterNode, QueueHandler};
 use crate::executor::{MAX_PAGE_BYTES, read_snapshot, too_large};
 
 use crate::patch::Patch;
@@ -41,7 +42,7 @@ use crate::work::{DeclaredWork, Output, RequestOptions, Served, Work};
 #[derive(Clone)]
 pub(crate) enum Databases {
     Standalone(Arc<Standalone>),
-    Clustered(Arc<ClusterNode>),
+    Clustered(Arc<ClusterNode>, Arc<Broker>),
     Remote(Arc<Remote>),
 }
 
@@ -50,7 +51,7 @@ impl Databases {
     pub(crate) async fn names(&self) -> Result<Vec<DatabaseName>, Error> {
         match self {
             Self::Standalone(standalone) => standalone.names().await,
-            Self::Clustered(cluster) => cluster.names(),
+            Self::Clustered(cluster, _) => cluster.names(),
             Self::Remote(remote) => match remote.call(StorageRequest::Names).await? {
                 StorageResponse::Names(names) => Ok(names),
                 _ => Err(Error::unexpected_response()),
@@ -62,7 +63,7 @@ impl Databases {
     pub(crate) fn check(&self, schema: Option<&SchemaOffer>) -> Result<(), Error> {
         match self {
             Self::Standalone(standalone) => standalone.executor.schemas.check(schema),
-            Self::Clustered(cluster) => cluster.check(schema),
+            Self::Clustered(cluster, _) => cluster.check(schema),
             Self::Remote(remote) => remote.schemas.check(schema),
         }
     }
@@ -74,7 +75,7 @@ impl Databases {
     pub(crate) async fn create(&self, name: &DatabaseName, layout: Layout) -> Result<(), Error> {
         match self {
             Self::Standalone(standalone) => standalone.create(name, layout).await,
-            Self::Clustered(cluster) => cluster.create(name, layout).await,
+            Self::Clustered(cluster, _) => cluster.create(name, layout).await,
             Self::Remote(remote) => remote
                 .call(StorageRequest::Create(name.clone(), layout))
                 .await
@@ -95,7 +96,7 @@ impl Databases {
         let mut database = DatabaseHandle::from(name);
         database.number = Some(match self {
             Self::Standalone(standalone) => standalone.find(&database)?.number(),
-            Self::Clustered(cluster) => cluster.find(&database).await?.entry.id.get(),
+            Self::Clustered(cluster, _) => cluster.find(&database).await?.entry.id.get(),
             Self::Remote(remote) => match remote.call(StorageRequest::Find(database.name.clone())).await? {
                 StorageResponse::Handle(DatabaseHandle {
                     number: Some(number), ..
@@ -114,7 +115,7 @@ impl Databases {
     pub(crate) async fn delete(&self, name: DatabaseName) -> Result<(), Error> {
         match self {
             Self::Standalone(standalone) => standalone.delete(name).await,
-            Self::Clustered(cluster) => cluster.delete(name).await,
+            Self::Clustered(cluster, _) => cluster.delete(name).await,
             Self::Remote(remote) => remote.call(StorageRequest::Delete(name)).await.map(drop),
         }
     }
@@ -143,7 +144,7 @@ impl Databases {
                     .await?,
                 None,
             )),
-            Self::Clustered(cluster) => cluster.execute(database, work, options).await,
+            Self::Clustered(cluster, _) => cluster.execute(database, work, options).await,
             Self::Remote(remote) => Box::pin(remote.execute(database, work, options)).await,
         }
     }
@@ -166,7 +167,7 @@ impl Databases {
     pub(crate) fn apply_version(&self) -> Result<u16, Error> {
         Ok(match self {
             Self::Standalone(_) => pliantdb_core::APPLY_VERSION,
-            Self::Clustered(node) => node.router.catalog()?.meta.apply_version(),
+            Self::Clustered(node, _) => node.router.catalog()?.meta.apply_version(),
             Self::Remote(remote) => remote.apply_version(),
         })
     }
@@ -192,8 +193,8 @@ impl Databases {
         Box::pin(async move {
             self.check_queue()?;
             match self {
-                Self::Standalone(standalone) => standalone.executor.broker.serve(self, request).await,
-                Self::Clustered(cluster) => cluster.queue(request).await,
+                Self::Standalone(standalone) => standalone.broker.serve(self, request).await,
+                Self::Clustered(cluster, _) => cluster.queue(request).await,
                 Self::Remote(remote) => match remote.call(StorageRequest::Queue(request)).await? {
                     StorageResponse::Queue(response) => Ok(response),
                     _ => Err(Error::unexpected_response()),
@@ -202,11 +203,23 @@ impl Databases {
         })
     }
 
+    /// Lets a cluster node serve the queue requests of other nodes.
+    pub(crate) fn queue_handler(broker: Arc<Broker>) -> QueueHandler {
+        Box::new(move |node, request| {
+            let broker = Arc::clone(&broker);
+            Box::pin(async move {
+                broker
+                    .serve(&Self::Clustered(node, Arc::clone(&broker)), request)
+                    .await
+            })
+        })
+    }
+
     /// The broker that this node runs when its turn comes. A stateless process has none.
     pub(crate) fn broker(&self) -> Option<&Arc<Broker>> {
         match self {
-            Self::Standalone(standalone) => Some(&standalone.executor.broker),
-            Self::Clustered(cluster) => Some(&cluster.broker),
+            Self::Standalone(standalone) => Some(&standalone.broker),
+            Self::Clustered(_, broker) => Some(broker),
             Self::Remote(_) => None,
         }
     }
@@ -215,7 +228,7 @@ impl Databases {
     pub(crate) fn broker_term(&self) -> Option<u64> {
         match self {
             Self::Standalone(_) => Some(0),
-            Self::Clustered(node) => {
+            Self::Clustered(node, _) => {
                 let (leader, term) = node.meta_leader()?;
                 (leader == node.router.node && self.check_queue().is_ok()).then_some(term)
             }
@@ -253,7 +266,7 @@ impl Databases {
     pub(crate) async fn shard_count(&self, database: &DatabaseHandle) -> Result<usize, Error> {
         match self {
             Self::Standalone(_) => Ok(1),
-            Self::Clustered(node) => Ok(node.find(database).await?.groups().count()),
+            Self::Clustered(node, _) => Ok(node.find(database).await?.groups().count()),
             Self::Remote(remote) => match remote.call(StorageRequest::ShardCount(database.clone())).await? {
                 StorageResponse::Count(count) => Ok(count),
                 _ => Err(Error::unexpected_response()),
@@ -310,7 +323,7 @@ impl Databases {
                 let database = standalone.find(database)?;
                 Ok((database.get_within(&collection, &id, max_bytes).await?, None))
             }
-            Self::Clustered(cluster) => {
+            Self::Clustered(cluster, _) => {
                 let map = cluster.find(database).await?;
 
                 Ok(cluster
@@ -371,7 +384,7 @@ impl Databases {
                 let subscription = standalone.find(database)?.subscribe_to(Ok(patterns)).await?;
                 Ok(Messages::local(subscription.into_inbox()))
             }
-            Self::Clustered(cluster) => cluster.subscribe(database, patterns).await.map(Messages::local),
+            Self::Clustered(cluster, _) => cluster.subscribe(database, patterns).await.map(Messages::local),
             Self::Remote(remote) => Box::pin(remote.subscribe(database, patterns)).await,
         }
     }
@@ -387,7 +400,7 @@ impl Databases {
                 .snapshot()
                 .await
                 .map(HeldSnapshot::Local),
-            Self::Clustered(cluster) => Box::pin(cluster.snapshot(database, consistency)).await,
+            Self::Clustered(cluster, _) => Box::pin(cluster.snapshot(database, consistency)).await,
             Self::Remote(remote) => Box::pin(remote.snapshot(database, consistency))
                 .await
                 .map(HeldSnapshot::OfStorageNode),
@@ -398,7 +411,7 @@ impl Databases {
     pub(crate) async fn change_accounts(&self, change: AccountsChange) -> Result<(), Error> {
         match self {
             Self::Standalone(standalone) => standalone.change_accounts(change).await,
-            Self::Clustered(cluster) => cluster.change_accounts(change).await,
+            Self::Clustered(cluster, _) => cluster.change_accounts(change).await,
             Self::Remote(remote) => remote.change_accounts(change).await,
         }
     }
@@ -424,7 +437,7 @@ impl Databases {
     ) -> Result<T, Error> {
         match self {
             Self::Standalone(standalone) => standalone.with_backup(consume).await,
-            Self::Clustered(cluster) => cluster.with_backup(consume).await,
+            Self::Clustered(cluster, _) => cluster.with_backup(consume).await,
             Self::Remote(_) => Err(Error::invalid(
                 "a server or worker keeps no data; pull the backup from a storage node",
             )),
@@ -435,7 +448,7 @@ impl Databases {
     pub(crate) fn accounts(&self) -> Arc<SharedAccounts> {
         match self {
             Self::Standalone(standalone) => standalone.storage().accounts(),
-            Self::Clustered(cluster) => Arc::clone(&cluster.accounts),
+            Self::Clustered(cluster, _) => Arc::clone(&cluster.accounts),
             Self::Remote(remote) => Arc::clone(&remote.accounts),
         }
     }
@@ -444,7 +457,7 @@ impl Databases {
     pub(crate) fn cluster_node(&self) -> Option<&Arc<ClusterNode>> {
         match self {
             Self::Standalone(_) | Self::Remote(_) => None,
-            Self::Clustered(node) => Some(node),
+            Self::Clustered(node, _) => Some(node),
         }
     }
 
@@ -452,7 +465,7 @@ impl Databases {
     pub(crate) fn now_ms(&self) -> u64 {
         match self {
             Self::Standalone(standalone) => standalone.storage().now_ms(),
-            Self::Clustered(_) => router::now_ms(),
+            Self::Clustered(..) => router::now_ms(),
             Self::Remote(remote) => remote.now_ms(),
         }
     }
@@ -461,7 +474,7 @@ impl Databases {
     pub(crate) fn writable(&self) -> Result<(), StorageError> {
         match self {
             Self::Standalone(standalone) => standalone.storage().writable(),
-            Self::Clustered(cluster) => cluster.writable(),
+            Self::Clustered(cluster, _) => cluster.writable(),
             Self::Remote(_) => Ok(()),
         }
     }
@@ -480,7 +493,7 @@ impl Databases {
                     Err(error) => tracing::error!(%error, "Failed to close the storage"),
                 }
             }
-            Self::Clustered(cluster) => cluster.close().await,
+            Self::Clustered(cluster, _) => cluster.close().await,
             Self::Remote(_) => {}
         }
     }

@@ -11,17 +11,19 @@ use pliantdb_storage::{AsyncDatabase, AsyncStorage, Operation, Storage};
 
 use crate::backup_place::backup_error;
 use crate::executor::Executor;
+use crate::queue::Broker;
 
 pub(crate) struct Standalone {
     storage: AsyncStorage,
-
     pub(super) executor: Arc<Executor>,
+    pub(super) broker: Arc<Broker>,
 }
 
 impl Standalone {
     pub(crate) fn new(storage: Storage, executor: Arc<Executor>) -> Self {
         Self {
             storage: AsyncStorage::from(storage),
+            broker: Arc::new(Broker::new(executor.metrics.queue.clone())),
             executor,
         }
     }

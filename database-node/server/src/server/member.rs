@@ -9,8 +9,10 @@ use tokio::sync::oneshot;
 use crate::cluster::{ClientEndpoints, Cluster, ClusterError, MemberOptions, ReplicaHooks};
 use crate::cluster_node::{ClusterNode, ReplicaContext};
 use crate::config::{Clustering, Settings};
+use crate::databases::Databases;
 use crate::executor::Executor;
 use crate::login_sessions::Sessions;
+use crate::queue::Broker;
 use crate::schemas::Schemas;
 use crate::startup_progress::StartupProgress;
 
@@ -36,7 +38,7 @@ pub(super) async fn open(
     clustering: &Clustering,
     endpoints: &ClientEndpoints,
     dependencies: Dependencies,
-) -> Result<Arc<ClusterNode>, ClusterError> {
+) -> Result<(Arc<ClusterNode>, Arc<Broker>), ClusterError> {
     let Dependencies {
         options,
         member_options,
@@ -70,15 +72,17 @@ pub(super) async fn open(
     let retention = options
         .change_retention
         .unwrap_or(pliantdb_storage::CHANGE_RETENTION);
+    let broker = Arc::new(Broker::new(executor.metrics.queue.clone()));
     let clustered = ClusterNode::start(
         context,
         cluster,
         executor,
+        Databases::queue_handler(Arc::clone(&broker)),
         sessions,
         retention,
         settings.snapshot_lifetime,
     )
     .await?;
     tokio::spawn(clustered.clone().watch_failure(failure));
-    Ok(clustered)
+    Ok((clustered, broker))
 }

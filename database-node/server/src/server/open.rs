@@ -189,9 +189,10 @@ impl Prepared {
                     failure,
                     startup,
                 };
-                let clustered = member::open(&settings, &clustering, &endpoints, dependencies).await?;
+                let (clustered, broker) =
+                    member::open(&settings, &clustering, &endpoints, dependencies).await?;
                 collectors::register_clustered(&metrics, &clustered);
-                Databases::Clustered(clustered)
+                Databases::Clustered(clustered, broker)
             }
         };
         access.attach(databases.clone());

@@ -6,8 +6,8 @@ use pliantdb_core::protocol::DatabaseHandle;
 use pliantdb_core::{Consistency, Error, GroupId, TakeSnapshot};
 use pliantdb_storage::shard::ShardReplica;
 
-use super::ClusterNode;
-use crate::databases::HeldSnapshot;
+use super::HeldSnapshot;
+use crate::cluster_node::ClusterNode;
 use crate::router::{Purpose, RemoteSnapshot};
 use crate::work::{Output, RequestOptions, Work};
 
