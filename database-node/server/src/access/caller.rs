@@ -11,8 +11,8 @@ use pliantdb_core::sync::RwLock;
 use pliantdb_core::{ApiKeyName, Error, UserName};
 
 use super::Access;
-use crate::audit::{Entry, Outcome};
-use crate::login_sessions::Session;
+use crate::access::audit::{Entry, Outcome};
+use crate::security::login_sessions::Session;
 
 /// An authenticated caller. Permissions are checked on every request, so changes to users and roles also apply
 /// immediately to open connections. Clones share state.

@@ -6,9 +6,9 @@ use pliantdb_queue::Identity;
 use super::caller::VerifiedCredential;
 use super::jwt::Claims;
 use super::{Access, Caller};
-use crate::certificate::fingerprint;
-use crate::connections::Peer;
-use crate::token::TokenFile;
+use crate::access::Peer;
+use crate::security::certificate::fingerprint;
+use crate::security::token::TokenFile;
 
 impl Caller {
     /// What a task stores of its caller.

@@ -255,13 +255,13 @@ mod tests {
                     .ok_or(axum::http::StatusCode::SERVICE_UNAVAILABLE),
             )
         });
-        let limits = crate::connections::Limits {
+        let limits = crate::protocol::connections::Limits {
             connections: 4,
             header_timeout: RELOAD_INTERVAL,
             send_timeout: RELOAD_INTERVAL,
             linger: Duration::ZERO,
         };
-        tokio::spawn(crate::connections::serve(
+        tokio::spawn(crate::protocol::connections::serve(
             listener,
             routes,
             None,

@@ -1,11 +1,14 @@
 //! Authentication and authorization for every protocol.
 
+pub(crate) mod accounts;
+pub(crate) mod audit;
 mod caller;
 mod delegation;
 mod jwks;
 mod jwks_source;
 mod jwt;
 mod passwords;
+mod peer;
 mod sharing;
 mod throttle;
 
@@ -18,13 +21,13 @@ use pliantdb_core::protocol::{Credentials, Secret};
 use pliantdb_core::{Error, UserName};
 use pliantdb_storage::SharedAccounts;
 
-use crate::audit::{Audit, AuditError, Entry, Outcome};
+use crate::access::audit::{Audit, AuditError, Entry, Outcome};
+use crate::backend::Databases;
 use crate::config::Settings;
-use crate::databases::Databases;
-use crate::login_sessions::{self, Sessions};
-use crate::metrics::Metrics;
-use crate::secrets;
-use crate::token::{TokenError, TokenFile};
+use crate::security::login_sessions::{self, Sessions};
+use crate::security::secrets;
+use crate::security::token::{TokenError, TokenFile};
+use crate::telemetry::metrics::Metrics;
 use caller::VerifiedCredential;
 use jwt::JwtVerifier;
 use passwords::Passwords;
@@ -32,6 +35,7 @@ use throttle::Throttle;
 
 pub(crate) use caller::Caller;
 pub use jwks::JwksError;
+pub(crate) use peer::Peer;
 
 const API_KEY_PREFIX: &str = "pliant_";
 

@@ -13,7 +13,7 @@ use pliantdb_core::{Error, UserName};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use crate::secrets::{TokenHash, hash, random};
+use crate::security::secrets::{TokenHash, hash, random};
 
 /// OWASP's recommendation for Argon2id: 19 MiB, two passes, one lane.
 const MEMORY_KIB: u32 = 19 * 1024;

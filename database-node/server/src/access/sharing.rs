@@ -5,10 +5,10 @@ use std::time::Duration;
 use pliantdb_core::Error;
 
 use super::Access;
-use crate::databases::Databases;
-use crate::databases::storage_api::{StorageRequest, StorageResponse};
-use crate::login_sessions::SharedSession;
-use crate::secrets::TokenHash;
+use crate::backend::Databases;
+use crate::backend::storage_api::{StorageRequest, StorageResponse};
+use crate::security::login_sessions::SharedSession;
+use crate::security::secrets::TokenHash;
 
 impl Access {
     /// Looks up a session here, and then in the other processes.

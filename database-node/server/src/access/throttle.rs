@@ -19,7 +19,7 @@ use pliantdb_core::{Error, UserName};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout};
 
-use crate::secrets::TokenHash;
+use crate::security::secrets::TokenHash;
 
 /// The number of failures before delays start.
 const FREE_FAILURES: u32 = 5;

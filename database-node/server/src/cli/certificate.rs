@@ -10,7 +10,7 @@ use x509_parser::extensions::GeneralName;
 use x509_parser::pem::parse_x509_pem;
 use x509_parser::time::ASN1Time;
 
-use crate::certificate;
+use crate::security::certificate;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum CertificateCommand {

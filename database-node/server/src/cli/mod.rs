@@ -10,7 +10,8 @@ use pliantdb_cli::{EXIT_CODES, Failure, Format, Output, cluster, manual, report_
 use serde_json::json;
 
 use crate::config::{LogFormat, LogLevel};
-use crate::{Builder, VERSION, logging};
+use crate::telemetry::logging;
+use crate::{Builder, VERSION};
 
 /// The PliantDB node: a document database that runs standalone or in a cluster.
 #[derive(Debug, Parser)]

@@ -10,7 +10,8 @@ use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::config::{BootstrapMode, Inputs, Settings};
-use crate::{Builder, Role, Server, StorageNodes, logging};
+use crate::telemetry::logging;
+use crate::{Builder, Role, Server, StorageNodes};
 
 /// How long aborted tasks get to release the storage. Must be less than the operator's allowance for closing it.
 const RUNTIME_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);

@@ -3,6 +3,7 @@
 mod clustering;
 mod inputs;
 mod quantity;
+pub(crate) mod role;
 
 use std::fs::File;
 use std::io::Read;
@@ -24,6 +25,8 @@ pub use clustering::{
 pub(crate) use clustering::{SEED_HINT, parse_seed};
 pub use inputs::{Inputs, LogFormat, LogLevel};
 pub use quantity::{InvalidQuantity, Quantity};
+
+pub(crate) const MIN_TOKEN_LENGTH: usize = 16;
 
 /// In bytes.
 const MAX_FILE_SIZE: u64 = 1 << 20;
@@ -135,7 +138,7 @@ pub enum ConfigError {
         "{setting} is {address}, which other hosts can reach, but no authentication is configured: set \
          tokenFile (--token-file, PLIANT_TOKEN_FILE) to a file with a token of at least {} characters, create \
          a user first, or listen on 127.0.0.1",
-        crate::token::MIN_LENGTH
+        MIN_TOKEN_LENGTH
     )]
     Unprotected {
         /// The setting's key.

@@ -12,8 +12,8 @@ use pliantdb_queue::{Invocation, Outcome};
 use super::endpoints::conceal;
 use super::{Dispatcher, EndpointRequest, sanitize_error};
 use crate::access::{Access, Caller};
-use crate::databases::Databases;
-use crate::queue::{CompiledFunctions, Lease, QueueRequest};
+use crate::backend::Databases;
+use crate::backend::queue::{CompiledFunctions, Lease, QueueRequest};
 
 /// How long a call is repeated while its documents keep changing. After that, the attempt counts as failed.
 const CONFLICT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -198,7 +198,7 @@ impl Dispatcher {
         _: &Caller,
         _: &DatabaseHandle,
         _: &pliantdb_query::Endpoint,
-        function: &crate::queue::Function,
+        function: &crate::backend::queue::Function,
         _: &pliantdb_query::Call,
     ) -> Result<Plan, Error> {
         match *function {}

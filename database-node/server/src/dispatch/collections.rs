@@ -11,7 +11,7 @@ impl Dispatcher {
     /// The collections that hold documents and that the caller may read, write or delete in.
     ///
     /// # Errors
-    /// As [`crate::databases::Databases::collections`], and [`Error::Denied`] without any permission in the database.
+    /// As [`crate::backend::Databases::collections`], and [`Error::Denied`] without any permission in the database.
     pub(crate) async fn collections(
         &self,
         caller: &Caller,

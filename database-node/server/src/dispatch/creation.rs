@@ -6,7 +6,7 @@ use pliantdb_core::{DatabaseName, Error};
 
 use super::{Dispatcher, Outcome};
 use crate::access::Caller;
-use crate::audit::AuditedAction;
+use crate::access::audit::AuditedAction;
 
 impl Dispatcher {
     /// Like [`Dispatcher::dispatch`] for [`ServerRequest::CreateDatabase`], which cannot carry a layout itself.

@@ -7,8 +7,8 @@ use pliantdb_core::{Consistency, Error, Request, Response};
 use pliantdb_query::{Call, CursorKey, CursorSeal, Endpoint};
 
 use super::{Dispatcher, NotCalled};
-use crate::response_cache::Fetched;
-use crate::work::{DeclaredWork, RequestOptions, Work};
+use crate::dispatch::response_cache::Fetched;
+use crate::execution::work::{DeclaredWork, RequestOptions, Work};
 
 /// The key never changes, so any replica that has it will do.
 const KEY_STALENESS: Duration = Duration::from_hours(24);

@@ -12,7 +12,7 @@ use pliantdb_query::{Definition, Schema};
 
 use super::Dispatcher;
 use crate::access::Caller;
-use crate::work::DeclaredWork;
+use crate::execution::work::DeclaredWork;
 
 /// An endpoint or a function can expose or change any document, and reports quote documents.
 pub(super) const ALL_ACTIONS: &[Action] = &[Action::Define, Action::Read, Action::Write, Action::Delete];

@@ -12,8 +12,8 @@ use pliantdb_queue::{State, Task};
 
 use super::{Dispatcher, Outcome};
 use crate::access::Caller;
-use crate::idempotency::IdempotencyKey;
-use crate::response_cache::{CacheReport, Cacheable, Fetched};
+use crate::dispatch::idempotency::IdempotencyKey;
+use crate::dispatch::response_cache::{CacheReport, Cacheable, Fetched};
 
 /// How often a call is checked again because the schema changed, and the pause in between.
 const MAX_ATTEMPTS: u32 = 40;

@@ -12,7 +12,7 @@ use pliantdb_queue::{Address, Outcome, Transaction};
 use super::attempt::Plan;
 use super::{Dispatcher, EndpointRequest};
 use crate::access::Caller;
-use crate::queue::Function;
+use crate::backend::queue::Function;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 

@@ -7,11 +7,9 @@ use pliantdb_core::{Body, Error};
 
 use super::{Dispatcher, sanitize_error};
 use crate::access::{Access, Caller};
-use crate::databases::storage_api::{
-    self, ACCOUNTS_POLL_INTERVAL, Heartbeat, StorageRequest, StorageResponse,
-};
-use crate::detach::DetachOnDrop;
-use crate::secrets::{TokenHash, hash};
+use crate::backend::storage_api::{self, ACCOUNTS_POLL_INTERVAL, Heartbeat, StorageRequest, StorageResponse};
+use crate::execution::detach::DetachOnDrop;
+use crate::security::secrets::{TokenHash, hash};
 
 /// How long a heartbeat waits for a change of the accounts.
 const HEARTBEAT_WAIT: Duration = Duration::from_secs(1);

@@ -11,9 +11,9 @@ use tokio::time::{sleep, timeout};
 
 use super::{Dispatcher, EndpointRequest};
 use crate::access::Caller;
-use crate::idempotency::Claim;
-use crate::queue::{MAX_WAIT, QueueRequest, QueueResponse, unknown_task};
-use crate::work::RequestOptions;
+use crate::backend::queue::{MAX_WAIT, QueueRequest, QueueResponse, unknown_task};
+use crate::dispatch::idempotency::Claim;
+use crate::execution::work::RequestOptions;
 
 /// Starts the message of the [`Error::Unavailable`] for a full queue.
 pub(crate) const QUEUE_FULL: &str = "the task queue is full";

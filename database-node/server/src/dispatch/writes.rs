@@ -8,12 +8,12 @@ use pliantdb_core::{Error, Request, RequestId};
 
 use super::{Dispatcher, Outcome};
 use crate::access::Caller;
-use crate::detach::DetachOnDrop;
-use crate::idempotency::{self, Claim, IdempotencyKey};
-use crate::patch::Patch;
-use crate::request_memory::Reserved;
-use crate::response_cache::Invalidation;
-use crate::work::RequestOptions;
+use crate::dispatch::idempotency::{self, Claim, IdempotencyKey};
+use crate::dispatch::response_cache::Invalidation;
+use crate::execution::detach::DetachOnDrop;
+use crate::execution::patch::Patch;
+use crate::execution::work::RequestOptions;
+use crate::limits::request_memory::Reserved;
 
 /// A write to one database.
 pub(crate) enum Write {

@@ -6,15 +6,15 @@ use pliantdb_storage::memory::MemoryPlan;
 use pliantdb_storage::{Options, StorageError};
 use tokio::sync::oneshot;
 
-use crate::cluster::{ClientEndpoints, Cluster, ClusterError, MemberOptions, ReplicaHooks};
-use crate::cluster_node::{ClusterNode, ReplicaContext};
+use crate::backend::Databases;
+use crate::backend::queue::Broker;
+use crate::cluster::admin::{ClientEndpoints, Cluster, ClusterError, MemberOptions, ReplicaHooks};
+use crate::cluster::node::{ClusterNode, ReplicaContext};
+use crate::cluster::startup_progress::StartupProgress;
 use crate::config::{Clustering, Settings};
-use crate::databases::Databases;
-use crate::executor::Executor;
-use crate::login_sessions::Sessions;
-use crate::queue::Broker;
-use crate::schemas::Schemas;
-use crate::startup_progress::StartupProgress;
+use crate::execution::executor::Executor;
+use crate::execution::schemas::Schemas;
+use crate::security::login_sessions::Sessions;
 
 /// The dependencies for serving a cluster's databases.
 pub(super) struct Dependencies {

@@ -23,6 +23,7 @@ mod getting_started;
 mod gzip;
 mod idempotency;
 mod key_values;
+mod layers;
 mod limits;
 mod listing;
 mod logging;

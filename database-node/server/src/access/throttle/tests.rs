@@ -4,7 +4,7 @@ const PEER: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
 
 /// A credential that was never used before.
 fn unique() -> TokenHash {
-    crate::secrets::random().unwrap()
+    crate::security::secrets::random().unwrap()
 }
 
 async fn time_failed_login(throttle: &Throttle, user: &str, peer: IpAddr) -> Duration {

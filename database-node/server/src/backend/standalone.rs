@@ -1,0 +1,78 @@
+//! The databases of a standalone node.
+
+use std::sync::Arc;
+
+use pliantdb_cluster::meta::Layout;
+use pliantdb_core::access::AccountsChange;
+use pliantdb_core::protocol::DatabaseHandle;
+use pliantdb_core::{DatabaseName, Error, StorageConnection};
+use pliantdb_storage::backup::{self, PreparedBackup};
+use pliantdb_storage::{AsyncDatabase, AsyncStorage, Operation, Storage};
+
+use crate::backend::queue::Broker;
+use crate::backup_place::backup_error;
+use crate::execution::executor::Executor;
+
+pub(crate) struct Standalone {
+    storage: AsyncStorage,
+    pub(super) executor: Arc<Executor>,
+    pub(super) broker: Arc<Broker>,
+}
+
+impl Standalone {
+    pub(crate) fn new(storage: Storage, executor: Arc<Executor>) -> Self {
+        Self {
+            storage: AsyncStorage::from(storage),
+            broker: Arc::new(Broker::new(executor.metrics.queue.clone())),
+            executor,
+        }
+    }
+
+    pub(crate) fn storage(&self) -> &Storage {
+        self.storage.blocking()
+    }
+
+    pub(super) async fn names(&self) -> Result<Vec<DatabaseName>, Error> {
+        self.storage.databases().await
+    }
+
+    /// Resolves a handle. Fails with [`Error::UnknownDatabase`] also if the database was recreated since it was opened.
+    pub(super) fn find(&self, handle: &DatabaseHandle) -> Result<AsyncDatabase, Error> {
+        let database = self.storage.get(&handle.name)?;
+        match handle.number {
+            Some(number) if number != database.number() => Err(Error::UnknownDatabase(handle.name.clone())),
+            _ => Ok(database),
+        }
+    }
+
+    pub(super) async fn create(&self, name: &DatabaseName, layout: Layout) -> Result<(), Error> {
+        if layout.shards() > 1 {
+            return Err(Error::invalid(format!(
+                "shards is {}, but a standalone server has one shard per database; omit shards, or use a cluster in quorum \
+                 mode",
+                layout.shards()
+            )));
+        }
+        let name = name.clone();
+        let create = move |storage: &Storage| Ok(storage.create(&name, layout.slots()).map(drop)?);
+        self.storage.run(create).await
+    }
+
+    pub(super) async fn delete(&self, name: DatabaseName) -> Result<(), Error> {
+        self.storage.delete_database(name.as_str()).await
+    }
+
+    pub(super) async fn change_accounts(&self, change: AccountsChange) -> Result<(), Error> {
+        let operation = Operation::ChangeAccounts(change);
+        let change = move |storage: &Storage| Ok(storage.execute(operation).map(drop)?);
+        self.storage.run(change).await
+    }
+
+    pub(super) async fn with_backup<T: Send + 'static>(
+        &self,
+        consume: impl FnOnce(&PreparedBackup<'_>) -> Result<T, Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        let run = move |storage: &Storage| consume(&backup::prepare(storage).map_err(backup_error)?);
+        self.storage.run(run).await
+    }
+}

@@ -1,0 +1,210 @@
+//! Changes to the database catalog and the accounts. The meta group commits them and every node applies them.
+
+use std::sync::Weak;
+use std::time::Duration;
+
+use futures::future::join_all;
+use pliantdb_cluster::NodeId;
+use pliantdb_cluster::meta::{Layout, MetaCommand, MetaRejection};
+use pliantdb_cluster_driver::MetaView;
+use pliantdb_cluster_member::ChangeError;
+use pliantdb_core::access::AccountsChange;
+use pliantdb_core::protocol::SchemaOffer;
+
+use pliantdb_core::{DatabaseName, Error, Rejection};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use super::ClusterNode;
+use crate::cluster::admin::AdminError;
+use crate::cluster::router::rpc;
+
+/// How long a node waits to apply changes that other nodes already have.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a change waits for other nodes to apply it (docs/guarantees.md). A node that has not confirmed by then is
+/// treated as partitioned, and applies the change later.
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(5);
+/// The delay before polling a node that has not yet applied the change.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Updates the derived state whenever the meta state changes.
+pub(super) async fn watch_meta(cluster: Weak<ClusterNode>, mut known: watch::Receiver<MetaView>) {
+    while known.changed().await.is_ok() {
+        let Some(cluster) = cluster.upgrade() else { return };
+        cluster.sync_from_meta();
+    }
+}
+
+impl ClusterNode {
+    /// The database names, sorted.
+    pub(crate) fn names(&self) -> Result<Vec<DatabaseName>, Error> {
+        let mut names: Vec<_> = self.catalog()?.databases.keys().cloned().collect();
+        names.sort_unstable();
+        Ok(names)
+    }
+
+    /// Fails if the schema has views whose code is not registered on this node.
+    pub(crate) fn check(&self, schema: Option<&SchemaOffer>) -> Result<(), Error> {
+        self.schemas.check(schema)
+    }
+
+    /// Creates a database without a schema. Returns once every reachable node has applied the change.
+    ///
+    /// # Errors
+    /// [`Rejection::DatabaseExists`], [`Error::Unavailable`] and [`Error::UnknownOutcome`].
+    pub(crate) async fn create(&self, name: &DatabaseName, layout: Layout) -> Result<(), Error> {
+        self.cluster
+            .prepare_placement(name)
+            .await
+            .map_err(|error| match error {
+                AdminError::Unavailable(_) | AdminError::UnknownOutcome(_) => {
+                    Error::Unavailable(error.to_string())
+                }
+                _ => Error::Invalid(error.to_string()),
+            })?;
+        let name = name.clone();
+        // Older nodes can apply only the first command.
+        let command = if layout == Layout::default() {
+            MetaCommand::CreateDatabase {
+                name,
+                slots: layout.slots(),
+            }
+        } else {
+            MetaCommand::CreateShardedDatabase { name, layout }
+        };
+        self.change(command).await
+    }
+
+    /// Deletes a database and all its data. Returns once every reachable node has applied the change.
+    ///
+    /// # Errors
+    /// [`Error::UnknownDatabase`], [`Error::Unavailable`] and [`Error::UnknownOutcome`].
+    pub(crate) async fn delete(&self, name: DatabaseName) -> Result<(), Error> {
+        self.change(MetaCommand::DeleteDatabase { name }).await
+    }
+
+    /// Changes users, roles or API keys. Returns once every reachable node has applied the change.
+    ///
+    /// # Errors
+    /// [`Rejection`]s of such changes, [`Error::Unavailable`] and [`Error::UnknownOutcome`].
+    pub(crate) async fn change_accounts(&self, change: AccountsChange) -> Result<(), Error> {
+        self.change(MetaCommand::ChangeAccounts(change)).await
+    }
+
+    async fn change(&self, command: MetaCommand) -> Result<(), Error> {
+        match self.member().change_with_index(command).await {
+            Ok((_, at)) => {
+                self.wait_for_propagation(at).await;
+                Ok(())
+            }
+            Err(ChangeError::Refused(rejection)) => Err(match *rejection {
+                MetaRejection::DatabaseExists(database) => Rejection::DatabaseExists { database }.into(),
+                MetaRejection::UnknownDatabase(name) => Error::UnknownDatabase(name),
+                MetaRejection::Accounts(rejection) => rejection.into(),
+                rejection => Error::Invalid(rejection.to_string()),
+            }),
+            Err(ChangeError::Rejected(reason)) => Err(Error::Invalid(reason)),
+            Err(error @ ChangeError::Unavailable(_)) => Err(Error::Unavailable(error.to_string())),
+            Err(error @ ChangeError::Unknown) => Err(Error::UnknownOutcome(error.to_string())),
+        }
+    }
+
+    /// The applied index of the local meta log.
+    pub(super) fn applied(&self) -> u64 {
+        self.router.handle.meta_view().borrow().applied
+    }
+
+    /// Waits until the meta log is applied up to `index`, and updates the derived state.
+    pub(super) async fn wait_until_applied(&self, index: u64) {
+        // Also returns if the node stops.
+        let _ = self
+            .router
+            .handle
+            .meta_view()
+            .wait_for(|known| known.applied >= index)
+            .await;
+        self.sync_from_meta();
+    }
+
+    /// Waits until this node has applied every meta change that it or a reachable node may have acknowledged.
+    pub(super) async fn catch_up_meta(&self) {
+        let highest_meta_index = self.highest_meta_index().await;
+        let _ = timeout(CATCH_UP_TIMEOUT, self.wait_until_applied(highest_meta_index)).await;
+    }
+
+    /// Waits until every reachable node has applied the meta log up to `at`, so that the client's next request sees the
+    /// change on any node.
+    async fn wait_for_propagation(&self, at: u64) {
+        let index = match at {
+            0 => self.highest_meta_index().await,
+            at => at,
+        };
+        let others = self
+            .router
+            .peers
+            .others()
+            .map(|(node, is_connected)| self.wait_for_node(node, is_connected, index));
+        let local = timeout(PROPAGATION_TIMEOUT, self.wait_until_applied(index));
+        let _ = tokio::join!(join_all(others), local);
+    }
+
+    /// Polls a node until it has applied `index`. Each request returns at that index, or with the node's current one
+    /// after a timeout.
+    async fn wait_for_node(&self, node: NodeId, is_connected: bool, index: u64) {
+        let (peers, request) = (&self.router.peers, rpc::AwaitMeta { index });
+        let polling = async {
+            loop {
+                match peers.call(node, &request).await {
+                    Ok(applied) if applied >= index => return true,
+                    Ok(_) => sleep(POLL_INTERVAL).await,
+                    // A node that is shutting down refuses immediately.
+                    Err(_) => return false,
+                }
+            }
+        };
+        let is_confirmed = if is_connected {
+            timeout(PROPAGATION_TIMEOUT, polling).await.unwrap_or(false)
+        } else {
+            peers
+                .try_call(node, false, &request)
+                .await
+                .is_ok_and(|applied| applied >= index)
+        };
+        if !is_confirmed {
+            tracing::warn!(%node, index, "A node did not confirm a metadata change in time; it will apply the change later");
+        }
+    }
+
+    async fn highest_meta_index(&self) -> u64 {
+        let responses = self.router.peers.broadcast(&rpc::LastMetaIndex {}).await;
+        let own = self.last_meta_index().await;
+        responses
+            .into_iter()
+            .filter_map(|(_, index)| index.ok())
+            .fold(own, u64::max)
+    }
+
+    /// The last index of the local meta log. After a restart it can exceed the known commit index.
+    pub(super) async fn last_meta_index(&self) -> u64 {
+        let handle = self.router.handle.clone();
+        let result =
+            tokio::task::spawn_blocking(move || handle.inspect(pliantdb_cluster::Node::meta_last_index))
+                .await;
+        result.ok().and_then(Result::ok).unwrap_or_default()
+    }
+
+    pub(super) fn sync_from_meta(&self) {
+        // Held throughout, so that a slower caller cannot overwrite newer accounts with older ones.
+        let _guard = self.sync_lock.lock();
+        let Ok(catalog) = self.catalog() else { return };
+        let (_, accounts) = self.accounts.current();
+        if *accounts != *catalog.meta.accounts() {
+            self.accounts.replace(catalog.meta.accounts().clone());
+        }
+        self.router
+            .groups
+            .retain(|group| catalog.meta.group(group).is_some());
+        let databases = catalog.databases.values().map(|map| map.entry.id.get());
+        self.subscribers.close_deleted(databases.collect());
+    }
+}

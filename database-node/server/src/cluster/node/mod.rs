@@ -1,0 +1,265 @@
+//! A cluster node: the [`Router`] for requests, and the services around it. Every node gives the same response to a
+//! request.
+//!
+//! - `metadata`: changes to the database catalog and the accounts, which the meta group replicates to every node
+//! - `replicas`: opens each local replica as a database
+//! - `rpc_handler`: serves requests from other nodes
+//! - `pubsub`: delivers messages to subscribers on every node; `sessions`: shares logins between nodes
+//! - `maintenance`: background work on views and expiry; `backup`, `backup_source`: backups
+//! - `readiness`: tracks whether the local replicas have caught up since startup
+//! - `shard_leaders`: the shard map for clients; `queue`: the route to the task queue's broker
+
+mod backup;
+mod backup_shards;
+mod backup_source;
+mod maintenance;
+mod metadata;
+mod pubsub;
+mod queue;
+mod readiness;
+mod replicas;
+mod rpc_handler;
+mod sessions;
+mod shard_leaders;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use pliantdb_cluster::META;
+use pliantdb_cluster::meta::ShardMap;
+use pliantdb_cluster::routing;
+use pliantdb_cluster_driver::Failure;
+use pliantdb_cluster_member::Member;
+use pliantdb_core::protocol::{DatabaseHandle, NodeAddress, Nodes};
+use pliantdb_core::sync::Mutex;
+use pliantdb_core::{DatabaseName, Error, Request, Response};
+use pliantdb_storage::group::GroupSnapshot;
+use pliantdb_storage::store::StoreError;
+use pliantdb_storage::{SharedAccounts, StateStore, Stats, StorageError};
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+use crate::cluster::admin::{Cluster, FINGERPRINT, HTTP, QUIC};
+use crate::cluster::router::{Catalog, Router, SnapshotRegistry};
+use crate::execution::executor::Executor;
+use crate::execution::schemas::Schemas;
+use crate::execution::work::{Output, RequestOptions, Served, Work};
+use crate::security::login_sessions::Sessions;
+
+use pubsub::{Subscribers, Undelivered};
+pub(crate) use queue::QueueHandler;
+use readiness::LaggingGroups;
+pub(crate) use replicas::ReplicaContext;
+
+pub(crate) struct ClusterNode {
+    pub(crate) router: Arc<Router>,
+    pub(crate) cluster: Arc<Cluster>,
+    broker: QueueHandler,
+    schemas: Arc<Schemas>,
+    pub(crate) accounts: Arc<SharedAccounts>,
+    sessions: Arc<Sessions>,
+    /// Held while updating the state that is derived from the meta group.
+    sync_lock: Mutex<()>,
+    subscribers: Subscribers,
+    undelivered: Undelivered,
+    backup_snapshots: SnapshotRegistry<Arc<GroupSnapshot<StateStore>>>,
+    lagging: LaggingGroups,
+    runtime: tokio::runtime::Handle,
+    /// Cancelled on close.
+    stop: CancellationToken,
+}
+
+impl ClusterNode {
+    /// Waits until the node has joined its cluster, and starts serving. `retention` is how long changes are kept for
+    /// feeds.
+    pub(crate) async fn start(
+        context: ReplicaContext,
+        cluster: Arc<Cluster>,
+        executor: Arc<Executor>,
+        broker: QueueHandler,
+        sessions: Arc<Sessions>,
+        retention: Duration,
+        snapshot_lifetime: Duration,
+    ) -> Result<Arc<Self>, Failure> {
+        let member = cluster.member();
+        let (node, meta) = member.joined().await?;
+        cluster.warn_if_unencrypted(&meta);
+        let router = Router::new(
+            node,
+            Arc::clone(&cluster),
+            Arc::clone(&context.groups),
+            executor,
+            snapshot_lifetime,
+        );
+        let clustered = Arc::new(Self {
+            router: Arc::new(router),
+            cluster,
+            broker,
+            schemas: Arc::clone(&context.schemas),
+            accounts: Arc::new(SharedAccounts::new(meta.accounts().clone())),
+            sessions,
+            sync_lock: Mutex::default(),
+            subscribers: Subscribers::default(),
+            undelivered: Undelivered::default(),
+            backup_snapshots: SnapshotRegistry::new(),
+            lagging: LaggingGroups::default(),
+            runtime: tokio::runtime::Handle::current(),
+            stop: CancellationToken::new(),
+        });
+        context.connect(&clustered);
+        for (group, database) in clustered.router.groups.local() {
+            clustered.start_recovery(group, database.blocking());
+        }
+        clustered.sync_from_meta();
+        // Apply the account and catalog changes from the node's downtime before accepting clients.
+        clustered.catch_up_meta().await;
+        tokio::spawn(metadata::watch_meta(
+            Arc::downgrade(&clustered),
+            clustered.router.handle.meta_view(),
+        ));
+        maintenance::start(&clustered, retention);
+        clustered.track_catch_up();
+        Ok(clustered)
+    }
+
+    fn member(&self) -> &Member {
+        self.cluster.member()
+    }
+
+    /// Reports a permanent failure of the node on `failure`.
+    pub(crate) async fn watch_failure(self: Arc<Self>, failure: oneshot::Sender<StorageError>) {
+        let handle = self.router.handle.clone();
+        drop(self);
+        let mut known = handle.meta_view();
+        // The channel closes when the node stops.
+        while known.changed().await.is_ok() {}
+        if let Some(reason) = handle.failure() {
+            // Fails only if the server is gone.
+            let _ = failure.send(StorageError::Failed(StoreError::Engine(reason.to_string())));
+        }
+    }
+
+    /// Checks that the node has not failed and that its disk is not full.
+    pub(crate) fn writable(&self) -> Result<(), StorageError> {
+        match self.router.handle.failure() {
+            Some(reason) => Err(StorageError::Failed(StoreError::Engine(reason.to_string()))),
+            None => self.member().check_disk_space(0),
+        }
+    }
+
+    /// The stores' sizes and counters, and the free disk space.
+    pub(crate) fn stats(&self) -> Result<Stats, StorageError> {
+        let disk = self.member().disk_space();
+        let (disk_free, disk_reserve) = disk.measure()?;
+        Ok(Stats {
+            store: disk.stats().ok_or(StorageError::Closed)?,
+            disk_free,
+            disk_reserve,
+            subscriptions: self.subscribers.count(),
+        })
+    }
+
+    fn catalog(&self) -> Result<Arc<Catalog>, Error> {
+        self.router.catalog()
+    }
+
+    /// Resolves a handle to its shards. An unknown database may be new, so the node catches up with
+    /// the meta group and tries again.
+    pub(crate) async fn find(&self, database: &DatabaseHandle) -> Result<Arc<ShardMap>, Error> {
+        let mut found = self.catalog()?.find(database);
+        if found.is_err() {
+            Box::pin(self.catch_up_meta()).await;
+            found = self.catalog()?.find(database);
+        }
+        found
+    }
+
+    pub(crate) async fn execute(
+        self: &Arc<Self>,
+        database: &DatabaseHandle,
+        work: Work,
+        options: RequestOptions,
+    ) -> Result<Served, Error> {
+        let map = self.find(database).await?;
+
+        if let Work::Request(Request::Publish(message)) = work {
+            let receivers = Box::pin(self.publish(map.first, message)).await;
+            return Ok((Output::Response(Response::Count(receivers)), None));
+        }
+        self.router
+            .execute(map.first, work, options)
+            .await
+            .or_else(|failure| match failure {
+                routing::Failure::Rejected(error) => Err(error),
+                _ if self.catalog()?.shard(map.first).is_none() => {
+                    Err(Error::UnknownDatabase(database.name.clone()))
+                }
+                failure => Err(failure.into()),
+            })
+    }
+
+    /// The nodes that clients can connect to, and the database's leader.
+    pub(crate) fn nodes(&self, database: Option<&DatabaseName>) -> Nodes {
+        let Ok(catalog) = self.catalog() else {
+            return Nodes::default();
+        };
+        let group = match database {
+            Some(name) => catalog.databases.get(name).map(|map| map.first),
+            None => Some(META),
+        };
+        let leader = group.and_then(|group| {
+            let hint = self.router.leaders(&self.router.groups.get(group)).leader();
+            hint.or_else(|| catalog.assigned_leader(group))
+        });
+        let known = catalog.meta.nodes();
+
+        let mut nodes: Vec<_> = known
+            .values()
+            .map(|record| NodeAddress {
+                name: record.name.clone(),
+                http: record.attributes.get(HTTP).cloned(),
+                quic: record.attributes.get(QUIC).cloned(),
+                fingerprint: record.attributes.get(FINGERPRINT).cloned(),
+            })
+            .collect();
+        nodes.sort_by(|one, other| one.name.cmp(&other.name));
+        Nodes {
+            nodes,
+            leader: leader.and_then(|leader| Some(known.get(&leader)?.name.clone())),
+        }
+    }
+
+    /// Transfers leadership of this node's groups, waiting at most `time_limit`.
+    pub(crate) async fn transfer_leadership(&self, time_limit: Duration) {
+        let start = Instant::now();
+        match timeout(time_limit, self.member().transfer_leadership(time_limit)).await {
+            Ok(Ok(kept)) => {
+                let seconds = start.elapsed().as_secs_f64();
+                tracing::info!(
+                    kept,
+                    seconds,
+                    "leadership transfer finished; groups without another eligible voter were kept"
+                );
+            }
+            // The node has failed, which `close` logs.
+            Ok(Err(_)) => {}
+            Err(_) => {
+                tracing::warn!("Leadership transfer timed out; shutting down anyway");
+            }
+        }
+    }
+
+    /// Stops background work and announces the shutdown to the other nodes.
+    pub(crate) async fn close(&self) {
+        self.stop.cancel();
+        self.subscribers.close();
+        self.router.groups.close();
+        self.router.snapshots.close();
+        self.router.shard_snapshots.close();
+        self.backup_snapshots.close();
+        if let Err(failure) = self.cluster.stop().await {
+            tracing::error!(%failure, "The node had already failed before the shutdown");
+        }
+    }
+}

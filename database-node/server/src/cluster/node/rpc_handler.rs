@@ -1,0 +1,94 @@
+//! Serves requests from other nodes. The sender retries them if the local replica cannot.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use pliantdb_cluster::node::Freshness;
+use pliantdb_cluster::routing::Failure;
+use tokio::time::timeout;
+
+use super::ClusterNode;
+use crate::cluster::router::{rpc, serve_batch};
+use crate::execution::executor::read_snapshot;
+use crate::execution::work::Output;
+
+/// How long a request waits for this node to apply the meta log.
+const AWAIT_META_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// Decodes `$bytes` as one of the listed requests, and encodes the result of its handler.
+macro_rules! dispatch {
+    ($bytes:expr, $($name:ident $fields:tt => $handler:expr,)*) => {{
+        $(if let Some(request) = rpc::decode($bytes) {
+            let response = async {
+                let rpc::$name $fields = request?;
+                Ok::<_, Failure>($handler)
+            };
+            return rpc::encode_response::<rpc::$name>(response.await);
+        })*
+        rpc::encode_failure(&rpc::unknown_request("unsupported request type or version"))
+    }};
+}
+
+impl ClusterNode {
+    pub(super) async fn handle_rpc(self: &Arc<Self>, bytes: &[u8]) -> Vec<u8> {
+        if rpc::is::<rpc::Forward>(bytes) {
+            return self.handle_forward(bytes, false).await;
+        }
+        let (router, groups) = (&self.router, &self.router.groups);
+        dispatch! { bytes,
+            ForwardBatch { requests } => serve_batch(requests.iter().map(|bytes| self.handle_forward(bytes, true))).await,
+            Propose { group, operation } => router.replica(&groups.get(group)).propose(operation).await?,
+            ReadIndex { group } => router.replica(&groups.get(group)).read_index(Freshness::Linearizable).await?,
+            QuorumReadIndex { group } => router.replica(&groups.get(group)).read_index(Freshness::Quorum).await?,
+            Publish { group, message } => self.deliver(group, &message),
+            MessagesLost { group, messages } => self.notify_lost(group, messages),
+            FindSession { hash } => {
+                if self.sessions.was_ended(hash) {
+                    return Err(rpc::session_ended());
+                }
+                self.sessions.share(hash)
+            },
+            StoreSession { hash, session } => {
+                self.sessions.adopt(hash, session);
+                1
+            },
+            EndSession { hash } => {
+                self.sessions.end_by_hash(hash);
+                1
+            },
+            ReadSnapshot { number, request } => {
+                let snapshot = router.snapshots.get(number, Duration::ZERO)?;
+                (Output::Response(read_snapshot(&snapshot, request).await?), None)
+            },
+            HoldSnapshot { number } => router.snapshots.get(number, router.snapshot_lifetime).is_ok(),
+            ReleaseSnapshot { number } => router.snapshots.remove(number).is_some(),
+            ReadShardSnapshot { number, at, read, lifetime } => {
+                let part = router.shard_snapshots.get(number, lifetime);
+                part.map_err(|error| Failure::Retryable(error.to_string()))?.read(router, at, read).await?
+            },
+            ReleaseShardSnapshot { number } => router.shard_snapshots.remove(number).is_some(),
+            OpenBackupSnapshot { group } => self.open_backup_snapshot(group).await?,
+            ReadBackupChunk { number, after } => self.read_backup_chunk(number, after).await?,
+            CloseBackupSnapshot { number } => self.backup_snapshots.remove(number).is_some(),
+            Queue { request } => self.serve_queue(request).await?,
+            AwaitTask { request } => self.serve_queue(request).await?,
+            LastMetaIndex {} => self.last_meta_index().await,
+            AwaitMeta { index } => {
+                // The sender polls again after a timeout.
+                let _ = timeout(AWAIT_META_TIMEOUT, self.wait_until_applied(index)).await;
+                self.applied()
+            },
+        }
+    }
+
+    async fn handle_forward(&self, bytes: &[u8], is_batched: bool) -> Vec<u8> {
+        dispatch! { bytes,
+            Forward { group, work, options } => {
+                let group = self.router.groups.get(group);
+                let mut replica = self.router.replica(&group);
+                replica.is_batched = is_batched;
+                replica.execute(work, options).await?
+            },
+        }
+    }
+}

@@ -1,0 +1,127 @@
+//! The remote shard: forwards one attempt to another node's replica.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use pliantdb_cluster::NodeId;
+use pliantdb_cluster::node::{Freshness, LogPosition};
+use pliantdb_cluster::routing::{Attempt, Failure};
+use pliantdb_core::{Operation, Outcome, Rejection};
+use tokio::time::sleep;
+
+use super::rpc::{self, Class};
+use super::{Group, Router, ShardWork, batch};
+use crate::execution::work::{RequestOptions, Served, Work, outdated_node};
+
+/// Caps a forwarded long poll, because the number of concurrent long polls between nodes is limited.
+const MAX_FORWARDED_WAIT: Duration = Duration::from_secs(1);
+/// How often a pending request checks whether its target is still the leader.
+const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(25);
+/// How long a former leader has to report the outcome of the requests that it has started.
+const DEPOSED_LEADER_GRACE: Duration = Duration::from_millis(150);
+
+#[derive(Clone, Copy)]
+pub(super) struct Peer<'r> {
+    pub(super) router: &'r Arc<Router>,
+    pub(super) group: &'r Arc<Group>,
+    pub(super) attempt: Attempt,
+}
+
+impl Peer<'_> {
+    pub(super) async fn execute(self, mut work: Work, options: RequestOptions) -> Result<Served, Failure> {
+        let mut class = Class::Bulk;
+        if let Some(wait) = work.long_poll() {
+            (*wait, class) = (MAX_FORWARDED_WAIT.min(*wait), Class::LongPoll);
+        }
+        let is_write = matches!(&work, Work::Request(request) if request.is_write())
+            || matches!(work, Work::Shard(_, ShardWork::Propose(_)));
+        let has_fallback = matches!(work, Work::Collections | Work::Patch(_));
+        let request = rpc::encode(&rpc::Forward {
+            group: self.group.id,
+            work,
+            options,
+        })?;
+        let node = self.attempt.target;
+        // A batch leaves blocked writes and large responses to a retry, which is sent alone.
+        if is_write
+            && self.attempt.is_first
+            && self.attempt.is_repeatable
+            && batch::accepts(self.router, node, &request)
+        {
+            let response = self
+                .while_leader(batch::forward(self.router, self.group, node, request.clone()))
+                .await?;
+            match rpc::decode_response::<rpc::Forward>(&response) {
+                Err(failure) if failure == batch::send_alone() => {}
+                result => return result,
+            }
+        }
+        let response = self
+            .while_leader(self.router.peers.send(node, class, &request))
+            .await?;
+        match rpc::decode_response::<rpc::Forward>(&response) {
+            Err(failure) if has_fallback && rpc::is_unknown_request(&failure) => Err(outdated_node().into()),
+            result => result,
+        }
+    }
+
+    /// Also waits until the local replica has applied the operation, because the caller then reads there.
+    pub(super) async fn propose(self, operation: Operation) -> Result<Result<Outcome, Rejection>, Failure> {
+        let outcome = self
+            .call(rpc::Propose {
+                group: self.group.id,
+                operation,
+            })
+            .await?;
+        if self.group.has_replica()
+            && let Err(failure) = self.router.replica(self.group).catch_up().await
+            && self.group.has_replica()
+            && outcome.is_ok()
+        {
+            return Err(Failure::Ambiguous(format!(
+                "the operation was committed, but the local replica has not applied it: {failure}"
+            )));
+        }
+        Ok(outcome)
+    }
+
+    pub(super) async fn read_index(self, freshness: Freshness) -> Result<LogPosition, Failure> {
+        let group = self.group.id;
+        match freshness {
+            Freshness::Quorum => self.call(rpc::QuorumReadIndex { group }).await,
+            _ => self.call(rpc::ReadIndex { group }).await,
+        }
+    }
+
+    async fn call<R: rpc::Rpc>(self, request: R) -> Result<R::Response, Failure> {
+        self.while_leader(self.router.peers.call(self.attempt.target, &request))
+            .await
+    }
+
+    /// Awaits a response. A repeatable attempt is abandoned when another node is elected. Any other waits while the
+    /// connection lasts, because only the target knows the outcome.
+    async fn while_leader<T>(self, response: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+        tokio::select! {
+            biased;
+            response = response => response,
+            leader = self.successor(), if self.attempt.is_repeatable => {
+                Err(Failure::Ambiguous(format!("leadership of the database moved to node {leader}")))
+            }
+        }
+    }
+
+    async fn successor(self) -> NodeId {
+        let earlier = self.router.leaders(self.group);
+        loop {
+            sleep(LEADER_POLL_INTERVAL).await;
+            if let Some(leader) = self
+                .router
+                .leaders(self.group)
+                .successor(self.attempt.target, &earlier)
+            {
+                sleep(DEPOSED_LEADER_GRACE).await;
+                return leader;
+            }
+        }
+    }
+}

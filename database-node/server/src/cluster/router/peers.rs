@@ -1,0 +1,108 @@
+//! Sends requests to other nodes.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use futures::future::join_all;
+use pliantdb_cluster::NodeId;
+use pliantdb_cluster::routing::Failure;
+use pliantdb_cluster_transport::{MAX_RESPONSE, RequestError};
+use pliantdb_core::Error;
+use pliantdb_core::sync::Mutex;
+use tokio::time::timeout;
+
+use super::rpc::{self, Class, Rpc};
+use crate::cluster::admin::Cluster;
+
+const RPC_TIMEOUT: Duration = Duration::from_secs(90);
+/// The timeouts of a broadcast, for a node that is connected and for one that is not.
+const BROADCAST_TIMEOUT: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long broadcasts skip a disconnected node after a failed request.
+const UNREACHABLE_TTL: Duration = Duration::from_secs(1);
+
+pub(crate) struct Peers {
+    node: NodeId,
+    cluster: Arc<Cluster>,
+    /// When a broadcast to each node last failed.
+    failed: Mutex<HashMap<NodeId, Instant>>,
+}
+
+impl Peers {
+    pub(super) fn new(node: NodeId, cluster: Arc<Cluster>) -> Self {
+        Self {
+            node,
+            cluster,
+            failed: Mutex::default(),
+        }
+    }
+
+    pub(crate) async fn call<R: Rpc>(&self, node: NodeId, request: &R) -> Result<R::Response, Failure> {
+        rpc::decode_response::<R>(&self.send(node, R::CLASS, &rpc::encode(request)?).await?)
+    }
+
+    pub(super) async fn send(&self, node: NodeId, class: Class, request: &[u8]) -> Result<Bytes, Failure> {
+        let member = self.cluster.member();
+        let response = match class {
+            Class::Control => member.request_fast(node, request, RPC_TIMEOUT).await,
+            Class::Bulk => member.request(node, request, RPC_TIMEOUT).await,
+            Class::LongPoll => member.long_poll(node, request, RPC_TIMEOUT).await,
+        };
+        response.map_err(|error| match error {
+            RequestError::Unknown { .. } => Failure::Ambiguous(error.to_string()),
+            RequestError::TooLarge { .. } => Failure::Rejected(Error::invalid(error)),
+            RequestError::ResponseTooLarge { length, .. } => Failure::Rejected(Error::AnswerTooLarge {
+                length: length as u64,
+                limit: MAX_RESPONSE as u64,
+            }),
+            error => Failure::Retryable(error.to_string()),
+        })
+    }
+
+    /// The other nodes, and whether each is connected.
+    pub(crate) fn others(&self) -> impl Iterator<Item = (NodeId, bool)> {
+        let peers = self.cluster.member().network().peers().into_iter();
+        peers
+            .filter(|peer| peer.node != self.node)
+            .map(|peer| (peer.node, peer.round_trip.is_some()))
+    }
+
+    /// Sends a request to all other nodes.
+    pub(crate) async fn broadcast<R: Rpc>(&self, request: &R) -> Vec<(NodeId, Result<R::Response, Failure>)> {
+        let call =
+            |(node, is_connected)| async move { (node, self.try_call(node, is_connected, request).await) };
+        join_all(self.others().map(call)).await
+    }
+
+    /// Sends a request with a short timeout. A disconnected node that failed recently is skipped.
+    pub(crate) async fn try_call<R: Rpc>(
+        &self,
+        node: NodeId,
+        is_connected: bool,
+        request: &R,
+    ) -> Result<R::Response, Failure> {
+        let unreachable = || Failure::Ambiguous(format!("node {node} did not respond"));
+        let has_failed = self
+            .failed
+            .lock()
+            .get(&node)
+            .is_some_and(|at| at.elapsed() < UNREACHABLE_TTL);
+        if has_failed && !is_connected {
+            return Err(unreachable());
+        }
+        let time_limit = if is_connected {
+            BROADCAST_TIMEOUT
+        } else {
+            CONNECT_TIMEOUT
+        };
+        let response = timeout(time_limit, self.call(node, request))
+            .await
+            .unwrap_or_else(|_| Err(unreachable()));
+        if let Err(Failure::Retryable(_) | Failure::Ambiguous(_)) = response {
+            self.failed.lock().insert(node, Instant::now());
+        }
+        response
+    }
+}

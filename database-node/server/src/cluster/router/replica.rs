@@ -1,0 +1,248 @@
+//! The local shard: executes requests on this node's replica, whether they come from a client or from another node.
+
+use std::sync::Arc;
+
+use pliantdb_cluster::node::{Freshness, LogPosition, NodeRequest, NodeResponse, Refusal};
+use pliantdb_cluster::routing::{Access, Failure};
+use pliantdb_core::{
+    Consistency, Error, Operation, Outcome, Position, Rejection, Request, RequestId, Response, TakeSnapshot,
+};
+use pliantdb_query::Additions;
+use pliantdb_storage::shard::needs_coordination;
+use pliantdb_storage::{AsyncDatabase, StorageError, into_response};
+
+use super::remote_snapshot::CONFIRM_TIMEOUT;
+use super::{Group, Router, batch, shard_of, target};
+use crate::execution::work::{Output, RequestOptions, Served, Work};
+
+#[derive(Clone, Copy)]
+pub(crate) struct Replica<'r> {
+    pub(super) router: &'r Arc<Router>,
+    pub(super) group: &'r Arc<Group>,
+    /// Whether other requests wait for this one, so that it must not wait for a view build or for other shards.
+    pub(crate) is_batched: bool,
+}
+
+impl Replica<'_> {
+    pub(crate) async fn execute(self, work: Work, options: RequestOptions) -> Result<Served, Failure> {
+        let (database, access) = (self.database()?, work.access(options.id));
+        let output = match work {
+            // A successful proposal proves that this node is the leader.
+            Work::Request(request) if request.is_write() => self
+                .write(&database, request, options.id)
+                .await
+                .map(Output::Response),
+            Work::Shard(slots, work) => {
+                Box::pin(self.execute_shard_work(&database, slots, work, options.consistency))
+                    .await
+                    .map(Output::Shard)
+            }
+            work if access == Access::Read => {
+                target::check_read(shard_of(database.blocking())?, &work)?;
+                self.barrier(options.consistency).await?;
+                match &work {
+                    Work::Request(Request::Get { collection, ids }) => {
+                        Self::wait_for_locks(&database, Some((collection, ids))).await?;
+                    }
+                    Work::Schema | Work::Declared(_) => {
+                        Self::wait_for_locks(&database, None).await?;
+                    }
+                    _ => {}
+                }
+                let database = if let Work::Declared(_) = work {
+                    self.whole_database(&database, options.consistency)?
+                } else {
+                    database
+                };
+                self.run(&database, work).await
+            }
+            work => {
+                Box::pin(self.confirm_leadership(options.consistency)).await?;
+                match work {
+                    Work::Patch(patch) => return self.router.patch(self.group.id, patch, options.id).await,
+                    work @ Work::Define(_) => Box::pin(self.run(&database, work)).await,
+                    work => {
+                        self.wait_for_inherited_intents().await?;
+                        Box::pin(self.run(&self.whole_database(&database, Consistency::default())?, work))
+                            .await
+                    }
+                }
+            }
+        };
+        let replaced = || "the local replica was replaced".to_owned();
+        match output {
+            Ok(output) => Ok((output, self.position())),
+            // The work consists of several proposals, so it may have been partly applied.
+            Err(Failure::Rejected(Error::Closed)) if access == Access::NonIdempotent => {
+                Err(Failure::Ambiguous(replaced()))
+            }
+            Err(Failure::Rejected(Error::Closed)) if !self.router.executor.is_stopping() => {
+                Err(Failure::Retryable(replaced()))
+            }
+            Err(Failure::Rejected(Error::Busy)) if access == Access::Idempotent => {
+                Err(Failure::NotLeader(None))
+            }
+            Err(failure) => Err(failure),
+        }
+    }
+
+    /// Prepares and proposes a write, again if a schema change, a view build or a related document rejects it.
+    async fn write(
+        self,
+        database: &AsyncDatabase,
+        request: Request,
+        id: Option<RequestId>,
+    ) -> Result<Response, Failure> {
+        let _waiting = self.router.executor.metrics.track_write();
+        let mut retry = database.view_retry();
+        loop {
+            let prepared =
+                if !shard_of(database.blocking())?.is_whole() && database.prepare_reads(&request, &retry) {
+                    // The reads may wait for a transaction of the same batch.
+                    if self.is_batched {
+                        return Err(batch::send_alone());
+                    }
+                    let _permit = self.router.executor.permits.related_reads().await?;
+                    self.whole_database(database, Consistency::default())?
+                        .prepare(request.clone(), id, &retry)
+                        .await
+                } else {
+                    database.prepare(request.clone(), id, &retry).await
+                };
+            let (additions, outcome) = match prepared {
+                Ok((operation, additions)) => match self.propose(operation).await? {
+                    Err(building @ Rejection::ViewBuilding { .. }) if self.is_batched => {
+                        return Err(Failure::Retryable(building.to_string()));
+                    }
+                    outcome => (additions, into_response(outcome.map_err(StorageError::from))),
+                },
+                Err(error) => (Additions::default(), Err(error)),
+            };
+            if let Some(result) = retry.settle_write(&additions, outcome).await {
+                return Ok(result?);
+            }
+        }
+    }
+
+    /// Commits an operation, together with the other shards that it involves. Only the leader can.
+    pub(crate) async fn propose(self, operation: Operation) -> Result<Result<Outcome, Rejection>, Failure> {
+        let database = self.database()?;
+        let shard = shard_of(database.blocking())?;
+        let is_coordinated = if shard.is_whole() {
+            // The build may have covered only the slots from before a merge.
+            matches!(operation, Operation::BuildView { is_last: true, .. }) && self.has_timestamp_positions()
+        } else {
+            let metadata = shard.metadata().map_err(|_| target::moved())?;
+            needs_coordination(&operation, shard.entry(), &shard.slots(), &metadata)
+        };
+        if is_coordinated && self.is_batched {
+            return Err(batch::send_alone());
+        }
+        let result = if is_coordinated {
+            self.coordinate(operation).await?
+        } else {
+            self.append(operation).await?
+        };
+        if !shard.is_whole() {
+            Self::wait_for_clock(shard.monitor()).await;
+        }
+        Ok(result)
+    }
+
+    /// Appends an operation to the log, and waits until it is committed and applied.
+    async fn append(self, operation: Operation) -> Result<Result<Outcome, Rejection>, Failure> {
+        match self
+            .submit(NodeRequest::Write {
+                group: self.group.id,
+                operation,
+            })
+            .await?
+        {
+            NodeResponse::Written {
+                result: Err(Rejection::WrongShard { .. }),
+                ..
+            } => Err(target::moved()),
+            NodeResponse::Written { at, result } => {
+                self.group.record_position(Some(at));
+                Ok(result)
+            }
+            _ => Err(Error::unexpected_response().into()),
+        }
+    }
+
+    pub(super) async fn submit(self, write: NodeRequest) -> Result<NodeResponse, Failure> {
+        match self.router.handle.request_async(write).await {
+            Ok(NodeResponse::Refused(halted @ Refusal::Halted(_))) => {
+                Err(Error::Storage(halted.to_string()).into())
+            }
+            Ok(NodeResponse::Refused(refusal)) => Err(refusal.into()),
+            Ok(response) => Ok(response),
+            Err(stopped) => Err(Failure::Ambiguous(stopped.to_string())),
+        }
+    }
+
+    /// Returns a position that covers every acknowledged write. Only the leader can. It relies on its lease or, with
+    /// [`Freshness::Quorum`], on a majority's confirmation.
+    pub(crate) async fn read_index(self, freshness: Freshness) -> Result<LogPosition, Failure> {
+        match self.router.handle.read_index(self.group.id) {
+            Some(read_index) if freshness == Freshness::Linearizable => Ok(read_index),
+            _ => Ok(self.wait_for(freshness).await??),
+        }
+    }
+
+    /// Waits until this replica is confirmed as the leader and has applied every acknowledged write.
+    pub(super) async fn confirm_leadership(self, consistency: Consistency) -> Result<(), Failure> {
+        let freshness = match consistency {
+            Consistency::Quorum => Freshness::Quorum,
+            _ if self.is_current_leader() => return Ok(()),
+            _ => Freshness::Linearizable,
+        };
+        Ok(self.wait_for(freshness).await?.map(drop)?)
+    }
+
+    /// Executes a linearizable read, however long the replica needs to catch up within the retry timeout.
+    pub(super) async fn read_when_caught_up(self, work: Work) -> Result<Served, Failure> {
+        self.catch_up().await?;
+        let database = self.database()?;
+        target::check_read(shard_of(database.blocking())?, &work)?;
+        if let Work::Request(Request::Get { collection, ids }) = &work {
+            Self::wait_for_locks(&database, Some((collection, ids))).await?;
+        }
+        Ok((self.run(&database, work).await?, self.position()))
+    }
+
+    pub(super) async fn run(self, database: &AsyncDatabase, work: Work) -> Result<Output, Failure> {
+        let router = self.router;
+        if let Work::Snapshot = work {
+            let lifetime = CONFIRM_TIMEOUT.min(router.snapshot_lifetime);
+            let number = router.snapshots.insert(database.snapshot().await?, lifetime)?;
+            return Ok(Output::Snapshot(router.node, number));
+        }
+        Ok(router.executor.run(database, work, None).await?)
+    }
+
+    pub(super) fn database(self) -> Result<AsyncDatabase, Failure> {
+        match self.group.database() {
+            Some(database) => Ok(database),
+            None => Err(Failure::NotLeader(
+                self.router.catalog()?.assigned_leader(self.group.id),
+            )),
+        }
+    }
+
+    /// A position that covers every response of this replica. It includes the commit index, because a read sees
+    /// everything that is applied, which may be more than it waited for.
+    pub(crate) fn position(self) -> Option<Position> {
+        if self.has_timestamp_positions() {
+            return self.shard_position();
+        }
+        let group = self.group.id;
+        let at = self.group.record_position(self.router.handle.committed(group))?;
+        Some(Position {
+            group,
+            incarnation: at.incarnation.to_parts(),
+            term: at.term,
+            index: at.index,
+        })
+    }
+}

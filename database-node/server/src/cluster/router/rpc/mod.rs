@@ -1,0 +1,185 @@
+//! The requests that the servers of a cluster exchange, and their encoding.
+//!
+//! A request is the version, its id and its fields. A response is the version, a tag and the value or the [`Failure`].
+//! Ids, tags and fields never change, because a cluster runs two versions during an upgrade.
+
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+use pliantdb_cluster::node::LogPosition;
+use pliantdb_cluster::routing::Failure;
+use pliantdb_cluster::wire::ChunkData;
+use pliantdb_core::{Error, GroupId, Message, Operation, Outcome, Position, Rejection, Request, Timestamp};
+use pliantdb_storage::shard::{ShardRead, ShardResponse};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_bytes::ByteBuf;
+
+use crate::execution::queue_protocol::{QueueRequest, QueueResponse};
+use crate::execution::work::{RequestOptions, Served, Work};
+use crate::security::login_sessions::SharedSession;
+
+const VERSION: u8 = 1;
+
+/// Starts the response to a request that cannot be decoded. Newer nodes recognize older ones by it, so it must not change.
+const UNKNOWN_REQUEST: &str = "this version of pliant-node does not know what another asks";
+
+/// A request to another node.
+pub(crate) trait Rpc: Serialize + DeserializeOwned + Sync {
+    const ID: u8;
+    const CLASS: Class;
+    /// What precedes a successful response.
+    const TAG: &[u8];
+    type Response: Serialize + DeserializeOwned + Send;
+}
+
+/// Each class has its own concurrency limit, so that slow requests do not block fast ones.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Class {
+    /// Small and fast.
+    Control,
+    /// Possibly large or slow.
+    Bulk,
+    /// Waits for an event.
+    LongPoll,
+}
+
+/// Declares requests as `id, class: Name { fields } -> [tag] Response`.
+macro_rules! rpcs {
+    ($($(#[$doc:meta])* $id:literal, $class:ident: $name:ident { $($field:ident: $type:ty),* } -> [$($tag:literal),*] $response:ty;)*) => {$(
+        $(#[$doc])*
+        #[derive(Debug, Serialize, Deserialize)]
+        pub(crate) struct $name {
+            $(pub(crate) $field: $type),*
+        }
+
+        impl Rpc for $name {
+            const ID: u8 = $id;
+            const CLASS: Class = Class::$class;
+            const TAG: &[u8] = &[$($tag),*];
+            type Response = $response;
+        }
+    )*};
+}
+
+rpcs! {
+    /// Executes work that the sender has already authorized.
+    0, Bulk: Forward { group: GroupId, work: Work, options: RequestOptions } -> [0, 0] Served;
+    /// Gets a position that covers every acknowledged write, from the group's leader.
+    1, Control: ReadIndex { group: GroupId } -> [1] LogPosition;
+    /// Delivers a message to the node's subscribers, and counts them.
+    2, Bulk: Publish { group: GroupId, message: Message } -> [2] u64;
+    /// Gets the last index of the node's meta log, whether applied or not.
+    3, Control: LastMetaIndex {} -> [3] u64;
+    /// Waits briefly until the node has applied the meta log up to `index`, and returns its applied index.
+    4, Bulk: AwaitMeta { index: u64 } -> [3] u64;
+    /// Proposes an operation that was prepared on the sender.
+    5, Bulk: Propose { group: GroupId, operation: Operation } -> [7] Result<Outcome, Rejection>;
+    /// Looks up a session by its token hash. Fails with [`session_ended`] after a logout.
+    6, Control: FindSession { hash: [u8; 32] } -> [8] Option<SharedSession>;
+    /// Stores a session that was created on the sender.
+    7, Control: StoreSession { hash: [u8; 32], session: SharedSession } -> [2] u64;
+    8, Control: EndSession { hash: [u8; 32] } -> [2] u64;
+    /// Reads from a snapshot that the node holds for the sender.
+    9, Bulk: ReadSnapshot { number: u64, request: Request } -> [0, 0] Served;
+    10, Control: ReleaseSnapshot { number: u64 } -> [2] bool;
+    /// Confirms that the sender received a snapshot's number. Returns whether the snapshot still exists.
+    11, Control: HoldSnapshot { number: u64 } -> [2] bool;
+    /// Notifies the node's subscribers that they missed messages, and counts them.
+    12, Control: MessagesLost { group: GroupId, messages: u64 } -> [2] u64;
+    /// Like [`ReadIndex`], confirmed by a majority.
+    13, Control: QuorumReadIndex { group: GroupId } -> [1] LogPosition;
+    /// Opens an up-to-date snapshot of the node's replica for a backup, and returns its number.
+    14, Bulk: OpenBackupSnapshot { group: GroupId } -> [10] u64;
+    /// Reads the chunk after a cursor, which is empty for the first.
+    15, Bulk: ReadBackupChunk { number: u64, after: Vec<u8> } -> [11] ChunkData;
+    16, Control: CloseBackupSnapshot { number: u64 } -> [2] bool;
+    /// Executes several encoded [`Forward`] requests, and returns their encoded responses.
+    17, Bulk: ForwardBatch { requests: Vec<ByteBuf> } -> [12] Vec<ByteBuf>;
+/// Seals a shard's part of a snapshot at `at`, holds it for at least `lifetime`, and reads from it.
+18, Bulk: ReadShardSnapshot { number: u64, at: Timestamp, read: Option<ShardRead>, lifetime: Duration } -> [13] Option<ShardResponse>;
+19, Control: ReleaseShardSnapshot { number: u64 } -> [2] bool;
+    /// Calls the task queue's broker. Sent only from apply version 5 on.
+    20, Bulk: Queue { request: QueueRequest } -> [14] QueueResponse;
+    /// Like [`Queue`], for a request that waits for a task.
+    21, LongPoll: AwaitTask { request: QueueRequest } -> [14] QueueResponse;
+}
+
+/// The tags of failures.
+const REJECTED: [u8; 2] = [0, 1];
+const NOT_LEADER: u8 = 4;
+const RETRYABLE: u8 = 5;
+const AMBIGUOUS: u8 = 6;
+const SESSION_ENDED: u8 = 9;
+
+/// The response to [`FindSession`] after a logout. Any node that still has the session missed the logout.
+pub(crate) fn session_ended() -> Failure {
+    Failure::Rejected(Error::Unauthenticated("the session has ended".to_owned()))
+}
+
+/// The response to a request from a newer version. The sender can retry after this node's upgrade, or on another node.
+pub(crate) fn unknown_request(reason: &str) -> Failure {
+    Failure::Retryable(format!("{UNKNOWN_REQUEST}: {reason}"))
+}
+
+pub(crate) fn is_unknown_request(failure: &Failure) -> bool {
+    matches!(failure, Failure::Retryable(reason) if reason.starts_with(UNKNOWN_REQUEST))
+}
+
+fn frame(tag: &[u8], value: &impl Serialize) -> Result<Vec<u8>, Error> {
+    postcard::to_extend(value, [&[VERSION], tag].concat()).map_err(Error::invalid)
+}
+
+pub(crate) fn encode<R: Rpc>(request: &R) -> Result<Vec<u8>, Error> {
+    frame(&[R::ID], request)
+}
+
+pub(crate) fn is<R: Rpc>(bytes: &[u8]) -> bool {
+    bytes.starts_with(&[VERSION, R::ID])
+}
+
+/// Decodes a request. Returns `None` if it has another id or version.
+pub(crate) fn decode<R: Rpc>(bytes: &[u8]) -> Option<Result<R, Failure>> {
+    let fields = bytes.strip_prefix(&[VERSION, R::ID])?;
+    Some(postcard::from_bytes(fields).map_err(|error| unknown_request(&error.to_string())))
+}
+
+pub(crate) fn encode_response<R: Rpc>(response: Result<R::Response, Failure>) -> Vec<u8> {
+    let encoded = response.and_then(|value| Ok(frame(R::TAG, &value)?));
+    encoded.unwrap_or_else(|failure| encode_failure(&failure))
+}
+
+pub(crate) fn encode_failure(failure: &Failure) -> Vec<u8> {
+    let encoded = match failure {
+        Failure::NotLeader(leader) => frame(&[NOT_LEADER], leader),
+        Failure::Retryable(reason) => frame(&[RETRYABLE], reason),
+        Failure::Ambiguous(reason) => frame(&[AMBIGUOUS], reason),
+        Failure::Rejected(_) if *failure == session_ended() => frame(&[SESSION_ENDED], &()),
+        Failure::Rejected(error) => frame(&REJECTED, &(error, None::<Position>)),
+    };
+    // The receiver treats an empty response as ambiguous.
+    encoded.unwrap_or_default()
+}
+
+pub(crate) fn decode_response<R: Rpc>(bytes: &[u8]) -> Result<R::Response, Failure> {
+    fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Failure> {
+        postcard::from_bytes(bytes).map_err(|error| {
+            Failure::Ambiguous(format!("cannot decode the response of another node: {error}"))
+        })
+    }
+    match bytes {
+        [VERSION, rest @ ..] if let Some(value) = rest.strip_prefix(R::TAG) => parse(value),
+        [VERSION, rest @ ..] if let Some(error) = rest.strip_prefix(&REJECTED) => {
+            Err(Failure::Rejected(parse(error)?))
+        }
+        [VERSION, NOT_LEADER, leader @ ..] => Err(Failure::NotLeader(parse(leader)?)),
+        [VERSION, RETRYABLE, reason @ ..] => Err(Failure::Retryable(parse(reason)?)),
+        [VERSION, AMBIGUOUS, reason @ ..] => Err(Failure::Ambiguous(parse(reason)?)),
+        [VERSION, SESSION_ENDED] => Err(session_ended()),
+        _ => Err(Failure::Ambiguous(
+            "another node sent an unexpected response".to_owned(),
+        )),
+    }
+}

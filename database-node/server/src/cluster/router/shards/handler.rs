@@ -1,0 +1,134 @@
+//! Gives blocking code, such as a custom API handler, a database that reaches all shards.
+
+use std::sync::Arc;
+use std::sync::mpsc::sync_channel;
+
+use futures::future::try_join_all;
+use pliantdb_cluster::routing::Failure;
+use pliantdb_core::{CollectionName, Consistency, DocumentId, Error, GroupId, Request, RequestId, Response};
+use pliantdb_query::{Partial, Read, Reader};
+use pliantdb_storage::AsyncDatabase;
+use pliantdb_storage::shard::{RoutedSnapshot, ShardRead, ShardResponse, ShardRouter};
+use tokio::runtime::Handle;
+
+use super::{ClusterSnapshot, Purpose};
+use crate::cluster::router::{Replica, Router};
+use crate::execution::work::{Output, RequestOptions, Work};
+
+struct BlockingRouter {
+    router: Arc<Router>,
+    /// The database's first group.
+    first: GroupId,
+    runtime: Handle,
+    /// That of declared queries. Other requests use the default.
+    consistency: Consistency,
+}
+
+impl Replica<'_> {
+    pub(in crate::cluster::router) fn whole_database(
+        self,
+        shard: &AsyncDatabase,
+        consistency: Consistency,
+    ) -> Result<AsyncDatabase, Failure> {
+        let router = BlockingRouter {
+            router: Arc::clone(self.router),
+            first: self.shard_map()?.first,
+            runtime: Handle::current(),
+            consistency,
+        };
+        Ok(shard.blocking().with_router(Arc::new(router)).into())
+    }
+}
+
+/// Unlike `block_on`, this also works on a thread that runs the handler's own runtime.
+fn wait<T: Send + 'static>(
+    runtime: &Handle,
+    work: impl Future<Output = Result<T, Failure>> + Send + 'static,
+) -> Result<T, Error> {
+    let (done, result) = sync_channel(1);
+    runtime.spawn(async move { done.send(work.await).is_ok() });
+    Ok(result.recv().map_err(|_| Error::Closed)??)
+}
+
+impl BlockingRouter {
+    fn run(&self, work: Work, id: Option<RequestId>) -> Result<Output, Error> {
+        let (router, first, options) = (
+            Arc::clone(&self.router),
+            self.first,
+            RequestOptions {
+                id,
+                ..RequestOptions::default()
+            },
+        );
+        wait(&self.runtime, async move {
+            Ok(router.execute(first, work, options).await?.0)
+        })
+    }
+}
+
+impl ShardRouter for BlockingRouter {
+    fn execute(&self, request: Request, id: Option<RequestId>) -> Result<Response, Error> {
+        self.run(Work::Request(request), id)?.into_response()
+    }
+
+    fn collections(&self) -> Result<Vec<CollectionName>, Error> {
+        match self.run(Work::Collections, None)? {
+            Output::Collections(names) => Ok(names),
+            _ => Err(Error::unexpected_response()),
+        }
+    }
+
+    fn snapshot(&self) -> Result<RoutedSnapshot, Error> {
+        let (router, first, runtime) = (Arc::clone(&self.router), self.first, self.runtime.clone());
+        let taking = async move {
+            router
+                .snapshot_shards(
+                    first,
+                    Purpose::Anything,
+                    Consistency::default(),
+                    router.snapshot_lifetime,
+                )
+                .await
+        };
+        let snapshot = Arc::new(wait(&runtime, taking)?);
+        Ok(Arc::new(move |request| {
+            let snapshot = Arc::clone(&snapshot);
+            wait(&runtime, async move { snapshot.read(request).await })
+        }))
+    }
+
+    fn reader(&self, documents: Option<(CollectionName, Vec<DocumentId>)>) -> Result<Box<dyn Reader>, Error> {
+        let (router, first, consistency) = (Arc::clone(&self.router), self.first, self.consistency);
+        let snapshot = wait(&self.runtime, async move {
+            router.snapshot_for_queries(first, documents, consistency).await
+        })?;
+        Ok(Box::new(ShardsReader {
+            snapshot: Arc::new(snapshot),
+            runtime: self.runtime.clone(),
+        }))
+    }
+}
+
+struct ShardsReader {
+    snapshot: Arc<ClusterSnapshot>,
+    runtime: Handle,
+}
+
+impl Reader for ShardsReader {
+    fn read(&self, read: &Read) -> Result<Vec<Partial>, Error> {
+        let (snapshot, read) = (Arc::clone(&self.snapshot), ShardRead::Declared(read.clone()));
+        let reading = async move {
+            try_join_all(
+                snapshot
+                    .groups()
+                    .map(|group| snapshot.read_part(group, read.clone())),
+            )
+            .await
+        };
+        let partial = |response| match response {
+            ShardResponse::Declared(partial) => Ok(partial),
+            _ => Err(Error::unexpected_response()),
+        };
+        wait(&self.runtime, reading)?.into_iter().map(partial).collect()
+    }
+}

@@ -1,0 +1,211 @@
+//! Idempotency keys.
+//!
+//! The log deduplicates writes by [`RequestId`], a UUID that carries its creation time. A key is first bound to its
+//! request and to a request id by a conditional write to the database's own key-value store. The binding is therefore
+//! replicated and durable, every node resolves a key to the same id, and no new log entry type or record format is needed.
+//!
+//! Older nodes use a version 7 UUID as the request id, without a binding. To deduplicate against their writes, such a key
+//! is bound to itself for the first caller that uses it. Other callers get a fresh id, as with any other key.
+
+use std::str::FromStr;
+use std::time::Duration;
+use std::{fmt, io};
+
+use aws_lc_rs::digest::{Context, SHA256};
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use pliantdb_core::protocol::DatabaseHandle;
+use pliantdb_core::{Body, Error, Expiry, KeyAction, KeyCondition, Request, RequestId, Response};
+use serde::{Deserialize, Serialize};
+
+use crate::backend::Databases;
+use crate::execution::work::RequestOptions;
+
+/// The key-value namespace of the bindings, which clients cannot access.
+const NAMESPACE: &str = "pliantdb.idempotency-keys";
+
+/// A binding outlives its request id, so that a late retry is refused as expired instead of being executed again.
+const BINDING_LIFETIME: Duration = Duration::from_secs(60 * 60);
+
+const MAX_KEY_LENGTH: usize = 255;
+
+/// The value of an `Idempotency-Key` header.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum IdempotencyKey {
+    /// A version 7 UUID, which can be its own request id.
+    RequestId(RequestId),
+    /// Any other string.
+    Opaque(String),
+}
+
+impl FromStr for IdempotencyKey {
+    type Err = ();
+
+    fn from_str(key: &str) -> Result<Self, ()> {
+        let is_printable = key.bytes().all(|byte| matches!(byte, b' '..=b'~'));
+        match key.parse() {
+            Ok(id) => Ok(Self::RequestId(id)),
+            Err(_) if is_printable && (1..=MAX_KEY_LENGTH).contains(&key.len()) => {
+                Ok(Self::Opaque(key.to_owned()))
+            }
+            Err(_) => Err(()),
+        }
+    }
+}
+
+impl fmt::Display for IdempotencyKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::RequestId(id) => id.fmt(f),
+            Self::Opaque(key) => key.fmt(f),
+        }
+    }
+}
+
+/// A key together with the request that it was sent with. Only hashes are stored.
+pub(crate) struct Claim {
+    /// The hash of the caller and the key.
+    name: String,
+    fingerprint: String,
+    /// The key, if it is a version 7 UUID.
+    uuid: Option<RequestId>,
+}
+
+/// The stored value of a key.
+#[derive(Serialize, Deserialize)]
+struct Binding {
+    id: RequestId,
+    fingerprint: String,
+    /// The name of the claim that made the binding.
+    #[serde(default)]
+    owner: String,
+}
+
+impl Claim {
+    /// Hashes the whole request. Nodes of different versions must agree on the result, so `request` must have a frozen
+    /// encoding.
+    pub(crate) fn new(
+        principal: &str,
+        key: &IdempotencyKey,
+        request: &impl Serialize,
+    ) -> Result<Self, Error> {
+        let text = key.to_string();
+        Ok(Self {
+            name: hash(&(principal, &text))?,
+            // Salted with the key, so that a binding does not allow guessing the request.
+            fingerprint: hash(&(principal, &text, request))?,
+            uuid: match key {
+                IdempotencyKey::RequestId(id) => Some(*id),
+                IdempotencyKey::Opaque(_) => None,
+            },
+        })
+    }
+
+    /// Returns the request id for the key, and binds one on first use. `unbound_id` is the id that an older node would
+    /// use for this request, if it accepts the request at all.
+    ///
+    /// # Errors
+    /// [`key_reused`] if the key is bound to a different request, and the errors of a write.
+    pub(crate) async fn bind(
+        self,
+        databases: &Databases,
+        database: &DatabaseHandle,
+        unbound_id: Option<RequestId>,
+    ) -> Result<RequestId, Error> {
+        let fresh = RequestId::new(databases.now_ms(), uuid::Uuid::now_v7().as_u128());
+        // All callers share one binding of a UUID, so that only one of them gets it as a request id.
+        if let Some(uuid) = self.uuid {
+            let (name, id) = (hash(&uuid)?, unbound_id.unwrap_or(fresh));
+            match (self.store(databases, database, &name, id).await, unbound_id) {
+                // Deletes must work on a full disk, which has no space for a binding.
+                (Err(Error::DiskFull(_)), Some(id)) => return Ok(id),
+                (Err(error), _) => return Err(error),
+                (Ok(bound), _) if bound.owner == self.name => return self.check(&bound),
+                (Ok(_), _) => {}
+            }
+        }
+        self.check(&self.store(databases, database, &self.name, fresh).await?)
+    }
+
+    fn check(&self, bound: &Binding) -> Result<RequestId, Error> {
+        if bound.fingerprint == self.fingerprint {
+            Ok(bound.id)
+        } else {
+            Err(key_reused())
+        }
+    }
+
+    /// Binds `name` to `id` unless it is bound already, and returns its binding.
+    async fn store(
+        &self,
+        databases: &Databases,
+        database: &DatabaseHandle,
+        name: &str,
+        id: RequestId,
+    ) -> Result<Binding, Error> {
+        let proposed = Binding {
+            id,
+            fingerprint: self.fingerprint.clone(),
+            owner: self.name.clone(),
+        };
+        let request = Request::ChangeKey {
+            namespace: NAMESPACE.parse()?,
+            key: name.parse().map_err(Error::invalid)?,
+            action: KeyAction::Set {
+                value: Body::of(&proposed).map_err(Error::invalid)?,
+                expiry: Expiry::After(BINDING_LIFETIME),
+                condition: KeyCondition::Vacant,
+            },
+        };
+        let (Response::Key(outcome), _) = databases
+            .request(database, request, RequestOptions::default())
+            .await?
+        else {
+            return Err(Error::unexpected_response());
+        };
+        let bound = outcome.current.and_then(|value| value.read().ok());
+        bound.ok_or_else(key_reused)
+    }
+}
+
+/// The error for a key that was first used with a different request.
+pub(crate) fn key_reused() -> Error {
+    Error::invalid(
+        "this Idempotency-Key was already used with a different request, so nothing was written; resend the original \
+         request unchanged, or use a new key",
+    )
+}
+
+/// Refuses client requests that would read or change the bindings.
+pub(crate) fn check_namespace(request: &Request) -> Result<(), Error> {
+    match request {
+        Request::GetKey { namespace, .. }
+        | Request::ListKeys { namespace, .. }
+        | Request::ChangeKey { namespace, .. }
+            if matches!(namespace.as_str(), NAMESPACE | pliantdb_query::admin::SCHEMA_API) =>
+        {
+            Err(Error::Invalid(format!(
+                "the namespace {namespace} is reserved for the server; use a different name"
+            )))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn hash(value: &impl Serialize) -> Result<String, Error> {
+    let hasher = postcard::to_io(value, Hasher(Context::new(&SHA256))).map_err(Error::invalid)?;
+    Ok(URL_SAFE_NO_PAD.encode(hasher.0.finish()))
+}
+
+struct Hasher(Context);
+
+impl io::Write for Hasher {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.update(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

@@ -1,0 +1,423 @@
+//! Authorizes and executes requests, for every protocol.
+
+mod attempt;
+mod collections;
+mod creation;
+mod cursors;
+mod declared;
+mod endpoints;
+#[cfg(feature = "functions")]
+mod function;
+pub(crate) mod idempotency;
+mod rate_limit;
+pub(crate) mod response_cache;
+mod shard_map;
+mod storage_api;
+mod tasks;
+mod writes;
+
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use futures::future::Either;
+use pliantdb_cluster::meta::Layout;
+use pliantdb_core::access::{Action, Need, Resource};
+use pliantdb_core::protocol::{
+    BackupSummary, COLLECTIONS_API, DatabaseHandle, Reply, SHARDS_API, SchemaOffer, ServerRequest,
+};
+use pliantdb_core::{
+    CollectionName, Consistency, DatabaseName, Document, DocumentId, Error, Message, Position, Request,
+    Response, SchemaName, TopicPattern,
+};
+use pliantdb_query::admin::SCHEMA_API;
+use pliantdb_queue::QUEUE_API;
+use pliantdb_storage::Found;
+
+use crate::access::Caller;
+use crate::access::accounts;
+use crate::access::audit::AuditedAction;
+use crate::backend::{Databases, HeldSnapshot, Messages, STORAGE_API};
+use crate::backup_place;
+use crate::dispatch::response_cache::ResponseCache;
+use crate::execution::detach::DetachOnDrop;
+use crate::execution::schemas::{self, Schemas};
+use crate::execution::work::RequestOptions;
+use crate::limits::request_memory::Reserved;
+pub(crate) use endpoints::{Called, EndpointRequest, NotCalled, rate_limited};
+pub(crate) use tasks::QUEUE_FULL;
+pub(crate) use writes::Write;
+
+pub(crate) struct Dispatcher {
+    databases: Databases,
+    schemas: Arc<Schemas>,
+    /// The allowed backup destinations.
+    backup_places: Vec<String>,
+    declared: declared::SchemaCache,
+    rate_limits: rate_limit::RateLimits,
+    responses: ResponseCache,
+    /// How long a request waits for a task. It leaves time to respond before the request timeout.
+    max_task_wait: Duration,
+    /// Set at shutdown: when every wait for a task must end.
+    task_wait_deadline: OnceLock<Instant>,
+}
+
+/// The result of a successful request.
+#[derive(Debug)]
+pub(crate) struct Outcome {
+    pub(crate) reply: Reply,
+    /// The database's log position, if it is replicated.
+    pub(crate) position: Option<Position>,
+}
+
+impl From<Reply> for Outcome {
+    fn from(reply: Reply) -> Self {
+        let position = None;
+        Self { reply, position }
+    }
+}
+
+impl Dispatcher {
+    pub(crate) fn new(
+        databases: Databases,
+        schemas: Arc<Schemas>,
+        backup_places: Vec<String>,
+        responses: ResponseCache,
+        request_timeout: Duration,
+    ) -> Self {
+        Self {
+            databases,
+            schemas,
+            backup_places,
+            declared: declared::SchemaCache::default(),
+            rate_limits: rate_limit::RateLimits::default(),
+            responses,
+            max_task_wait: request_timeout * 9 / 10,
+            task_wait_deadline: OnceLock::new(),
+        }
+    }
+
+    /// Authorizes, executes and audits a request. Subscriptions and snapshots belong to a connection and have their own
+    /// methods.
+    pub(crate) async fn dispatch(
+        &self,
+        caller: &Caller,
+        command: ServerRequest,
+        options: RequestOptions,
+    ) -> Result<Outcome, Error> {
+        match &command {
+            // Opening a database with its current schema changes nothing, so any permission on it suffices.
+            ServerRequest::OpenDatabase {
+                name,
+                schema: Some(schema),
+            } if Box::pin(self.has_schema(name, schema)).await => {
+                caller.check_need(&Need::Any(name))?;
+                return self.execute(caller, command, options).await;
+            }
+            ServerRequest::Request {
+                database,
+                request: Request::Call { api, .. },
+            } if api.as_str() == COLLECTIONS_API => {
+                return Box::pin(self.call_collections(caller, database, options.consistency)).await;
+            }
+            ServerRequest::Request {
+                database,
+                request: Request::Call { api, .. },
+            } if api.as_str() == SHARDS_API => return Box::pin(self.call_shards(caller, database)).await,
+            ServerRequest::Request {
+                database,
+                request: Request::Call { api, body },
+            } if api.as_str() == SCHEMA_API => {
+                let command = body.read().map_err(|error| {
+                    Error::Invalid(format!("the request is not a schema command: {error}"))
+                })?;
+                let result = Box::pin(self.schema_command(caller, database, &command)).await?;
+                return Ok(Reply::Response(Response::Called(result)).into());
+            }
+            ServerRequest::Request {
+                database,
+                request: Request::Call { api, body },
+            } if api.as_str() == QUEUE_API => {
+                let command = body.read().map_err(|error| {
+                    Error::Invalid(format!("the request is not a queue command: {error}"))
+                })?;
+                let result = Box::pin(self.queue_command(caller, &database.name, &command)).await?;
+                return Ok(Reply::Response(Response::Called(Ok(result))).into());
+            }
+            ServerRequest::Request {
+                request: Request::Call { api, body },
+                ..
+            } if api.as_str() == STORAGE_API && caller.is_peer() => {
+                let result = Box::pin(self.serve_storage(caller, body)).await?;
+                return Ok(Reply::Response(Response::Called(Ok(result))).into());
+            }
+            ServerRequest::Request {
+                database,
+                request: Request::Call { api, body },
+            } if !self.has_custom_api(api.as_str()) => {
+                match Box::pin(self.call_by_name(caller, database, (api, body), options.consistency)).await? {
+                    Some(outcome) => return Ok(outcome),
+                    // During an upgrade, the leader may have a custom API that this node lacks.
+                    None => caller.check(&command)?,
+                }
+            }
+            command => caller.check(command)?,
+        }
+        let change = AuditedAction::of(&command);
+        let result = self.execute(caller, command, options).await;
+        if let Some(change) = change {
+            let database = change.database.as_ref().map(DatabaseName::as_str);
+            caller.record(
+                change.action,
+                database,
+                change.resource.as_deref(),
+                result.as_ref().err(),
+            );
+        }
+        result
+    }
+
+    /// Like [`Dispatcher::dispatch`], holding the request's memory reservation. A write continues after cancellation,
+    /// because it may already be queued for the disk, and keeps the reservation until it completes.
+    pub(crate) fn dispatch_with_memory(
+        self: &Arc<Self>,
+        caller: &Caller,
+        command: ServerRequest,
+        options: RequestOptions,
+        memory: Option<Reserved>,
+    ) -> impl Future<Output = Result<Outcome, Error>> + Send + 'static {
+        let is_write = match &command {
+            // It detaches its own writes. A detached long poll would keep the storage open.
+            ServerRequest::Request {
+                request: Request::Call { api, .. },
+                ..
+            } if api.as_str() == STORAGE_API => false,
+            ServerRequest::Request { request, .. } => {
+                request.is_write() || matches!(request, Request::DeleteMatching(_) | Request::Call { .. })
+            }
+            _ => false,
+        };
+        let (dispatcher, caller) = (Arc::clone(self), caller.clone());
+        let future = async move {
+            let outcome = dispatcher.dispatch(&caller, command, options).await;
+            drop(memory);
+            outcome
+        };
+        if is_write {
+            Either::Left(DetachOnDrop::new(future))
+        } else {
+            Either::Right(Box::pin(future))
+        }
+    }
+
+    async fn execute(
+        &self,
+        caller: &Caller,
+        command: ServerRequest,
+        options: RequestOptions,
+    ) -> Result<Outcome, Error> {
+        let ServerRequest::Request { database, request } = command else {
+            // Boxed, because these futures are large and every request would move them.
+            return Box::pin(self.administer(caller, command))
+                .await
+                .map(Outcome::from);
+        };
+        idempotency::check_namespace(&request)?;
+        let is_long_poll = matches!(request, Request::Changes { .. });
+        let _invalidation = self.invalidate_after(&database, &request);
+        let (response, position) = self.databases.request(&database, request, options).await?;
+        if is_long_poll {
+            // The permission may have been revoked during the long poll.
+            caller.check_need(&Need::Action(Action::Read, Resource::Database(&database.name)))?;
+        }
+        Ok(Outcome {
+            reply: Reply::Response(response),
+            position,
+        })
+    }
+
+    /// Executes a request that is not addressed to one database's contents.
+    async fn administer(&self, caller: &Caller, command: ServerRequest) -> Result<Reply, Error> {
+        match command {
+            ServerRequest::Accounts(command) => accounts::execute(&self.databases, caller, command).await,
+            ServerRequest::Databases => self.databases.names().await.map(Reply::Databases),
+            ServerRequest::CreateDatabase { name, schema } => {
+                self.create(name, schema, Layout::default()).await
+            }
+            ServerRequest::OpenDatabase { name, schema } => {
+                self.databases.check(schema.as_ref())?;
+                self.databases.open(name, schema).await.map(Reply::Database)
+            }
+            ServerRequest::DeleteDatabase { name } => self.delete_database(&name).await.map(|()| Reply::Done),
+            ServerRequest::Request { .. } => Err(Error::unexpected_response()),
+            ServerRequest::Backup { to } => self.back_up(to).await.map(Reply::Backup),
+            ServerRequest::Nodes { database } => {
+                let nodes = self
+                    .databases
+                    .cluster_node()
+                    .map(|node| node.nodes(database.as_ref()));
+                Ok(Reply::Nodes(nodes.unwrap_or_default()))
+            }
+            ServerRequest::Subscribe { .. }
+            | ServerRequest::Snapshot { .. }
+            | ServerRequest::RequestAt { .. } => Err(Error::invalid(
+                "subscriptions and snapshots require a QUIC or WebSocket connection",
+            )),
+        }
+    }
+
+    /// It does not authorize.
+    pub(crate) async fn delete_database(&self, name: &DatabaseName) -> Result<(), Error> {
+        let _invalidation = self.responses.invalidate_after(name, || None);
+        self.databases.delete(name.clone()).await
+    }
+
+    /// Reads one document unless its body exceeds `max_bytes`, so that the caller can reserve memory first.
+    pub(crate) async fn look_up(
+        &self,
+        caller: &Caller,
+        database: &DatabaseHandle,
+        key: (CollectionName, DocumentId),
+        max_bytes: usize,
+        consistency: Consistency,
+    ) -> Result<(Found, Option<Position>), Error> {
+        let (collection, id) = key;
+        let documents = Resource::Collection(&database.name, &collection);
+        caller.check_need(&Need::Action(Action::Read, documents))?;
+        self.databases
+            .look_up(database, (collection, id), max_bytes, consistency)
+            .await
+    }
+
+    /// Reads documents from one snapshot. Returns `None` if they exceed [`MAX_PAGE_BYTES`] in total.
+    pub(crate) async fn read_many(
+        &self,
+        caller: &Caller,
+        database: DatabaseHandle,
+        collection: CollectionName,
+        ids: Vec<DocumentId>,
+        consistency: Consistency,
+    ) -> Result<(Option<Vec<Document>>, Option<Position>), Error> {
+        let documents = Resource::Collection(&database.name, &collection);
+        caller.check_need(&Need::Action(Action::Read, documents))?;
+        self.databases
+            .read_many(&database, collection, ids, consistency)
+            .await
+    }
+
+    pub(crate) async fn schema_of(&self, name: &DatabaseName) -> Result<Option<SchemaOffer>, Error> {
+        self.databases.schema(name).await
+    }
+
+    /// The most recently registered version of the schema with this name.
+    pub(crate) fn schema(&self, name: &SchemaName) -> Option<SchemaOffer> {
+        self.schemas.by_name(name)
+    }
+
+    pub(crate) async fn subscribe(
+        &self,
+        caller: &Caller,
+        database: DatabaseHandle,
+        patterns: Vec<TopicPattern>,
+    ) -> Result<Subscription, Error> {
+        let command = ServerRequest::Subscribe {
+            database: database.clone(),
+            patterns: patterns.clone(),
+        };
+        caller.check(&command)?;
+        Ok(Subscription {
+            messages: self.databases.subscribe(&database, patterns).await?,
+            caller: caller.clone(),
+            command,
+        })
+    }
+
+    /// Whether a database has this schema, ignoring the order of views.
+    async fn has_schema(&self, name: &DatabaseName, schema: &SchemaOffer) -> bool {
+        let current = self.databases.schema(name).await;
+        matches!(current, Ok(Some(current)) if schemas::are_equivalent(&current, schema))
+    }
+
+    pub(crate) async fn snapshot(
+        &self,
+        caller: &Caller,
+        database: DatabaseHandle,
+        consistency: Consistency,
+    ) -> Result<HeldSnapshot, Error> {
+        // Authorize first, so that errors do not reveal which databases exist.
+        let command = ServerRequest::Snapshot {
+            database: database.clone(),
+        };
+        caller.check(&command)?;
+        self.databases.snapshot(&database, consistency).await
+    }
+
+    pub(crate) async fn read_snapshot(
+        &self,
+        caller: &Caller,
+        database: DatabaseHandle,
+        snapshot: &HeldSnapshot,
+        request: Request,
+    ) -> Result<Response, Error> {
+        idempotency::check_namespace(&request)?;
+        let command = ServerRequest::Request { database, request };
+        caller.check(&command)?;
+        match command {
+            ServerRequest::Request { request, .. } => snapshot.read(request).await,
+            _ => Err(Error::unexpected_response()),
+        }
+    }
+
+    /// Backs up all databases. A started backup continues if the request is cancelled.
+    async fn back_up(&self, to: String) -> Result<BackupSummary, Error> {
+        backup_place::check(&self.backup_places, &to)?;
+        self.databases.back_up(to).await
+    }
+}
+
+/// A subscription that rechecks the caller's permission for every message.
+pub(crate) struct Subscription {
+    messages: Messages,
+    caller: Caller,
+    command: ServerRequest,
+}
+
+impl Subscription {
+    /// Waits for the next message.
+    ///
+    /// # Errors
+    /// [`Error::Lagged`] if messages were dropped. All other errors are final: [`Error::Closed`] if the database was
+    /// closed, [`Error::Denied`] or [`Error::Unauthenticated`] if the subscriber lost access.
+    pub(crate) async fn receive(&self) -> Result<Message, Error> {
+        let message = self.messages.inbox.receive_async().await;
+        self.caller.check(&self.command)?;
+        message
+    }
+
+    /// Closes the subscription and wakes any pending `receive`.
+    pub(crate) fn close(&self) {
+        self.messages.close();
+    }
+}
+
+/// Logs storage error details, which may contain paths, and replaces them with a message for clients.
+pub(crate) fn sanitize_error(error: Error) -> Error {
+    match error {
+        Error::Storage(reason) => {
+            tracing::error!(reason, "Storage failed");
+            Error::Storage("the storage failed; see the server log for details".to_owned())
+        }
+        Error::Corrupt(reason) => {
+            tracing::error!(reason, "Stored data is corrupt");
+            Error::Corrupt("stored data is corrupt; see the server log for details".to_owned())
+        }
+        Error::DiskFull(reason) => {
+            tracing::debug!(reason, "Rejected a write because the disk is nearly full");
+            Error::DiskFull(
+                "the write was refused because the server's disk is nearly full; reads and deletes still \
+                 work, and writes resume when space is freed"
+                    .to_owned(),
+            )
+        }
+        error => error,
+    }
+}

@@ -1,0 +1,9 @@
+//! The work that a database can be given, and its execution on a local database.
+
+pub(crate) mod detach;
+pub(crate) mod executor;
+pub(crate) mod patch;
+pub(crate) mod queue_protocol;
+pub(crate) mod schemas;
+pub(crate) mod shard_work;
+pub(crate) mod work;

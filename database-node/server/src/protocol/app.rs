@@ -1,0 +1,193 @@
+//! State shared by all requests.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use pliantdb_core::Error;
+use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tokio_util::task::task_tracker::TaskTrackerToken;
+
+use crate::access::Access;
+use crate::backend::Databases;
+use crate::cluster::admin::Cluster;
+use crate::config::Settings;
+use crate::dispatch::Dispatcher;
+use crate::dispatch::response_cache::ResponseCache;
+use crate::execution::schemas::Schemas;
+use crate::limits::request_memory::{RequestMemory, Reserved};
+use crate::protocol::backup_export::Exports;
+use crate::telemetry::metrics::Metrics;
+
+/// The state that all protocols share.
+pub(crate) struct App {
+    pub(crate) databases: Databases,
+    /// `None` on a standalone node.
+    pub(crate) cluster: Option<Arc<Cluster>>,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) max_body_size: usize,
+    pub(crate) max_in_flight: usize,
+    pub(crate) request_timeout: Duration,
+    pub(crate) snapshot_lifetime: Duration,
+    /// How long a client may take to send its headers or its handshake.
+    pub(crate) header_timeout: Duration,
+    /// Whether the admin listener requires authentication.
+    pub(crate) protect_admin: bool,
+    pub(crate) websockets: WebSockets,
+    pub(crate) backup_exports: Exports,
+    access: Access,
+    dispatcher: Arc<Dispatcher>,
+    /// Set when shutdown begins, so that clients move to other nodes.
+    is_draining: AtomicBool,
+    stopping: CancellationToken,
+    memory: RequestMemory,
+}
+
+/// What the process's resource limits allow.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Capacity {
+    /// In bytes.
+    pub(crate) memory: u64,
+    /// The limit for HTTP connections and, separately, for WebSockets.
+    pub(crate) connections: usize,
+}
+
+/// Tracks WebSocket connections, which the HTTP listener stops tracking after the upgrade.
+pub(crate) struct WebSockets {
+    open: TaskTracker,
+    /// A separate limit, because the upgrade releases the HTTP listener's connection permit.
+    permits: Arc<Semaphore>,
+    stop: CancellationToken,
+}
+
+/// Counts a WebSocket as open until dropped.
+pub(crate) struct OpenWebSocket {
+    _counted: TaskTrackerToken,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl WebSockets {
+    fn new(limit: usize) -> Self {
+        Self {
+            open: TaskTracker::new(),
+            permits: Arc::new(Semaphore::new(limit)),
+            stop: CancellationToken::new(),
+        }
+    }
+
+    /// Registers a connection. Returns `None` at the connection limit.
+    pub(crate) fn open(&self) -> Option<OpenWebSocket> {
+        Some(OpenWebSocket {
+            _permit: Arc::clone(&self.permits).try_acquire_owned().ok()?,
+            _counted: self.open.token(),
+        })
+    }
+
+    /// Returns a token that is cancelled when the connections must close.
+    pub(crate) fn stopped(&self) -> CancellationToken {
+        self.stop.clone()
+    }
+
+    /// Signals all connections to close and waits for them.
+    pub(crate) async fn shutdown(&self) {
+        self.stop.cancel();
+        self.open.close();
+        self.open.wait().await;
+    }
+}
+
+impl App {
+    pub(crate) fn new(
+        databases: Databases,
+        schemas: Arc<Schemas>,
+        metrics: Arc<Metrics>,
+        access: Access,
+        capacity: Capacity,
+        stopping: CancellationToken,
+        settings: &Settings,
+    ) -> Self {
+        Self {
+            dispatcher: Arc::new(Dispatcher::new(
+                databases.clone(),
+                schemas,
+                settings.backup_places.clone(),
+                ResponseCache::new(
+                    databases.clone(),
+                    capacity.memory,
+                    metrics.cache.clone(),
+                    stopping.clone(),
+                ),
+                settings.request_timeout,
+            )),
+            cluster: databases.cluster_node().map(|node| Arc::clone(&node.cluster)),
+            databases,
+            metrics,
+            access,
+            max_body_size: settings.max_body_size,
+            max_in_flight: settings.max_in_flight,
+            request_timeout: settings.request_timeout,
+            snapshot_lifetime: settings.snapshot_lifetime,
+            header_timeout: settings.header_timeout,
+            protect_admin: !settings.admin_listen.ip().is_loopback(),
+            websockets: WebSockets::new(capacity.connections),
+            backup_exports: Exports::default(),
+            is_draining: AtomicBool::new(false),
+            stopping,
+            memory: RequestMemory::new(capacity.memory),
+        }
+    }
+
+    pub(crate) fn access(&self) -> &Access {
+        &self.access
+    }
+
+    pub(crate) fn dispatcher(&self) -> &Arc<Dispatcher> {
+        &self.dispatcher
+    }
+
+    /// Marks the server as not ready. It continues to serve requests.
+    pub(crate) fn start_draining(&self) {
+        self.is_draining.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_draining(&self) -> bool {
+        self.is_draining.load(Ordering::Relaxed)
+    }
+
+    /// Stops accepting new work.
+    pub(crate) fn stop(&self) {
+        self.start_draining();
+        self.stopping.cancel();
+    }
+
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.stopping.is_cancelled()
+    }
+
+    /// Resolves when the server stops.
+    pub(crate) async fn stopped(&self) {
+        self.stopping.cancelled().await;
+    }
+
+    /// The time that request ids are compared with, in milliseconds since the Unix epoch.
+    pub(crate) fn now_ms(&self) -> u64 {
+        self.databases.now_ms()
+    }
+
+    /// Reserves memory for `copies` copies of a request or response body, queueing while the pool is exhausted. Fails
+    /// with [`Error::Busy`] after the request timeout.
+    pub(crate) async fn reserve_memory(&self, bytes: usize, copies: usize) -> Result<Reserved, Error> {
+        match tokio::time::timeout(self.request_timeout, self.memory.reserve(bytes, copies)).await {
+            Ok(reserved) => reserved.map_err(|AcquireError { .. }| Error::Closed),
+            Err(_) => Err(Error::Busy),
+        }
+    }
+
+    /// Like [`App::reserve_memory`], without a timeout.
+    pub(crate) async fn wait_for_memory(&self, bytes: usize, copies: usize) -> Result<Reserved, Error> {
+        let reserved = self.memory.reserve(bytes, copies).await;
+        reserved.map_err(|AcquireError { .. }| Error::Closed)
+    }
+}

@@ -1,0 +1,174 @@
+//! Accepts connections and serves HTTP/1.1 on them, with limits and optional TLS.
+
+use std::convert::Infallible;
+use std::ops::ControlFlow;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::Body;
+use axum::http::header::CONNECTION;
+use axum::http::{HeaderValue, StatusCode};
+use axum::response::Response;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use hyper::Request;
+use hyper::body::Incoming;
+use hyper::rt::{Read, Write};
+use hyper::server::conn::http1;
+use hyper::service::{Service, service_fn};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::service::TowerToHyperService;
+use pliantdb_cluster_transport::socket::canonical;
+use rustix::net::sockopt::set_tcp_user_timeout;
+use tokio::net::TcpListener;
+use tokio::sync::Semaphore;
+use tokio_rustls::TlsAcceptor;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use crate::access::Peer;
+use crate::limits::read_budget::{LimitedStream, ReadBudget};
+use crate::telemetry::metrics::{Metrics, Protocol};
+
+/// The delay after a failed accept, for example when file descriptors run out.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
+
+/// Serves a request without the router, or returns it.
+pub(crate) type Shortcut = Arc<
+    dyn Fn(Request<Body>, Peer) -> ControlFlow<BoxFuture<'static, Response>, Request<Body>> + Send + Sync,
+>;
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Limits {
+    pub(crate) connections: usize,
+    pub(crate) header_timeout: Duration,
+    /// How long a response may wait for a client that is stalled or disconnected.
+    pub(crate) send_timeout: Duration,
+    /// How long a connection may send one more request after the stop. Closing an idle connection at once fails the request
+    /// that its client is just sending.
+    pub(crate) linger: Duration,
+}
+
+/// Serves connections until `stop` is cancelled, then lets each finish its current request and returns.
+///
+/// `axum::serve` is not used because it has no header timeout.
+pub(crate) async fn serve(
+    listener: TcpListener,
+    router: Router,
+    shortcut: Option<Shortcut>,
+    limits: Limits,
+    tls: Option<TlsAcceptor>,
+    metrics: Option<Arc<Metrics>>,
+    stop: CancellationToken,
+) {
+    let connections = TaskTracker::new();
+    let permits = Arc::new(Semaphore::new(limits.connections));
+    let mut http = http1::Builder::new();
+    http.timer(TokioTimer::new())
+        .header_read_timeout(limits.header_timeout)
+        // Kept small, because every client can fill its buffer with incomplete headers.
+        .max_buf_size(16 * 1024);
+    loop {
+        let accept = async {
+            let permit = Arc::clone(&permits).acquire_owned().await;
+            (permit, listener.accept().await)
+        };
+        let (permit, accepted) = tokio::select! {
+            accepted = accept => accepted,
+            () = stop.cancelled() => break,
+        };
+        let (stream, peer) = match accepted {
+            Ok((stream, peer)) => (stream, canonical(peer)),
+            Err(error) => {
+                tracing::warn!(%error, "Failed to accept a connection");
+                tokio::time::sleep(ACCEPT_BACKOFF).await;
+                continue;
+            }
+        };
+        if let Err(error) = stream.set_nodelay(true) {
+            tracing::debug!(%error, "Failed to set TCP_NODELAY");
+        }
+        if let Err(error) = set_tcp_user_timeout(&stream, milliseconds(limits.send_timeout)) {
+            tracing::debug!(%error, "Failed to set TCP_USER_TIMEOUT");
+        }
+        let budget = ReadBudget::default();
+        let stream = LimitedStream::new(stream, budget.clone());
+        let routes = TowerToHyperService::new(router.clone());
+        // A token of its own, because every use of a token takes its lock.
+        let (stop, shortcut) = (stop.child_token(), shortcut.clone());
+        let stopping = stop.clone();
+        // Not a layer, which would be instantiated for every route on every connection.
+        let service = service_fn(move |request: Request<Incoming>| {
+            let request = request.map(Body::new);
+            let taken = match &shortcut {
+                Some(shortcut) => shortcut(request, Peer(peer)),
+                None => ControlFlow::Continue(request),
+            };
+            let response = match taken {
+                ControlFlow::Break(response) => response.map(Ok).left_future(),
+                ControlFlow::Continue(mut request) => {
+                    request.extensions_mut().insert(Peer(peer));
+                    request.extensions_mut().insert(budget.clone());
+                    routes.call(request).boxed().right_future()
+                }
+            };
+            let stopping = stopping.clone();
+            async move {
+                let mut response = response.await?;
+                if stopping.is_cancelled() && response.status() != StatusCode::SWITCHING_PROTOCOLS {
+                    response
+                        .headers_mut()
+                        .insert(CONNECTION, HeaderValue::from_static("close"));
+                }
+                Ok::<_, Infallible>(response)
+            }
+        });
+        let open = metrics
+            .as_ref()
+            .map(|metrics| metrics.track_connection(Protocol::Http));
+        let (http, tls) = (http.clone(), tls.clone());
+        connections.spawn(async move {
+            let stop = async {
+                stop.cancelled().await;
+                tokio::time::sleep(limits.linger).await;
+            };
+            match tls {
+                None => serve_connection(&http, TokioIo::new(stream), service, stop).await,
+                Some(tls) => match tokio::time::timeout(limits.header_timeout, tls.accept(stream)).await {
+                    Ok(Ok(stream)) => serve_connection(&http, TokioIo::new(stream), service, stop).await,
+                    Ok(Err(error)) => tracing::debug!(%peer, %error, "TLS handshake failed"),
+                    Err(_) => tracing::debug!(%peer, "TLS handshake timed out"),
+                },
+            }
+            drop((permit, open));
+        });
+    }
+    drop(listener);
+    connections.close();
+    connections.wait().await;
+}
+
+/// Serves one connection until it closes. Once `stop` resolves, it finishes only the current request.
+async fn serve_connection<I, S>(http: &http1::Builder, io: I, service: S, stop: impl Future<Output = ()>)
+where
+    I: Read + Write + Unpin + Send + 'static,
+    S: Service<Request<Incoming>, Response = Response, Error = Infallible>,
+{
+    let mut connection = pin!(http.serve_connection(io, service).with_upgrades());
+    let ended = tokio::select! {
+        ended = connection.as_mut() => ended,
+        () = stop => {
+            connection.as_mut().graceful_shutdown();
+            connection.await
+        }
+    };
+    if let Err(error) = ended {
+        tracing::debug!(%error, "Connection closed with an error");
+    }
+}
+
+fn milliseconds(duration: Duration) -> u32 {
+    u32::try_from(duration.as_millis()).unwrap_or(u32::MAX)
+}

@@ -1,0 +1,9 @@
+//! The listeners and their protocols. `quic` and `websocket` share `session`, and `app` is the state of all.
+
+pub(crate) mod app;
+pub(crate) mod backup_export;
+pub(crate) mod connections;
+pub(crate) mod http;
+pub(crate) mod quic;
+pub(crate) mod session;
+pub(crate) mod websocket;

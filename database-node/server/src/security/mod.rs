@@ -1,0 +1,7 @@
+//! Certificates, keys, tokens and login sessions.
+
+pub mod certificate;
+pub mod encryption;
+pub(crate) mod login_sessions;
+pub(crate) mod secrets;
+pub(crate) mod token;
