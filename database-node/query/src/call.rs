@@ -74,6 +74,12 @@ pub(crate) fn foreign_cursor() -> Violation {
 }
 
 impl Call {
+    /// That of the schema which it was checked against.
+    #[must_use]
+    pub fn generation(&self) -> u64 {
+        self.generation
+    }
+
     /// Whether it continues after a page.
     #[must_use]
     pub fn has_cursor(&self) -> bool {

@@ -28,6 +28,7 @@ mod infer;
 mod json;
 mod key;
 pub mod limits;
+mod location;
 mod migration;
 mod model;
 mod path;
@@ -37,6 +38,7 @@ mod query;
 mod read;
 mod references;
 mod relation;
+mod replay;
 mod rewrite;
 mod route;
 mod schema;
@@ -54,7 +56,9 @@ pub use error::{Refusal, SchemaError, SchemaErrors, Violation, Violations};
 pub use explain::Explanation;
 pub use infer::Inference;
 pub use json::parse_timestamp;
+pub use location::Location;
 pub use model::Model;
+pub use replay::Replay;
 pub use rewrite::{Additions, Conclusion, VERSION_MEMBER};
 pub use schema::{Record, Schema};
 pub use sealing::{CursorKey, CursorSeal};
@@ -63,4 +67,4 @@ pub use views::{
     CONVERSION_VIEW, RESERVED_PREFIX, is_guard_collection, is_queue_collection, is_reserved,
     is_system_collection,
 };
-pub use write::Writes;
+pub use write::{CombinedWrites, Writes};

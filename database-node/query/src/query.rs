@@ -48,6 +48,12 @@ impl Query {
         }
     }
 
+    /// Whether it uses an index, and its conditions are known to be quick. CEL has no cost limit, so only comparisons are.
+    pub(crate) fn is_bounded(&self) -> bool {
+        let is_simple = |condition: &Condition| condition.comparison.is_some() || !condition.reads_document();
+        self.budget.is_none() && self.conditions.iter().all(is_simple)
+    }
+
     pub(crate) fn join_constraint(&self, keys: KeySet) -> Option<Constraint<'_>> {
         self.join.as_ref().map(|path| Constraint {
             path,

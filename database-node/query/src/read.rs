@@ -1,20 +1,17 @@
 //! Serves an endpoint that reads: merges the shards' results, fetches includes, and writes the response.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use pliantdb_core::{Body, CollectionName, Document, DocumentId, Error, Key as _};
+use pliantdb_core::{Body, Document, Error};
 
 use crate::aggregate::Groups;
 use crate::call::{Arguments, Call, foreign_cursor};
 use crate::endpoint::{Endpoint, Include, Node, Operation};
-use crate::filter::{Condition, Filter};
 use crate::json::{self, Doc};
 use crate::key::Key;
 use crate::limits::{MAX_ITEMS, MAX_RELATED, MAX_RESULT_BYTES};
-use crate::path::{FieldPath, ID};
-use crate::plan::{Constraints, Source};
+use crate::path::ID;
 use crate::query::Query;
 use crate::relation::Join;
 use crate::schema::Schema;
@@ -299,12 +296,8 @@ impl Schema {
         else {
             return false;
         };
-        // CEL has no cost limit, so only a comparison is known to be quick.
-        let is_simple = |condition: &Condition| condition.comparison.is_some() || !condition.reads_document();
-        let is_bounded =
-            |query: &&Arc<Query>| query.budget.is_none() && query.conditions.iter().all(is_simple);
         let queries = node.queries();
-        queries.iter().all(is_bounded)
+        queries.iter().all(|query| query.is_bounded())
             && call.limit * queries.len() <= SHORT_CALL_DOCUMENTS
             && endpoint
                 .long_calls
@@ -312,30 +305,17 @@ impl Schema {
                 .is_err()
     }
 
+    /// Whether a call may scan a collection, which is too expensive to repeat after a concurrent write.
+    #[must_use]
+    pub fn may_scan(&self, call: &Call) -> bool {
+        self.called(call)
+            .is_ok_and(|endpoint| endpoint.queries().iter().any(|query| query.budget.is_some()))
+    }
+
     /// Reports that a short call read too many bytes. The endpoint's next calls then do not count as short.
     pub fn report_long(&self, call: &Call) {
         if let Ok(endpoint) = self.called(call) {
             endpoint.long_calls.store(CALLS_AFTER_LONG, Relaxed);
         }
-    }
-
-    /// The only documents that a call reads, if its parameters name them. Other shards then need not take part.
-    #[must_use]
-    pub fn documents_of(&self, call: &Call) -> Option<(CollectionName, Vec<DocumentId>)> {
-        let endpoint = self.called(call).ok().filter(|endpoint| !endpoint.is_write())?;
-        let [query] = *endpoint.queries().as_slice() else {
-            return None;
-        };
-        let filter = Filter::bind(&query.conditions, &call.arguments);
-        let constraints = Constraints(&filter.constraints);
-        let Source::Ids = constraints.plan(&query.collection, None, |_| false).source else {
-            return None;
-        };
-        let keys = constraints.keys(&FieldPath::id()).0;
-        let ids: Vec<_> = keys
-            .iter()
-            .filter_map(|(key, _)| DocumentId::decode(&mut key.as_slice()).ok())
-            .collect();
-        (!ids.is_empty()).then(|| (query.collection.name.clone(), ids))
     }
 }

@@ -356,11 +356,13 @@ impl Schema {
     pub fn read(&self, read: &Read, store: &dyn Store) -> Result<Partial, Error> {
         self.check_generation(read.generation)?;
         let (collection, ids) = match &read.kind {
-            ReadKind::Select(selection) => {
-                return self
-                    .model(Some(selection.version))?
-                    .query(&selection.query)?
-                    .select(self, selection, store);
+            ReadKind::Select(selection) => return self.query_of(selection)?.select(self, selection, store),
+            ReadKind::SelectOwned(selection, owners) => {
+                return self.query_of(selection)?.select(
+                    self,
+                    selection,
+                    &crate::location::KnownOwners { store, owners },
+                );
             }
             ReadKind::Stored(collection, ids) => (collection, ids),
         };

@@ -79,7 +79,7 @@ pub trait Store {
 
 /// A snapshot of a whole database.
 pub trait Reader {
-    /// Calls [`Schema::read`] on every shard.
+    /// Calls [`Schema::read`] on every shard that [may have](Schema::locate) its documents.
     ///
     /// # Errors
     /// The error of any shard.
@@ -99,6 +99,8 @@ pub(crate) enum ReadKind {
     /// Reads documents as they are stored.
     Stored(CollectionName, Vec<DocumentId>),
     Select(Selection),
+    /// Like `Select`, with the owners of its unique key already looked up. Sent only from apply version 6 on.
+    SelectOwned(Selection, Vec<DocumentId>),
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]

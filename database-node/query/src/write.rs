@@ -2,6 +2,7 @@
 //! caller repeats the call after a conflict.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use pliantdb_core::{
     Body, Change, ChangeAction, CollectionName, Document, DocumentId, Error, Precondition, Revision,
@@ -16,12 +17,39 @@ use crate::expression::Expression;
 use crate::filter::Filter;
 use crate::json::{self, Doc, Object, Value};
 use crate::limits::MAX_ITEMS;
+use crate::location::Location;
 use crate::query::Query;
 use crate::read::{Session, page};
 use crate::rewrite::VERSION_MEMBER;
 use crate::schema::Schema;
 use crate::select::Reader;
 use crate::validation::fill_defaults;
+
+/// No further call joins a transaction that has grown beyond these.
+const MAX_COMBINED_CHANGES: usize = 256;
+const MAX_COMBINED_BYTES: usize = 1 << 20;
+
+/// The bodies that earlier steps wrote, or `None` where they deleted.
+type Written = BTreeMap<(CollectionName, DocumentId), Option<Rc<str>>>;
+
+/// The transaction of several calls.
+#[derive(Debug, Default)]
+pub struct CombinedWrites {
+    pub changes: Vec<Change>,
+    /// Those of the first calls. Even an error holds only if the transaction commits, because it can stem from an earlier call.
+    pub responses: Vec<Result<Body, Error>>,
+}
+
+impl CombinedWrites {
+    /// # Errors
+    /// That of the only call.
+    pub fn into_single(mut self) -> Result<Writes, Error> {
+        Ok(Writes {
+            response: self.responses.pop().ok_or_else(Error::unexpected_response)??,
+            changes: self.changes,
+        })
+    }
+}
 
 /// The transaction of a call, and the response to send once it has committed.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -42,8 +70,7 @@ struct Transaction<'a> {
     reader: &'a dyn Reader,
     version: u32,
     arguments: Arguments,
-    /// The bodies that earlier steps wrote, or `None` where they deleted.
-    written: BTreeMap<(CollectionName, DocumentId), Option<String>>,
+    written: Written,
     changes: Vec<Change>,
     items: Vec<String>,
 }
@@ -60,71 +87,118 @@ impl Schema {
         reader: &dyn Reader,
         new_id: &dyn Fn() -> DocumentId,
     ) -> Result<Writes, Error> {
-        let Operation::Write(steps) = &self.called(call)?.operation else {
-            return Err(Error::Invalid(format!(
-                "the endpoint {} is a function, which only a worker can run; call it through a server",
-                call.endpoint
-            )));
-        };
-        let mut transaction = Transaction {
-            schema: self,
-            reader,
-            version: call.version,
-            arguments: call.arguments.clone(),
-            written: BTreeMap::new(),
-            changes: Vec::new(),
-            items: Vec::new(),
-        };
-        for step in steps {
-            match &step.kind {
-                StepKind::Insert { id, alias } => {
-                    let id = id
-                        .as_ref()
-                        .map(|id| transaction.id(step, id))
-                        .transpose()?
-                        .flatten()
-                        .unwrap_or_else(new_id);
-                    transaction.insert(step, id, alias.as_deref())?;
-                }
-                StepKind::Update(query) | StepKind::Delete(query) => {
-                    for target in transaction.targets(step, query)? {
-                        let precondition = target.revision.map_or(Precondition::None, Precondition::Revision);
-                        let is_update = matches!(step.kind, StepKind::Update(_));
-                        let body = is_update
-                            .then(|| transaction.assign(step, &Doc::new(target.id.as_str(), &target.body)))
-                            .transpose()?;
-                        transaction.push(step, target.id, body, precondition);
-                    }
-                }
+        self.plan_writes(std::slice::from_ref(call), reader, &|_| new_id())
+            .into_single()
+    }
+
+    /// Plans the first call, and as many of the following as can commit in one transaction with it. Each sees the changes of
+    /// those before it. `new_id` generates an id for the positions of a call and of its step.
+    #[must_use]
+    pub fn plan_writes(
+        &self,
+        calls: &[Call],
+        reader: &dyn Reader,
+        new_id: &dyn Fn((usize, usize)) -> DocumentId,
+    ) -> CombinedWrites {
+        let (mut combined, mut written, mut bytes) = (CombinedWrites::default(), Written::new(), 0);
+        let count = calls
+            .iter()
+            .take_while(|call| self.can_combine(call, calls))
+            .count();
+        for (position, call) in calls.iter().take(count.max(1)).enumerate() {
+            let mut transaction = Transaction {
+                schema: self,
+                reader,
+                version: call.version,
+                arguments: call.arguments.clone(),
+                written: written.clone(),
+                changes: Vec::new(),
+                items: Vec::new(),
+            };
+            let response = transaction.run(call, &|step| new_id((position, step)));
+            if response.is_ok() {
+                bytes += transaction
+                    .written
+                    .values()
+                    .flatten()
+                    .map(|body| body.len())
+                    .sum::<usize>();
+                written = transaction.written;
+                combined.changes.extend(transaction.changes);
+            }
+            // The reader has failed, and would fail for the others too.
+            let is_stuck = matches!(response, Err(Error::Busy));
+            combined.responses.push(response);
+            if is_stuck || combined.changes.len() > MAX_COMBINED_CHANGES || bytes > MAX_COMBINED_BYTES {
+                break;
             }
         }
-        Ok(Writes {
-            response: page(&transaction.items, None)?,
-            changes: transaction.changes,
-        })
+        combined
+    }
+
+    /// References are checked and deletes are followed once per transaction. So no call may create, remove or redirect what
+    /// another refers to.
+    fn can_combine(&self, call: &Call, calls: &[Call]) -> bool {
+        let is_independent = |step: &Step| match &step.kind {
+            StepKind::Delete(_) => false,
+            StepKind::Insert { id, .. } => {
+                id.is_none() || self.referrers(&step.collection.name).next().is_none()
+            }
+            StepKind::Update(_) => {
+                let mut references = step.collection.references.iter();
+                !references.any(|reference| step.set.iter().any(|(field, _)| field == reference.path.top()))
+            }
+        };
+        calls.first().is_some_and(|first| first.version == call.version)
+            && self.steps(call).is_ok_and(|steps| {
+                steps
+                    .iter()
+                    .all(|step| is_independent(step) && !self.is_migrating(&step.collection.name))
+            })
+    }
+
+    pub(crate) fn steps(&self, call: &Call) -> Result<&[Step], Error> {
+        match &self.called(call)?.operation {
+            Operation::Write(steps) => Ok(steps),
+            _ => Err(Error::Invalid(format!(
+                "the endpoint {} is a function, which only a worker can run; call it through a server",
+                call.endpoint
+            ))),
+        }
     }
 }
 
 impl Transaction<'_> {
-    /// `None` if the expression is null.
-    fn id(&self, step: &Step, id: &Expression) -> Result<Option<DocumentId>, Error> {
-        let invalid = |problem: String| Error::Invalid(format!("{}.id is invalid: {problem}", step.at));
-        let json = id.json(&self.arguments, &Doc::default()).map_err(invalid)?;
-        match Value::of(&json) {
-            Value::Null => Ok(None),
-            value => {
-                let id = value
-                    .into_id()
-                    .ok_or_else(|| invalid("it is neither a string nor an integer".to_owned()))?;
-                id.parse()
-                    .map(Some)
-                    .map_err(|error: pliantdb_core::InvalidDocumentId| invalid(error.to_string()))
+    fn run(&mut self, call: &Call, new_id: &dyn Fn(usize) -> DocumentId) -> Result<Body, Error> {
+        for (position, step) in self.schema.steps(call)?.iter().enumerate() {
+            match &step.kind {
+                StepKind::Insert { id, alias } => {
+                    let id = id
+                        .as_ref()
+                        .map(|id| step.id(id, &self.arguments))
+                        .transpose()?
+                        .flatten();
+                    self.insert(step, id.unwrap_or_else(|| new_id(position)), alias.as_deref())?;
+                }
+                StepKind::Update(query) | StepKind::Delete(query) => {
+                    for target in self.targets(step, query)? {
+                        let precondition = target.revision.map_or(Precondition::None, Precondition::Revision);
+                        let is_update = matches!(step.kind, StepKind::Update(_));
+                        let body = is_update
+                            .then(|| {
+                                step.assign(&self.arguments, &Doc::new(target.id.as_str(), &target.body))
+                            })
+                            .transpose()?;
+                        self.push(step, target.id, body, precondition);
+                    }
+                }
             }
         }
+        page(&self.items, None)
     }
 
     fn insert(&mut self, step: &Step, id: DocumentId, alias: Option<&str>) -> Result<(), Error> {
-        let body = self.assign(step, &Doc::new(id.as_str(), "{}"))?;
+        let body = step.assign(&self.arguments, &Doc::new(id.as_str(), "{}"))?;
         if let Some(alias) = alias {
             let mut params = Object::parse(&self.arguments.params).unwrap_or_default();
             params.set(alias, json::quote(id.as_str()));
@@ -146,15 +220,13 @@ impl Transaction<'_> {
             version: self.version,
             arguments: &self.arguments,
         };
-        let stored = session
-            .rows(query, None, MAX_ITEMS + self.written.len() + 1)?
-            .into_iter()
-            .map(|row| row.document);
-        let stored = stored.filter(|document| {
-            !self
-                .written
-                .contains_key(&(collection.clone(), document.id.clone()))
-        });
+        let is_written = |id: &DocumentId| self.written.contains_key(&(collection.clone(), id.clone()));
+        let stored = match query.locate(&filter.constraints) {
+            Location::Documents(ids) if !ids.is_empty() && ids.iter().all(is_written) => Vec::new(),
+            _ => session.rows(query, None, MAX_ITEMS + self.written.len() + 1)?,
+        };
+        let stored = stored.into_iter().map(|row| row.document);
+        let stored = stored.filter(|document| !is_written(&document.id));
         let stored = stored.map(|Document { id, revision, body }| Target {
             id,
             revision: Some(revision),
@@ -167,7 +239,7 @@ impl Transaction<'_> {
             Some(Target {
                 id: id.clone(),
                 revision: None,
-                body: body.clone(),
+                body: body.to_string(),
             })
         });
         let targets: Vec<_> = stored.chain(written).collect();
@@ -182,36 +254,6 @@ impl Transaction<'_> {
                 step.at
             ))),
         }
-    }
-
-    /// The body after the step's assignments, which all see the old document.
-    fn assign(&self, step: &Step, old: &Doc<'_>) -> Result<String, Error> {
-        let mut new = Doc {
-            id: old.id,
-            fields: old.fields.clone(),
-        };
-        for (name, expression) in &step.set {
-            let json = expression.json(&self.arguments, old);
-            let json = json.map_err(|problem| {
-                Error::Invalid(format!(
-                    "{}.set.{name} cannot be computed for the document {:?}: {problem}",
-                    step.at, old.id
-                ))
-            })?;
-            // An omitted parameter leaves a new document's field to its default.
-            if json != "null" || !matches!(step.kind, StepKind::Insert { .. }) {
-                new.fields.set(name, json);
-            }
-        }
-        fill_defaults(&step.collection.definition.fields, &mut new.fields);
-        if !Filter::bind(&step.rules, &self.arguments).matches(&new, &mut Vec::new()) {
-            return Err(Error::Denied(format!(
-                "the document that {} would write does not satisfy the row rule",
-                step.at
-            )));
-        }
-        let body = Body::try_from(new.fields.to_json()).map_err(Error::invalid)?;
-        Ok(body.as_str().to_owned())
     }
 
     fn push(&mut self, step: &Step, id: DocumentId, body: Option<String>, precondition: Precondition) {
@@ -245,7 +287,56 @@ impl Transaction<'_> {
                 precondition,
             },
         };
-        self.written.insert((collection.clone(), id), body);
+        self.written.insert((collection.clone(), id), body.map(Rc::from));
         self.changes.push(Change { collection, action });
+    }
+}
+
+impl Step {
+    /// `None` if the expression is null.
+    pub(crate) fn id(&self, id: &Expression, arguments: &Arguments) -> Result<Option<DocumentId>, Error> {
+        let invalid = |problem: String| Error::Invalid(format!("{}.id is invalid: {problem}", self.at));
+        let json = id.json(arguments, &Doc::default()).map_err(invalid)?;
+        match Value::of(&json) {
+            Value::Null => Ok(None),
+            value => {
+                let id = value
+                    .into_id()
+                    .ok_or_else(|| invalid("it is neither a string nor an integer".to_owned()))?;
+                id.parse()
+                    .map(Some)
+                    .map_err(|error: pliantdb_core::InvalidDocumentId| invalid(error.to_string()))
+            }
+        }
+    }
+
+    /// The body after the step's assignments, which all see the old document.
+    pub(crate) fn assign(&self, arguments: &Arguments, old: &Doc<'_>) -> Result<String, Error> {
+        let mut new = Doc {
+            id: old.id,
+            fields: old.fields.clone(),
+        };
+        for (name, expression) in &self.set {
+            let json = expression.json(arguments, old);
+            let json = json.map_err(|problem| {
+                Error::Invalid(format!(
+                    "{}.set.{name} cannot be computed for the document {:?}: {problem}",
+                    self.at, old.id
+                ))
+            })?;
+            // An omitted parameter leaves a new document's field to its default.
+            if json != "null" || !matches!(self.kind, StepKind::Insert { .. }) {
+                new.fields.set(name, json);
+            }
+        }
+        fill_defaults(&self.collection.definition.fields, &mut new.fields);
+        if !Filter::bind(&self.rules, arguments).matches(&new, &mut Vec::new()) {
+            return Err(Error::Denied(format!(
+                "the document that {} would write does not satisfy the row rule",
+                self.at
+            )));
+        }
+        let body = Body::try_from(new.fields.to_json()).map_err(Error::invalid)?;
+        Ok(body.as_str().to_owned())
     }
 }

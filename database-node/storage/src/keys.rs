@@ -416,6 +416,13 @@ pub(crate) fn dated(database: DatabaseId, slot: Slot, in_space: Space, id: Reque
     key
 }
 
+/// Whether a key in a database slot holds a document, a view entry or the owner of a unique key.
+pub(crate) fn is_queried(key: &[u8]) -> bool {
+    key.get(6).is_some_and(|space| {
+        [Space::Documents as u8, Space::Entries as u8, Space::Owners as u8].contains(space)
+    })
+}
+
 /// Whether a key in a database slot holds an intent or a decision.
 pub(crate) fn is_transaction_record(key: &[u8]) -> bool {
     key.get(6)

@@ -97,6 +97,17 @@ impl PointInTime {
             entry,
             makeup: Arc::new(metadata),
         };
+        Self::with_state(snapshot, name, (state, applied), captured)
+    }
+
+    /// Like [`PointInTime::new`], for a caller that knows the snapshot's state and the timestamp of its last command.
+    pub(crate) fn with_state(
+        snapshot: &impl Snapshot,
+        name: &DatabaseName,
+        (state, applied): (DatabaseState, Timestamp),
+        captured: CapturedState,
+    ) -> Result<Self, Error> {
+        let (scope, entry) = (captured.scope, state.entry);
         Ok(Self {
             name: name.clone(),
             extent: scope.extent(entry),

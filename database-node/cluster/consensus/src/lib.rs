@@ -15,6 +15,7 @@
 //! - [`applier`]: the state machines of a node's shards
 //! - [`node`]: a node, which combines all of the above
 //! - [`routing`]: where a request goes, and when it is retried
+//! - [`coordinator`]: transactions and reads across shards
 //! - [`seeded_bugs`]: deliberate bugs that the simulator must detect
 
 #![cfg_attr(not(test), warn(clippy::indexing_slicing, clippy::string_slice))]
@@ -22,6 +23,7 @@
 pub mod applier;
 #[cfg(feature = "mistakes")]
 mod applier_bugs;
+pub mod coordinator;
 pub mod group;
 pub mod ids;
 pub mod log;

@@ -69,10 +69,20 @@ pub enum SeededBug {
     SnapshotIgnoresIntents,
     /// Low disk space compacts the donor's log during a split or merge, so a lagging replica skips the release.
     DonorLogCompacted,
+    /// A short read across shards ignores the intents on the keys that it has examined.
+    ObservationIgnoresIntents,
+    /// A document is deleted while a prepared transaction refers to it.
+    DeleteSharesLocks,
+    /// A new leader commits at timestamps that its predecessor has promised to readers.
+    SuccessorIgnoresPromises,
+    /// A leader promises a timestamp without waiting for the entries that it has proposed.
+    PromiseBeforeApply,
+    /// A short read combines the results of shards although they share no timestamp.
+    ReadsNotValidated,
 }
 
 impl SeededBug {
-    pub const ALL: [Self; 32] = [
+    pub const ALL: [Self; 37] = [
         Self::AcknowledgeBeforeSync,
         Self::LeaseWithoutDrift,
         Self::OneStepChange,
@@ -105,6 +115,11 @@ impl SeededBug {
         Self::LatePrepareApplied,
         Self::SnapshotIgnoresIntents,
         Self::DonorLogCompacted,
+        Self::ObservationIgnoresIntents,
+        Self::DeleteSharesLocks,
+        Self::SuccessorIgnoresPromises,
+        Self::PromiseBeforeApply,
+        Self::ReadsNotValidated,
     ];
 
     /// Whether the bug affects only databases with several shards.
@@ -120,6 +135,11 @@ impl SeededBug {
                 | Self::LatePrepareApplied
                 | Self::SnapshotIgnoresIntents
                 | Self::DonorLogCompacted
+                | Self::ObservationIgnoresIntents
+                | Self::DeleteSharesLocks
+                | Self::SuccessorIgnoresPromises
+                | Self::PromiseBeforeApply
+                | Self::ReadsNotValidated
         )
     }
 }
@@ -144,6 +164,8 @@ mod injection {
             Some(SeededBug::CommitIgnoresAbort) => Some(storage::SeededBug::CommitIgnoresAbort),
             Some(SeededBug::LatePrepareApplied) => Some(storage::SeededBug::LatePrepareApplied),
             Some(SeededBug::SnapshotIgnoresIntents) => Some(storage::SeededBug::SnapshotIgnoresIntents),
+            Some(SeededBug::ObservationIgnoresIntents) => Some(storage::SeededBug::ObservationIgnoresIntents),
+            Some(SeededBug::DeleteSharesLocks) => Some(storage::SeededBug::DeleteSharesLocks),
             _ => None,
         });
     }

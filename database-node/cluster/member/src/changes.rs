@@ -9,7 +9,7 @@ use pliantdb_cluster::meta::{Consent, MetaCommand, MetaOutcome, MetaRejection};
 use pliantdb_cluster::node::{NodeRequest, RebalanceProgress, ShardUsage};
 use pliantdb_cluster::{META, Meta, NodeId};
 use pliantdb_cluster_driver::{Handle, Stopped};
-use pliantdb_cluster_transport::{Network, RequestError};
+use pliantdb_cluster_transport::{Network, Pool, RequestError};
 use pliantdb_core::GroupId;
 use pliantdb_storage::StateStore;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -225,7 +225,11 @@ impl MetaClient {
             MemberRequest::Overview
             | MemberRequest::DiskFull
             | MemberRequest::RebalanceProgress
-            | MemberRequest::ShardUsage => self.network.request_fast(node, encode(request), timeout).await?,
+            | MemberRequest::ShardUsage => {
+                self.network
+                    .request_in(Pool::Control, node, encode(request), timeout)
+                    .await?
+            }
             // These wait for a majority.
             _ => self.network.request(node, encode(request), timeout).await?,
         };

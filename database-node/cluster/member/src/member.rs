@@ -12,7 +12,7 @@ use pliantdb_cluster::node::{NodeRequest, NodeResponse, RebalanceProgress, Shard
 use pliantdb_cluster::wire::MESSAGE_LEVEL_ATTRIBUTE;
 use pliantdb_cluster::{Meta, NodeId};
 use pliantdb_cluster_driver::{Driver, Failure, Handle};
-use pliantdb_cluster_transport::{Credentials, JoinToken, Network, RequestError, TokenError};
+use pliantdb_cluster_transport::{Credentials, JoinToken, Network, Pool, RequestError, TokenError};
 use pliantdb_core::sync::Mutex;
 use pliantdb_core::{Command, GroupId};
 use pliantdb_storage::node::{CopySource, NodeDirectory};
@@ -287,32 +287,22 @@ impl Member {
         self.client.network.request(node, request, deadline).await
     }
 
-    /// Like [`Member::request`], for small, fast requests that must not queue behind large or slow ones.
+    /// Like [`Member::request`], within the limit of another pool.
     ///
     /// # Errors
     /// See [`Member::request`].
-    pub async fn request_fast(
+    pub async fn request_in(
         &self,
+        pool: Pool,
         node: NodeId,
         payload: &[u8],
         deadline: Duration,
     ) -> Result<Bytes, RequestError> {
         let request = crate::services::wrap(payload);
-        self.client.network.request_fast(node, request, deadline).await
-    }
-
-    /// Like [`Member::request`], for requests that wait on the other node for an event.
-    ///
-    /// # Errors
-    /// See [`Member::request`].
-    pub async fn long_poll(
-        &self,
-        node: NodeId,
-        payload: &[u8],
-        deadline: Duration,
-    ) -> Result<Bytes, RequestError> {
-        let request = crate::services::wrap(payload);
-        self.client.network.long_poll(node, request, deadline).await
+        self.client
+            .network
+            .request_in(pool, node, request, deadline)
+            .await
     }
 
     /// Creates a single-use join token that is valid for `lifetime`, and returns it with the node that redeems it. That

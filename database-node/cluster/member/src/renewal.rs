@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use pliantdb_cluster::{Meta, NodeId};
-use pliantdb_cluster_transport::{Authority, Credentials, NodeKey, RequestError};
+use pliantdb_cluster_transport::{Authority, Credentials, NodeKey, Pool, RequestError};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
@@ -45,7 +45,7 @@ pub(crate) async fn request_any<T>(
     for node in nodes {
         let pending = client
             .network
-            .request_fast(node, encode(request), REQUEST_TIMEOUT);
+            .request_in(Pool::Control, node, encode(request), REQUEST_TIMEOUT);
         let result: Result<_, RequestError> = pending.await;
         let response = result
             .map_err(|error| error.to_string())

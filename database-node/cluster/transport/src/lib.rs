@@ -41,6 +41,7 @@ mod listener;
 mod network;
 mod options;
 mod outbox;
+mod pool;
 mod reader;
 mod remote;
 mod requests;
@@ -61,4 +62,5 @@ pub use join::{
 };
 pub use network::{BindError, Network, PeerStatus, Sender};
 pub use options::Options;
+pub use pool::Pool;
 pub use requests::{MAX_REQUEST, MAX_RESPONSE, RequestError};

@@ -18,6 +18,7 @@ use crate::hello::Identity;
 use crate::hooks::Hooks;
 use crate::join::JoinService;
 use crate::options::Options;
+use crate::pool::Pool;
 use crate::requests::{self, RequestError};
 use crate::shared::{Parts, Shared};
 use crate::{dialer, listener, seeds, socket, tls};
@@ -188,41 +189,29 @@ impl Network {
         request: Bytes,
         deadline: Duration,
     ) -> Result<Bytes, RequestError> {
-        requests::call(&self.shared, node, request, deadline, |remote| &remote.permits).await
+        self.request_in(Pool::Bulk, node, request, deadline).await
     }
 
-    /// Like [`Network::request`], for small, fast requests. They have their own permits, so they do not queue behind
-    /// large or slow ones.
+    /// Like [`Network::request`], within the limit of another pool.
     ///
     /// # Errors
     /// See [`Network::request`].
-    pub async fn request_fast(
+    pub async fn request_in(
         &self,
+        pool: Pool,
         node: NodeId,
         request: Bytes,
         deadline: Duration,
     ) -> Result<Bytes, RequestError> {
-        requests::call(&self.shared, node, request, deadline, |remote| {
-            &remote.fast_permits
-        })
-        .await
+        requests::call(&self.shared, node, request, deadline, pool).await
     }
 
-    /// Like [`Network::request`], for requests that wait on the other node for an event. They have their own permits,
-    /// so they delay no other requests.
-    ///
-    /// # Errors
-    /// See [`Network::request`].
-    pub async fn long_poll(
-        &self,
-        node: NodeId,
-        request: Bytes,
-        deadline: Duration,
-    ) -> Result<Bytes, RequestError> {
-        requests::call(&self.shared, node, request, deadline, |remote| {
-            &remote.long_poll_permits
-        })
-        .await
+    /// Whether this node has a connection to another.
+    #[must_use]
+    pub fn is_connected(&self, node: NodeId) -> bool {
+        self.shared
+            .remote(node)
+            .is_some_and(|remote| remote.link.borrow().connection.is_some())
     }
 
     /// Returns the transport counters.

@@ -8,7 +8,7 @@ use tokio::sync::{Notify, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::outbox::{Bounds, Outbox};
-use crate::tls::{MAX_FAST_REQUESTS, MAX_LONG_POLLS, MAX_REQUESTS};
+use crate::pool::LIMITS;
 
 pub(crate) struct Remote {
     pub(crate) node: NodeId,
@@ -18,12 +18,8 @@ pub(crate) struct Remote {
     pub(crate) connect_requested: Notify,
     /// Signals that the peer has connected to this node.
     pub(crate) peer_seen: Notify,
-    /// Limits ordinary requests in flight.
-    pub(crate) permits: Arc<Semaphore>,
-    /// Limits fast requests in flight.
-    pub(crate) fast_permits: Arc<Semaphore>,
-    /// Limits long polls in flight.
-    pub(crate) long_poll_permits: Arc<Semaphore>,
+    /// By pool.
+    pub(crate) permits: [Arc<Semaphore>; LIMITS.len()],
     pub(crate) stop: CancellationToken,
     address: watch::Sender<String>,
 }
@@ -46,9 +42,7 @@ impl Remote {
             link: watch::Sender::new(Link::default()),
             connect_requested: Notify::new(),
             peer_seen: Notify::new(),
-            permits: Arc::new(Semaphore::new(MAX_REQUESTS as usize)),
-            fast_permits: Arc::new(Semaphore::new(MAX_FAST_REQUESTS as usize)),
-            long_poll_permits: Arc::new(Semaphore::new(MAX_LONG_POLLS as usize)),
+            permits: LIMITS.map(|limit| Arc::new(Semaphore::new(limit as usize))),
             stop,
             address: watch::Sender::new(address),
         }

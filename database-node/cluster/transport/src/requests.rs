@@ -7,11 +7,12 @@ use bytes::Bytes;
 use pliantdb_cluster::NodeId;
 use pliantdb_core::protocol::{LENGTH, length_of, prefix};
 use quinn::{Connection, RecvStream, SendStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
 use crate::codes::CloseCode;
 use crate::framing::{self, StreamKind};
+use crate::pool::Pool;
 use crate::reader::CloseReason;
 use crate::remote::Remote;
 use crate::shared::Shared;
@@ -84,9 +85,9 @@ pub(crate) async fn call(
     node: NodeId,
     request: Bytes,
     deadline: Duration,
-    permits: fn(&Remote) -> &Arc<Semaphore>,
+    pool: Pool,
 ) -> Result<Bytes, RequestError> {
-    let result = call_inner(shared, node, request, deadline, permits).await;
+    let result = call_inner(shared, node, request, deadline, pool).await;
     shared.counters.request_sent(result.is_ok());
     result
 }
@@ -96,10 +97,10 @@ async fn call_inner(
     node: NodeId,
     request: Bytes,
     deadline: Duration,
-    permits: fn(&Remote) -> &Arc<Semaphore>,
+    pool: Pool,
 ) -> Result<Bytes, RequestError> {
     let deadline = Instant::now() + deadline;
-    let opened = open(shared, node, request.len(), deadline, permits).await;
+    let opened = open(shared, node, request.len(), deadline, pool).await;
     let (_permit, send, receive) = opened?;
     let unknown = |reason: String| RequestError::Unknown { node, reason };
     // Dropping this future drops the streams, which cancels the request on the peer.
@@ -118,7 +119,7 @@ async fn open(
     node: NodeId,
     length: usize,
     deadline: Instant,
-    permits: fn(&Remote) -> &Arc<Semaphore>,
+    pool: Pool,
 ) -> Result<(OwnedSemaphorePermit, SendStream, RecvStream), RequestError> {
     if length > MAX_REQUEST {
         return Err(RequestError::TooLarge { length });
@@ -126,7 +127,11 @@ async fn open(
     let remote = shared.remote(node).ok_or(RequestError::UnknownNode(node))?;
     let unreachable = |reason: String| RequestError::Unreachable { node, reason };
     let opening = async {
-        let permit = Arc::clone(permits(&remote)).acquire_owned().await;
+        let permits = remote
+            .permits
+            .get(pool as usize)
+            .ok_or(RequestError::NotSent(node))?;
+        let permit = Arc::clone(permits).acquire_owned().await;
         let permit = permit.map_err(|_| unreachable("this node is shutting down".to_owned()))?;
         let connection = connected(&remote).await.map_err(unreachable)?;
         let streams = connection.open_bi().await;

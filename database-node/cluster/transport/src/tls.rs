@@ -29,14 +29,8 @@ const KEEP_ALIVE: Duration = Duration::from_millis(500);
 /// this.
 const INITIAL_RTT: Duration = Duration::from_millis(100);
 
-/// Ordinary requests in flight per connection.
-pub(crate) const MAX_REQUESTS: u32 = 64;
-/// Additional fast requests in flight.
-pub(crate) const MAX_FAST_REQUESTS: u32 = 32;
-/// Additional long polls in flight.
-pub(crate) const MAX_LONG_POLLS: u32 = 256;
 /// Bidirectional streams per connection: all requests, plus the handshake.
-pub(crate) const REQUEST_STREAMS: u32 = MAX_REQUESTS + MAX_FAST_REQUESTS + MAX_LONG_POLLS + 1;
+pub(crate) const REQUEST_STREAMS: u32 = crate::pool::TOTAL + 1;
 /// Envelope streams per connection, one per traffic class.
 pub(crate) const ENVELOPE_STREAMS: u32 = 3;
 /// The flow control window per stream, in bytes.

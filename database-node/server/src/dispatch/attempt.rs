@@ -15,8 +15,11 @@ use crate::access::{Access, Caller};
 use crate::backend::Databases;
 use crate::backend::queue::{CompiledFunctions, Lease, QueueRequest};
 
-/// How long a call is repeated while its documents keep changing. After that, the attempt counts as failed.
+/// How long a call is repeated while it fails on the same precondition. Any other conflict means that another write has
+/// succeeded, and does not count against the task.
 const CONFLICT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Frees the worker of a call that always loses to faster writers.
+const STARVATION_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// How long a change of the accounts can take to reach a connected worker.
 const ACCOUNTS_LAG: Duration = Duration::from_secs(1);
@@ -109,20 +112,28 @@ impl Dispatcher {
         functions: &CompiledFunctions,
         lease: &Lease,
     ) -> Result<(), Error> {
-        let (started, mut backoff) = (
-            Instant::now(),
-            Backoff::new(Duration::from_millis(2), Duration::from_millis(200)),
-        );
+        let mut backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(200));
+        let deadline = Instant::now() + STARVATION_TIMEOUT;
+        let (mut started, mut last_conflict, mut turn) = (Instant::now(), None, None);
         loop {
             let (is_optimistic, result) = match self.plan(caller, functions, lease).await {
                 Ok(plan) => (plan.is_optimistic, self.commit(lease, plan).await),
                 Err(error) => (false, Err(error)),
             };
             match result {
-                Err(error) if is_conflict(&error, is_optimistic) => {}
-                result => return result,
+                Err(error) if !is_conflict(&error, is_optimistic) => return Err(error),
+                Err(Error::Rejected(Rejection::PreconditionFailed { id, wanted, .. })) => {
+                    if turn.is_none() {
+                        turn = Some(self.contended.lock((lease.database.clone(), id.clone())).await);
+                    }
+                    if last_conflict.replace((id, wanted)) != last_conflict {
+                        started = Instant::now();
+                    }
+                }
+                Err(_) => {}
+                Ok(()) => return Ok(()),
             }
-            if started.elapsed() > CONFLICT_TIMEOUT {
+            if started.elapsed() > CONFLICT_TIMEOUT || Instant::now() > deadline {
                 return Err(Error::Unavailable(
                     "other writers kept changing the task's documents".to_owned(),
                 ));

@@ -40,6 +40,7 @@ use crate::backend::{Databases, HeldSnapshot, Messages, STORAGE_API};
 use crate::backup_place;
 use crate::dispatch::response_cache::ResponseCache;
 use crate::execution::detach::DetachOnDrop;
+use crate::execution::keyed_locks::KeyedLocks;
 use crate::execution::schemas::{self, Schemas};
 use crate::execution::work::RequestOptions;
 use crate::limits::request_memory::Reserved;
@@ -54,6 +55,8 @@ pub(crate) struct Dispatcher {
     backup_places: Vec<String>,
     declared: declared::SchemaCache,
     rate_limits: rate_limit::RateLimits,
+    /// A worker's tasks take turns at a document on which they have conflicted.
+    contended: KeyedLocks<(DatabaseName, pliantdb_core::DocumentId)>,
     responses: ResponseCache,
     /// How long a request waits for a task. It leaves time to respond before the request timeout.
     max_task_wait: Duration,
@@ -89,6 +92,7 @@ impl Dispatcher {
             schemas,
             backup_places,
             declared: declared::SchemaCache::default(),
+            contended: KeyedLocks::new(),
             rate_limits: rate_limit::RateLimits::default(),
             responses,
             max_task_wait: request_timeout * 9 / 10,

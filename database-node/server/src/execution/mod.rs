@@ -2,8 +2,10 @@
 
 pub(crate) mod detach;
 pub(crate) mod executor;
+pub(crate) mod keyed_locks;
 pub(crate) mod patch;
 pub(crate) mod queue_protocol;
 pub(crate) mod schemas;
 pub(crate) mod shard_work;
 pub(crate) mod work;
+pub(crate) mod write_calls;

@@ -1,10 +1,15 @@
 //! What one shard does for a transaction or read across shards. Nodes forward these types, so add variants only at the end.
 
+use std::collections::BTreeMap;
+
 use pliantdb_cluster::NodeId;
 use pliantdb_cluster::node::LogPosition;
 use pliantdb_cluster::routing::Access;
-use pliantdb_core::{CollectionName, DocumentId, Query, Request, Response, ViewId};
-use pliantdb_storage::shard::{Bounds, DocumentKey, ShardOperation, ShardOutcome, StoredKeys, TransactionId};
+use pliantdb_core::{CollectionName, DocumentId, Query, Request, Response, Timestamp, ViewId, ViewName};
+use pliantdb_storage::shard::{
+    Bounds, DocumentKey, ShardOperation, ShardOutcome, ShardRead, ShardResponse, StoredKeys, TransactionId,
+    Validity,
+};
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -21,6 +26,15 @@ pub(crate) enum ShardWork {
     Open(Purpose),
     /// Reads from the shard as it is now.
     Read(Request),
+    /// Like `Propose`, but queues for locks. This and the following are sent only from apply version 6 on.
+    ProposeInTurn(ShardOperation),
+    /// Reads the shard's part of a short read across shards, at `at` or later.
+    Observe {
+        read: ShardRead,
+        at: Timestamp,
+    },
+    /// Gets the ids of the unique views, which decide the slots of their keys.
+    UniqueViews,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -38,16 +52,24 @@ pub(crate) enum ShardOutput {
         bounds: Bounds,
     },
     Read(Response),
+    Observed(ShardResponse, Validity),
+    UniqueViews(UniqueViews),
 }
+
+pub(crate) type UniqueViews = BTreeMap<(CollectionName, ViewName), ViewId>;
 
 impl ShardWork {
     pub(crate) fn access(&self) -> Access {
         match self {
             // Repeating or losing one of these never changes whether the client's request is applied.
-            Self::Propose(_) | Self::Decide(_) | Self::IsViewBuilt(_) | Self::StoredKeys(_) => {
-                Access::LeaderRead
+            Self::Propose(_)
+            | Self::ProposeInTurn(_)
+            | Self::Decide(_)
+            | Self::IsViewBuilt(_)
+            | Self::StoredKeys(_) => Access::LeaderRead,
+            Self::OldestIntent | Self::Open(_) | Self::Read(_) | Self::Observe { .. } | Self::UniqueViews => {
+                Access::Read
             }
-            Self::OldestIntent | Self::Open(_) | Self::Read(_) => Access::Read,
         }
     }
 }

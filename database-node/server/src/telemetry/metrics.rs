@@ -115,6 +115,8 @@ impl CacheMetrics {
 pub(crate) struct Metrics {
     pub(crate) cache: CacheMetrics,
     pub(crate) queue: QueueMetrics,
+    pub(crate) shard_reads: Counter,
+    pub(crate) shard_snapshots: Counter,
     registry: Mutex<Registry>,
     requests: Family<RequestLabels, Counter>,
     request_seconds: Histograms,
@@ -188,6 +190,12 @@ impl Default for Metrics {
             "Documents written or deleted",
             documents_written.clone(),
         );
+        let (shard_reads, shard_snapshots) = (Counter::default(), Counter::default());
+        let help =
+            "Reads of a local shard for queries, listings and multi-gets across shards, without a snapshot";
+        registry.register("shard_reads", help, shard_reads.clone());
+        let help = "Snapshots of a local shard that were opened for reads across shards";
+        registry.register("shard_snapshots", help, shard_snapshots.clone());
         let batch_size = Histogram::new(exponential_buckets(1.0, 2.0, 11));
         registry.register(
             "commit_batch_size",
@@ -205,6 +213,8 @@ impl Default for Metrics {
         Self {
             cache: CacheMetrics::new(&mut registry),
             queue: QueueMetrics::new(&mut registry),
+            shard_reads,
+            shard_snapshots,
             registry: Mutex::new(registry),
             requests,
             request_seconds,

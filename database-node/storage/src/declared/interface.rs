@@ -10,7 +10,7 @@ use pliantdb_core::{
     ApiName, Body, CollectionName, DocumentId, Error, Precondition, Rejection, Request, Response,
 };
 use pliantdb_query::admin::{self, Command, Failure, Host, Report, SCHEMA_API, Status};
-use pliantdb_query::{Call, CursorKey, CursorSeal, Parameters, Reader, Schema, User, Writes};
+use pliantdb_query::{Call, CombinedWrites, CursorKey, CursorSeal, Parameters, Reader, Schema, User, Writes};
 
 use super::store::LocalReader;
 use super::{record, tasks};
@@ -147,6 +147,16 @@ impl Database {
     pub fn plan_endpoint(&self, call: &Call) -> Result<Writes, Error> {
         let schema = self.declared_schema()?.ok_or_else(Schema::moved)?;
         schema.plan_write(call, self.reader(None)?.as_ref(), &generate_document_id)
+    }
+
+    /// Like [`Database::plan_endpoint`], for as many of the calls as can commit together.
+    ///
+    /// # Errors
+    /// Those that concern all calls.
+    #[doc(hidden)]
+    pub fn plan_endpoints(&self, calls: &[Call]) -> Result<CombinedWrites, Error> {
+        let schema = self.declared_schema()?.ok_or_else(Schema::moved)?;
+        Ok(schema.plan_writes(calls, self.reader(None)?.as_ref(), &|_| generate_document_id()))
     }
 
     /// Runs a short read without blocking, if its data is in memory. After `None`, call [`Database::run_endpoint`], which

@@ -8,8 +8,10 @@ use pliantdb_core::Error;
 /// A seek, or a document apart from its size, costs as much as this many bytes.
 const STEP_BYTES: usize = 256;
 const BYTES_PER_CLOCK_READ: usize = 4 << 10;
+/// How much a thread that must not block may read.
+pub const INLINE_BYTES: usize = 96 << 10;
 
-pub(super) struct Limit {
+pub(crate) struct Limit {
     started: Instant,
     time: Duration,
     max_bytes: usize,
@@ -18,13 +20,13 @@ pub(super) struct Limit {
 
 impl Limit {
     /// For one shard's part of a query.
-    pub(super) fn blocking() -> Self {
+    pub(crate) fn blocking() -> Self {
         Self::new(Duration::from_secs(30), usize::MAX)
     }
 
     /// For a whole call on a thread that must not block.
-    pub(super) fn inline() -> Self {
-        Self::new(Duration::from_millis(5), 96 << 10)
+    pub(crate) fn inline() -> Self {
+        Self::new(Duration::from_millis(5), INLINE_BYTES)
     }
 
     fn new(time: Duration, max_bytes: usize) -> Self {

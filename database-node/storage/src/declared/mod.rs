@@ -25,6 +25,8 @@ use crate::engine::Engine;
 use crate::extent::Extent;
 use crate::reading::Found;
 use crate::store::{OrderedStore, PointReader};
+pub use limit::INLINE_BYTES;
+pub(crate) use limit::Limit;
 
 /// The latest compiled schema of each database.
 #[derive(Default)]

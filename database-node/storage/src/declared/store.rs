@@ -25,11 +25,12 @@ fn text(bytes: &[u8]) -> Result<&str, Error> {
 
 impl PointInTime {
     /// Executes this shard's part of a read. `snapshot` must be the one that this was created from.
-    pub(crate) fn read_declared(&self, snapshot: &impl Snapshot, read: &Read) -> Result<Partial, Error> {
-        self.read_within(snapshot, read, &Limit::blocking())
-    }
-
-    fn read_within(&self, snapshot: &impl Snapshot, read: &Read, limit: &Limit) -> Result<Partial, Error> {
+    pub(crate) fn read_declared(
+        &self,
+        snapshot: &impl Snapshot,
+        read: &Read,
+        limit: &Limit,
+    ) -> Result<Partial, Error> {
         let schema = self.declared.as_ref().ok_or_else(Schema::moved)?;
         schema.read(
             read,
@@ -83,8 +84,10 @@ impl<'e, S: OrderedStore> LocalReader<'e, S> {
 impl<S: OrderedStore> Reader for LocalReader<'_, S> {
     fn read(&self, read: &Read) -> Result<Vec<Partial>, Error> {
         Ok(vec![match &self.inline_limit {
-            Some(limit) => self.point.read_within(&self.snapshot, read, limit)?,
-            None => self.point.read_declared(&self.snapshot, read)?,
+            Some(limit) => self.point.read_declared(&self.snapshot, read, limit)?,
+            None => self
+                .point
+                .read_declared(&self.snapshot, read, &Limit::blocking())?,
         }])
     }
 }

@@ -6,10 +6,11 @@ use pliantdb_core::{Error, KeyName, NamespaceName, Operation, Request, RequestId
 
 use super::GroupState;
 use crate::catalog::DatabaseState;
+use crate::declared::Limit;
 use crate::error::StorageError;
 use crate::machine::Scope;
-use crate::point_in_time::CapturedState;
-use crate::shard::ShardSnapshot;
+use crate::point_in_time::{CapturedState, PointInTime};
+use crate::shard::{Observation, ShardRead, ShardSnapshot, observe};
 use crate::store::OrderedStore;
 use crate::{engine, keys, reading, values};
 
@@ -83,24 +84,42 @@ impl<S: OrderedStore> GroupState<S> {
     /// Any store error.
     #[doc(hidden)]
     pub fn open_shard_snapshot(&self) -> Result<ShardSnapshot<S>, Error> {
-        let (shard, synced) = (self.shard(), self.position().timestamp);
-        let scope = Scope::Shard {
-            group: self.group,
-            extent: self.extent,
-        };
+        let shard = self.shard();
         ShardSnapshot::open(
             &self.store,
             &self.monitor,
             &shard.database,
             shard.entry.id,
-            || CapturedState {
-                known: Arc::default(),
-                declared: Arc::default(),
-                synced,
-                now_ms: synced.millis(),
-                scope,
-            },
+            || self.capture(),
         )
+    }
+
+    /// Reads the shard as it is now, for a read across shards.
+    ///
+    /// # Errors
+    /// Any store error.
+    #[doc(hidden)]
+    pub fn observe(&self, read: ShardRead) -> Result<Observation, Error> {
+        let take = || {
+            let (snapshot, shard) = (self.store.snapshot(), self.shard());
+            let point = PointInTime::new(&snapshot, &shard.database, shard.entry.id, self.capture())?;
+            Ok((snapshot, point))
+        };
+        observe(&self.monitor, take, read, (usize::MAX, &Limit::blocking()))
+    }
+
+    fn capture(&self) -> CapturedState {
+        let synced = self.position().timestamp;
+        CapturedState {
+            known: Arc::default(),
+            declared: Arc::default(),
+            synced,
+            now_ms: synced.millis(),
+            scope: Scope::Shard {
+                group: self.group,
+                extent: self.extent,
+            },
+        }
     }
 
     #[doc(hidden)]

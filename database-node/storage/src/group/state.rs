@@ -312,13 +312,16 @@ impl<S: OrderedStore> GroupState<S> {
             "the log of group {group} changed keys outside its shard"
         );
         let last_write = writes.iter().map(|(at, _)| *at).max();
-        self.monitor.announce(last_write.unwrap_or_default());
+        self.monitor.announce(&batch, &writes, !extent.is_whole());
         let mut changes_views = false;
         match changed {
             None => self.commit(&mut batch, position)?,
             Some(changed) => {
                 let (before, after) = (self.metadata(), metadata_of(&changed, &self.shard));
                 changes_views = before.views != after.views;
+                if changes_views {
+                    self.monitor.announce(&batch, &writes, false);
+                }
                 delete_removed_views(&mut batch, extent, &before, &after);
                 let (local_data, catalog) = (Arc::clone(&self.local_data), self.catalog.clone());
                 local_data.pause(|| {

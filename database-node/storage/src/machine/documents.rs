@@ -114,8 +114,11 @@ impl<S: OrderedStore> Applier<'_, S> {
         let revision = Revision::at(time);
         Ok(match action {
             DocumentAction::Put { body, .. } | DocumentAction::Create { body, .. } => {
-                self.pending
-                    .put_with(key, |to| records::encode_document(revision, body, to));
+                // Transactions share the lock of a guard, so they can be resolved out of order.
+                if !pliantdb_query::is_guard_collection(collection) || current <= Some(revision) {
+                    self.pending
+                        .put_with(key, |to| records::encode_document(revision, body, to));
+                }
                 ChangeOutcome::Written {
                     id: id.clone(),
                     revision,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use pliantdb_core::{
-    ChangeOutcome, Command, Operation, Outcome, Rejection, RequestId, Revision, Timestamp, ViewEntry, ViewId,
+    ChangeOutcome, Command, Outcome, Rejection, RequestId, Revision, Timestamp, ViewEntry, ViewId,
 };
 
 use super::{Applier, DEDUP_WINDOW_MS, Pending, views};
@@ -31,7 +31,7 @@ impl<S: OrderedStore> Applier<'_, S> {
         shard_command: Option<&ShardCommand>,
     ) -> Result<(Option<EntryResult>, Option<Timestamp>), StorageError> {
         Ok(match (command, shard_command) {
-            (Some(command), _) if self.must_skip(extent, &command.operation) => {
+            (Some(command), _) if self.must_skip(extent, command) => {
                 self.begin(command.version, command.timestamp)?;
                 (Some(EntryResult::Locked), None)
             }
@@ -49,14 +49,20 @@ impl<S: OrderedStore> Applier<'_, S> {
     }
 
     /// Whether an operation meets a lock, or was proposed before a split made it involve other shards.
-    fn must_skip(&self, extent: Extent, operation: &Operation) -> bool {
+    fn must_skip(
+        &self,
+        extent: Extent,
+        Command {
+            operation, version, ..
+        }: &Command,
+    ) -> bool {
         let involves_others = || {
             let state = operation.database().and_then(|name| self.database(name).ok());
             state.is_some_and(|state| {
                 needs_coordination(operation, extent.database, &extent.range(), &state.makeup)
             })
         };
-        (self.locks.blocks_operation(operation) && !has(SeededBug::WriteIgnoresLocks))
+        (self.locks.blocks_operation(operation, *version) && !has(SeededBug::WriteIgnoresLocks))
             || (self.has_router && !extent.is_whole() && involves_others())
     }
 
@@ -113,7 +119,7 @@ impl<S: OrderedStore> Applier<'_, S> {
         part: &Part,
         time: Timestamp,
     ) -> Result<ShardOutcome, StorageError> {
-        if self.locks.blocks_part(transaction, part) {
+        if self.locks.blocks_part(transaction, part, self.version) {
             return Ok(ShardOutcome::Conflict);
         }
         let outcomes = match self.try_part(extent, part, time, false)? {
@@ -131,7 +137,7 @@ impl<S: OrderedStore> Applier<'_, S> {
                     intent_key(extent, transaction, slot)?,
                     records::encode("intent", &intent)?,
                 );
-                Arc::make_mut(&mut self.locks).insert(slot, &intent);
+                Arc::make_mut(&mut self.locks).insert(extent.database, slot, &intent);
             }
         }
         // The other intents were checked against the current schema.
@@ -171,7 +177,9 @@ impl<S: OrderedStore> Applier<'_, S> {
             return Ok(ShardOutcome::Duplicate(outcome));
         }
         let is_decided = self.pending.get(&decision_key, |_| Ok(()))?.is_some();
-        if (is_decided && !has(SeededBug::CommitIgnoresAbort)) || self.locks.blocks_part(transaction, part) {
+        if (is_decided && !has(SeededBug::CommitIgnoresAbort))
+            || self.locks.blocks_part(transaction, part, self.version)
+        {
             return Ok(ShardOutcome::Conflict);
         }
         let mut outcomes = match (self.try_part(extent, part, time, prepared.is_some())?, prepared) {

@@ -5,10 +5,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use pliantdb_core::Timestamp;
-use pliantdb_core::sync::Mutex;
+use pliantdb_core::sync::{Mutex, RwLock};
 use tokio::sync::watch;
 
 use super::Locks;
+use super::footprint::{Footprint, RecentWrites};
 use super::seeded_bugs::{SeededBug, has};
 use crate::store::{Batch, Change};
 
@@ -20,12 +21,20 @@ const MAX_RECORDED_BYTES: usize = 256 << 20;
 pub struct Status {
     /// The timestamp of the last entry.
     pub applied: Timestamp,
+    /// A leader has promised that every entry after those applied is later than this.
+    promised: Timestamp,
     pub locks: Arc<Locks>,
     /// Whether the replica was removed or replaced.
     pub is_closed: bool,
 }
 
 impl Status {
+    /// The replica has every entry up to this timestamp.
+    #[must_use]
+    pub fn closed(&self) -> Timestamp {
+        self.applied.max(self.promised)
+    }
+
     /// The replica has every write that commits at or before this timestamp. A transaction commits after its prepare, so
     /// each intent holds it back.
     #[must_use]
@@ -34,7 +43,7 @@ impl Status {
             .transactions()
             .filter(|_| !has(SeededBug::SnapshotIgnoresIntents))
             .map(|(_, prepared_at)| prepared_at)
-            .fold(self.applied, Timestamp::min)
+            .fold(self.closed(), Timestamp::min)
     }
 }
 
@@ -67,14 +76,19 @@ impl Recording {
 pub struct Monitor {
     status: watch::Sender<Status>,
     last_write: AtomicU64,
+    recent: RwLock<RecentWrites>,
     recordings: Mutex<Vec<Weak<Mutex<Recording>>>>,
 }
 
 impl Monitor {
     pub(crate) fn new(applied: Timestamp, locks: Locks) -> Self {
+        let mut recent = RecentWrites::default();
+        recent.touch_all(applied);
         Self {
+            recent: RwLock::new(recent),
             status: watch::Sender::new(Status {
                 applied,
+                promised: Timestamp::ZERO,
                 locks: Arc::new(locks),
                 is_closed: false,
             }),
@@ -104,9 +118,31 @@ impl Monitor {
         reached.is_ok_and(|status| !status.is_closed)
     }
 
-    /// Must be called before a write becomes visible.
-    pub(crate) fn announce(&self, write: Timestamp) {
-        self.last_write.fetch_max(write.bits(), Ordering::SeqCst);
+    /// Records a leader's promise. The replica must have applied the log up to the position that came with it.
+    pub fn record_promise(&self, promised: Timestamp) {
+        self.status.send_modify(|status| {
+            // It was another replica that applied the rest of the log.
+            if !status.is_closed {
+                status.promised = status.promised.max(promised);
+            }
+        });
+    }
+
+    pub(super) fn last_write_to(&self, footprint: &Footprint) -> Timestamp {
+        self.recent.read().latest(footprint)
+    }
+
+    /// Must be called before a batch becomes visible. Unless `by_key` is set, it counts as a write to all keys.
+    pub(crate) fn announce(&self, batch: &Batch, writes: &[AppliedWrite], by_key: bool) {
+        let mut recent = self.recent.write();
+        for (at, changes) in writes {
+            self.last_write.fetch_max(at.bits(), Ordering::SeqCst);
+            if by_key {
+                recent.insert(*at, changes.clone().map(|number| batch.change(number)));
+            } else {
+                recent.touch_all(*at);
+            }
+        }
     }
 
     /// Must be called after a batch has become visible, and before its status is published.
@@ -133,16 +169,11 @@ impl Monitor {
         });
     }
 
-    /// Returns the resolved timestamp.
+    /// Returns the timestamp up to which the log itself is resolved.
     pub(crate) fn publish(&self, applied: Timestamp, locks: Arc<Locks>) -> Timestamp {
-        let status = Status {
-            applied,
-            locks,
-            is_closed: false,
-        };
-        let resolved = status.resolved();
-        self.status.send_replace(status);
-        resolved
+        self.status
+            .send_modify(|status| (status.applied, status.locks) = (applied, locks));
+        self.status().resolved().min(applied)
     }
 
     pub(crate) fn close(&self) {

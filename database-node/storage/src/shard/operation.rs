@@ -151,7 +151,8 @@ pub enum ShardOperation {
         transaction: TransactionId,
         decision: Decision,
     },
-    /// Changes nothing, but its timestamp is later than `to`. No new transaction can then commit at or before that.
+    /// Changes nothing, but its timestamp is later than `to`. No new transaction can then commit at or before that. Unless `to`
+    /// is zero, the leader may respond with a promise to the same effect, and append nothing.
     Advance { to: Timestamp },
     /// Removes the decisions of transactions that began before this time, in milliseconds since the Unix epoch.
     Forget { before: u64 },
@@ -180,6 +181,18 @@ impl ShardOperation {
     pub fn part(&self) -> Option<&Part> {
         match self {
             Self::Prepare { part, .. } | Self::Commit { part, .. } => Some(part),
+            _ => None,
+        }
+    }
+
+    /// The locks that it needs, if it carries a part.
+    #[must_use]
+    pub fn locks(&self) -> Option<super::LockSet> {
+        match self {
+            Self::Prepare { transaction, part }
+            | Self::Commit {
+                transaction, part, ..
+            } => Some(super::LockSet::of_part(*transaction, part)),
             _ => None,
         }
     }

@@ -56,7 +56,13 @@ pub fn operation_slot(database: DatabaseEntry, operation: &Operation) -> Option<
     }
 }
 
-fn changes(operation: &Operation) -> &[DocumentChange] {
+/// The slot that records which document has a key of a unique view.
+#[must_use]
+pub fn owner_slot(database: DatabaseEntry, view: ViewId, key: &[u8]) -> Slot {
+    keys::slot_of_owner(database, view, key)
+}
+
+pub(super) fn changes(operation: &Operation) -> &[DocumentChange] {
     match operation {
         Operation::Transact { changes, .. }
         | Operation::Once {

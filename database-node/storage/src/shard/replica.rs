@@ -5,14 +5,15 @@ use std::sync::Arc;
 
 use pliantdb_core::{Error, Freshness, Order, Query, Rejection, ViewId, ViewPolicy};
 
-use super::{DocumentKey, Monitor, ShardSnapshot, StoredKeys};
+use super::{DocumentKey, INLINE_BYTES, Monitor, Observation, ShardRead, ShardSnapshot, StoredKeys, observe};
 use crate::catalog::{DatabaseEntry, DatabaseMetadata};
 use crate::database::Database;
+use crate::declared::Limit;
 use crate::error::StorageError;
 use crate::extent::Extent;
 use crate::keys::{self, Space};
 use crate::machine::Scope;
-use crate::point_in_time::CapturedState;
+use crate::point_in_time::{CapturedState, PointInTime};
 use crate::storage::StateStore;
 use crate::store::{Cursor, OrderedStore, Snapshot, StoreError};
 use crate::{reading, records};
@@ -118,6 +119,46 @@ impl<'d> ShardReplica<'d> {
             }
         }
         Ok(false)
+    }
+
+    /// Reads the shard as it is now. May block.
+    pub fn observe(self, read: ShardRead, max_bytes: usize) -> Result<Observation, Error> {
+        self.observe_with(
+            || self.0.engine.store.snapshot(),
+            read,
+            (max_bytes, &Limit::blocking()),
+        )
+    }
+
+    /// Like [`ShardReplica::observe`], but returns `None` rather than read from the disk, work for long or fail.
+    #[must_use]
+    pub fn try_observe(self, read: ShardRead) -> Option<Observation> {
+        self.observe_with(
+            || self.0.engine.store.snapshot_cached(),
+            read,
+            (INLINE_BYTES, &Limit::inline()),
+        )
+        .ok()
+        .filter(|observation| !matches!(observation.response, super::ShardResponse::TooLarge))
+    }
+
+    fn observe_with<S: Snapshot>(
+        self,
+        take: impl FnOnce() -> S,
+        read: ShardRead,
+        limits: (usize, &Limit),
+    ) -> Result<Observation, Error> {
+        let (engine, id) = (&self.0.engine, self.0.entry()?.id);
+        let take = || {
+            // If the views change before the snapshot is taken, the observation is valid at no timestamp.
+            let state = engine.state(self.0.name())?;
+            let (snapshot, captured) = engine.take_snapshot(id, take)?;
+            let point = PointInTime::with_state(&snapshot, self.0.name(), (state, captured.synced), captured);
+            // A replica that was removed meanwhile has no records.
+            self.0.entry()?;
+            Ok((snapshot, point?))
+        };
+        observe(&engine.monitor, take, read, limits)
     }
 
     /// Opens the shard's part of a snapshot across shards. It first updates the view of `query`, and fails with

@@ -13,6 +13,8 @@ pub enum SeededBug {
     CommitIgnoresAbort,
     LatePrepareApplied,
     SnapshotIgnoresIntents,
+    ObservationIgnoresIntents,
+    DeleteSharesLocks,
 }
 
 #[cfg(feature = "mistakes")]

@@ -6,21 +6,17 @@
 use std::sync::{Arc, OnceLock};
 
 use pliantdb_core::sync::Mutex;
-use pliantdb_core::{
-    ChangedDocument, CollectionName, DatabaseName, Error, FeedCursor, FeedStart, Group, Query, Request,
-    Response, Rows, Timestamp,
-};
+use pliantdb_core::{DatabaseName, Error, FeedCursor, FeedStart, Query, Request, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::Monitor;
 use super::monitor::Recording;
+use super::{Monitor, ShardRead, ShardResponse};
 use crate::catalog::{DatabaseId, ViewState};
-use crate::error::StorageError;
-use crate::group::{self, Chunk};
+use crate::declared::Limit;
 use crate::machine::Scope;
 use crate::point_in_time::{CapturedState, PointInTime};
 use crate::store::{OrderedStore, Overlaid, Overlay};
-use crate::{feed, keys, reading};
+use crate::{feed, group};
 
 /// What the shards of a snapshot must agree on. [`Bounds::max`] combines them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,39 +45,6 @@ impl Bounds {
             *from = FeedStart::After(FeedCursor::new(database.get(), after));
         }
     }
-}
-
-/// Nodes exchange these, so add variants only at the end.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub enum ShardRead {
-    /// The shard's share of a request's result.
-    Request(Request),
-    Collections,
-    /// Reduces the values that several shards returned for each key.
-    Reduce {
-        query: Query,
-        groups: Vec<(Vec<u8>, Vec<Vec<u8>>)>,
-    },
-    /// The chunk after a cursor, for a backup.
-    Chunk {
-        after: Vec<u8>,
-        limit: usize,
-    },
-    Declared(pliantdb_query::Read),
-}
-
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub enum ShardResponse {
-    Response(Response),
-    /// Rows, and the cursor of each.
-    Rows(Rows, Vec<Vec<u8>>),
-    /// Commit timestamps and changes, each with its number in the transaction.
-    Changes(Vec<(Timestamp, Vec<(u32, ChangedDocument)>)>),
-    Collections(Vec<CollectionName>),
-    Chunk(Chunk),
-    /// The requested documents exceed the size limit.
-    TooLarge,
-    Declared(pliantdb_query::Partial),
 }
 
 pub struct ShardSnapshot<S: OrderedStore> {
@@ -173,73 +136,17 @@ impl<S: OrderedStore> ShardSnapshot<S> {
             .sealed
             .get()
             .ok_or_else(|| Error::invalid("the snapshot is not sealed"))?;
-        let (snapshot, point) = (
-            &Overlaid {
-                base: &self.base,
-                overlay,
-            },
-            &self.point,
-        );
-        Ok(match read {
-            ShardRead::Request(Request::Get { collection, mut ids }) => {
-                // The node's other shards share the store.
-                ids.retain(|id| {
-                    point
-                        .extent
-                        .check_slot(keys::slot_of(point.state.entry, id).get())
-                        .is_ok()
-                });
-                let found = point.get_all(snapshot, &collection, &ids, max_bytes)?;
-                found.map_or(ShardResponse::TooLarge, |found| {
-                    ShardResponse::Response(Response::Documents(found))
-                })
-            }
-            ShardRead::Request(Request::Changes { from, limit, .. }) => {
-                ShardResponse::Changes(feed::read_numbered(
-                    snapshot,
-                    &point.name,
-                    point.extent,
-                    &point.state.makeup,
-                    &from,
-                    limit,
-                )?)
-            }
-            ShardRead::Request(request @ Request::Query { .. }) => {
-                let mut cursors = Vec::new();
-                let mut response = point
-                    .views
-                    .handle_read(snapshot, &request, |cursor| cursors.push(cursor.to_vec()))?;
-                response
-                    .iter_mut()
-                    .for_each(|response| point.present(&request, response));
-                match response {
-                    Some(Response::Rows(rows)) => ShardResponse::Rows(rows, cursors),
-                    _ => return Err(Error::unexpected_response()),
-                }
-            }
-            ShardRead::Request(request) => ShardResponse::Response(point.handle_read(snapshot, &request)?),
-            ShardRead::Declared(read) => ShardResponse::Declared(point.read_declared(snapshot, &read)?),
-            ShardRead::Collections => {
-                let names = reading::collections(snapshot, point.extent).map_err(StorageError::from)?;
-                ShardResponse::Collections(names.into_iter().collect())
-            }
-            ShardRead::Reduce { query, groups } => {
-                let groups = groups.into_iter().map(|(key, values)| {
-                    Ok(Group {
-                        key,
-                        value: point.views.reduce(&query, values)?,
-                    })
-                });
-                ShardResponse::Response(Response::Groups(groups.collect::<Result<_, Error>>()?))
-            }
-            ShardRead::Chunk { after, limit } => {
-                let Scope::Shard { group, .. } = self.scope else {
-                    return Err(Error::unexpected_response());
-                };
-                ShardResponse::Chunk(group::backup_chunk(
-                    &self.base, snapshot, group, *at, &after, limit,
-                )?)
-            }
-        })
+        let snapshot = &Overlaid {
+            base: &self.base,
+            overlay,
+        };
+        match (read, self.scope) {
+            (ShardRead::Chunk { after, limit }, Scope::Shard { group, .. }) => Ok(ShardResponse::Chunk(
+                group::backup_chunk(&self.base, snapshot, group, *at, &after, limit)?,
+            )),
+            (read, _) => self
+                .point
+                .read_shard(snapshot, read, max_bytes, &Limit::blocking()),
+        }
     }
 }

@@ -42,6 +42,11 @@ impl Votes {
         }
     }
 
+    #[must_use]
+    pub fn has_conflict(&self) -> bool {
+        self.has_conflict
+    }
+
     fn reject(&mut self, number: u32, rejection: Rejection) {
         // A change fails on its own document before it can fail on a unique key.
         let rank = |number, rejection: &Rejection| (number, matches!(rejection, Rejection::NotUnique { .. }));

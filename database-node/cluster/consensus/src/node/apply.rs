@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use pliantdb_core::{Clock, GroupId, Timestamp};
+use pliantdb_core::GroupId;
 use pliantdb_storage::StorageError;
 use pliantdb_storage::group::{LogEntry, Position};
 use pliantdb_storage::shard::{Entry, EntryResult};
@@ -388,7 +388,7 @@ impl<L: OrderedStore> Node<L> {
         group.set_applied(position.index);
         self.apply.record_applied(id, position.index);
         self.dirty.extend(&self.apply.waiting);
-        self.start_timestamp_clock(id, position.timestamp);
+        self.begin_tenure(now, id, position.timestamp);
         for (at, result) in results {
             self.complete_write(now, id, at, result);
         }
@@ -399,22 +399,6 @@ impl<L: OrderedStore> Node<L> {
         self.refuse_overwritten(id, position);
         self.dirty.insert(id);
         self.flush_if_due(id);
-    }
-
-    /// Starts a leader's timestamp clock once it has applied all entries of earlier terms. The clock is tagged with the
-    /// incarnation, so that it cannot reissue the unknown timestamps of writes lost in a forced failover.
-    fn start_timestamp_clock(&mut self, id: GroupId, timestamp: Timestamp) {
-        let Some(group) = self.groups.get_mut(&id) else {
-            return;
-        };
-        let incarnation_number = group.incarnation().predecessor_count();
-        if group.is_established_leader()
-            && let Some(leadership) = group.leadership_mut()
-            && !leadership.has_clock()
-        {
-            let clock = Clock::for_incarnation(timestamp, incarnation_number);
-            leadership.set_clock(self.handovers.restrict(id, clock));
-        }
     }
 
     fn flush_if_due(&mut self, id: GroupId) {

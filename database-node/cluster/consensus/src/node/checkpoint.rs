@@ -25,8 +25,14 @@ pub(crate) struct Checkpoint {
 
 impl Checkpoint {
     /// The version of its log record, which follows the apply version. An older build refuses the record instead of
-    /// dropping the placement rules (version 2), or taking one shard for a whole database (version 3).
+    /// dropping the placement rules (version 2), taking one shard for a whole database (version 3), or breaking the promises
+    /// of other leaders (version 4, from apply version 6).
     pub(crate) fn record_version(&self) -> u8 {
+        self.states() + u8::from(self.meta.apply_version() >= super::PROMISES_VERSION)
+    }
+
+    /// How many parts of the meta state it encodes.
+    fn states(&self) -> u8 {
         let supports_sharding = self.meta.apply_version() >= SHARDING_VERSION;
         1 + u8::from(self.meta.supports_rebalancing()) + u8::from(supports_sharding)
     }
@@ -35,7 +41,7 @@ impl Checkpoint {
 impl Serialize for Checkpoint {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let is_extended = self.meta.supports_rebalancing();
-        let mut fields = serializer.serialize_tuple(2 + usize::from(self.record_version()))?;
+        let mut fields = serializer.serialize_tuple(2 + usize::from(self.states()))?;
         fields.serialize_element(&self.at)?;
         fields.serialize_element(&self.config)?;
         fields.serialize_element(&self.meta)?;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use pliantdb_core::{Error, GroupId, Request, Response};
-use pliantdb_storage::shard::EntryResult;
+use pliantdb_core::{Error, GroupId, Request, Response, Timestamp};
+use pliantdb_storage::shard::{EntryResult, ShardOutcome};
 use pliantdb_storage::store::OrderedStore;
 
 use super::proposal::Proposal;
@@ -29,6 +29,7 @@ pub(super) struct Clients {
     writes: BTreeMap<GroupId, BTreeMap<u64, (u64, u64)>>,
     reads: BTreeMap<GroupId, BTreeMap<u64, PendingRead>>,
     last_read: u64,
+    proposed: u64,
     /// The groups with pending writes of a term in which this node no longer leads, and since when.
     orphaned: BTreeMap<GroupId, Instant>,
 }
@@ -83,6 +84,8 @@ impl Clients {
 enum ReadState {
     /// Waiting for the replica to apply the read index.
     Waiting,
+    /// Like `Waiting`, for a promise, which needs no lease.
+    Promising(Timestamp),
     /// Waiting for the applier.
     Reading,
     /// Waiting for a quorum to confirm that this replica was still the leader after the read arrived.
@@ -121,6 +124,12 @@ impl<L: OrderedStore> Node<L> {
             }
             NodeRequest::UnsafeRecover { consent } => self.handle_unsafe_recover(now, token, consent),
         }
+    }
+
+    /// How many entries this node has appended to the logs of databases for requests.
+    #[must_use]
+    pub fn proposed_entries(&self) -> u64 {
+        self.clients.proposed
     }
 
     pub(super) fn refuse(&mut self, token: u64, refusal: Refusal) {
@@ -162,7 +171,7 @@ impl<L: OrderedStore> Node<L> {
                     .is_some_and(|leadership| !leadership.has_clock()) =>
             {
                 Some(Refusal::Busy(
-                    "the new leader is still applying entries of earlier terms",
+                    "the new leader is still taking over from its predecessor",
                 ))
             }
             Ok(_) if self.free_space_level < proposal.needed_space() => Some(Refusal::DiskFull),
@@ -174,6 +183,12 @@ impl<L: OrderedStore> Node<L> {
         if let Some(refusal) = refusal {
             return self.refuse(token, refusal);
         }
+        if let Some(promised) = proposal
+            .wanted_promise()
+            .and_then(|wanted| self.promise(now, id, wanted))
+        {
+            return self.await_promise(now, token, id, promised);
+        }
         let version = self.write_version();
         let Some(group) = self.groups.get_mut(&id) else {
             return;
@@ -181,17 +196,50 @@ impl<L: OrderedStore> Node<L> {
         let Some(clock) = group.leadership_mut().and_then(|leadership| leadership.clock()) else {
             return;
         };
-        let payload = match proposal.into_payload(version, clock, now.wall_ms) {
+        let timestamp = proposal.timestamp(clock, now.wall_ms);
+        let payload = match proposal.into_payload(version, timestamp) {
             Ok(payload) => payload,
             Err(reason) => return self.refuse(token, Refusal::Invalid(reason)),
         };
         match group.propose(&payload) {
-            Some(at) => self.register_write(id, at, token),
+            Some(at) => {
+                self.promises.record_proposal(id, timestamp);
+                self.clients.proposed += 1;
+                self.register_write(id, at, token);
+            }
             None => self.refuse(
                 token,
                 Refusal::Busy("the leader has too many uncommitted writes, or is transferring leadership"),
             ),
         }
+    }
+
+    /// Responds with a promise once every entry that was proposed before it is applied.
+    fn await_promise(&mut self, now: Now, token: u64, id: GroupId, promised: Timestamp) {
+        let Some(group) = self.groups.get(&id) else {
+            return;
+        };
+        let read = PendingRead {
+            token,
+            request: None,
+            freshness: Freshness::Linearizable,
+            since: now.monotonic,
+            term: group.term(),
+            index: if has(SeededBug::PromiseBeforeApply) {
+                0
+            } else {
+                group.last().index
+            },
+            state: ReadState::Promising(promised),
+        };
+        self.add_read(id, read);
+    }
+
+    fn add_read(&mut self, id: GroupId, read: PendingRead) {
+        self.clients.last_read += 1;
+        let reads = self.clients.reads.entry(id).or_default();
+        reads.insert(self.clients.last_read, read);
+        self.dirty.insert(id);
     }
 
     /// The version of the commands that this node writes. A stale meta state can only yield a lower version, which is
@@ -352,7 +400,6 @@ impl<L: OrderedStore> Node<L> {
             Some(leadership) if needs_leader => index.max(leadership.first_index()),
             _ => index,
         };
-        self.clients.last_read += 1;
         let read = PendingRead {
             token,
             request,
@@ -362,9 +409,7 @@ impl<L: OrderedStore> Node<L> {
             index,
             state: ReadState::Waiting,
         };
-        let reads = self.clients.reads.entry(id).or_default();
-        reads.insert(self.clients.last_read, read);
-        self.dirty.insert(id);
+        self.add_read(id, read);
     }
 
     /// Checks a read that any replica may serve, and returns its term and read index.
@@ -475,7 +520,16 @@ impl<L: OrderedStore> Node<L> {
                     self.reply(read.token, response);
                 }
             }
-            ReadState::Waiting | ReadState::Reading => {}
+            ReadState::Promising(promised) if group.applied() >= read.index => {
+                let (token, outcome) = (read.token, ShardOutcome::Done(*promised));
+                let at = EntryId {
+                    index: read.index,
+                    term: read.term,
+                };
+                self.clients.take_read(id, number);
+                self.reply_written(id, token, at, EntryResult::Shard(outcome));
+            }
+            ReadState::Waiting | ReadState::Reading | ReadState::Promising(_) => {}
         }
     }
 

@@ -98,6 +98,11 @@ impl Handovers {
             .is_some_and(|local| covers(&local.shard, slots))
     }
 
+    /// Whether the group's database has other shards.
+    pub(super) fn is_partial(&self, id: GroupId) -> bool {
+        self.shards.get(&id).is_some_and(|local| !local.shard.is_whole())
+    }
+
     /// Restricts a leader's clock to the timestamps of its slots.
     pub(super) fn restrict(&self, id: GroupId, clock: Clock) -> Clock {
         match self.shards.get(&id) {

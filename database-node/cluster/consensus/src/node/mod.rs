@@ -8,6 +8,7 @@
 //! - `replicas`: creates and removes replicas to match the meta state
 //! - `apply`: applies committed entries and compacts logs
 //! - `clients`: client requests; `lease_state`: reads that bypass the node
+//! - `promises`: starts a leader's clock, and closes timestamps for readers
 //! - `snapshots`: snapshot transfers; `throttle`: their rate limit
 //! - `handover`: passes slots between groups, for splits and merges
 //! - `checkpoint`: the stored form of the meta state
@@ -27,6 +28,7 @@ mod handover;
 mod io;
 mod join;
 mod lease_state;
+mod promises;
 mod proposal;
 mod quiescence;
 mod replicas;
@@ -68,6 +70,8 @@ pub use io::{
 };
 use join::JoinState;
 pub use lease_state::LeaseState;
+pub use promises::PROMISES_VERSION;
+use promises::Promises;
 pub use proposal::MAX_COMMAND;
 use quiescence::QuiescenceState;
 use replicas::Unreconciled;
@@ -116,6 +120,7 @@ pub struct Node<L: OrderedStore> {
     unreconciled: Unreconciled,
     apply: ApplyState,
     clients: Clients,
+    promises: Promises,
     handovers: Handovers,
     snapshots: Snapshots,
     throttle: Throttle,
@@ -174,6 +179,7 @@ impl<L: OrderedStore> Node<L> {
             unreconciled: Unreconciled::All,
             apply: ApplyState::default(),
             clients: Clients::default(),
+            promises: Promises::default(),
             handovers: Handovers::recover(&recovered, now.monotonic),
             snapshots: Snapshots::default(),
             throttle: Throttle::default(),
@@ -352,6 +358,7 @@ impl<L: OrderedStore> Node<L> {
         self.tick_joining(now);
         self.tick_shutdown(now);
         self.tick_handovers(now);
+        self.tick_promises();
         // A move takes about ten rounds of reports and membership requests, so they run on every tick during one.
         let is_moving = self.meta().is_some_and(|meta| {
             !meta.rebalancing().moves.is_empty() || !meta.resharding().transfers.is_empty()
@@ -405,6 +412,7 @@ impl<L: OrderedStore> Node<L> {
                     reports.retain(|report| report.replica.node() == node);
                     self.handle_slot_reports(now, reports);
                 }
+                (Message::Promised(group, report), Peer::Node(_)) => self.handle_promised(group, report),
                 (Message::Chunk(chunk), Peer::Node(node)) => self.handle_chunk(now, node, chunk),
                 (Message::Report(report), Peer::Node(node)) => self.handle_report(now, node, report),
                 (Message::ReportAck(ack), Peer::Node(node)) => self.handle_report_ack(node, ack),
@@ -620,6 +628,7 @@ impl<L: OrderedStore> Node<L> {
         }
         self.process_halt(id);
         self.process_leadership_change(id);
+        self.process_tenure(now, id);
         if id == META {
             self.ack_reports(now);
         }
@@ -713,7 +722,8 @@ impl<L: OrderedStore> Node<L> {
         level.max(match self.meta().map_or(1, Meta::apply_version) {
             0 | 1 => 1,
             2 => 3,
-            _ => 5,
+            3..=5 => 5,
+            _ => 6,
         })
     }
 

@@ -1,6 +1,6 @@
 //! Turns a write to a shard into a log entry.
 
-use pliantdb_core::{Clock, Command, Operation};
+use pliantdb_core::{Clock, Command, Operation, Timestamp};
 use pliantdb_storage::shard::{ShardCommand, ShardOperation};
 
 use super::FreeSpaceLevel;
@@ -26,13 +26,23 @@ impl Proposal {
         }
     }
 
-    /// Assigns the timestamp and encodes the command. The error says why it cannot be proposed.
-    pub(super) fn into_payload(
-        self,
-        version: u16,
-        clock: &mut Clock,
-        wall_ms: u64,
-    ) -> Result<Payload, String> {
+    /// The timestamp that a reader needs, if a promise can replace the entry.
+    pub(super) fn wanted_promise(&self) -> Option<Timestamp> {
+        match self {
+            Self::Shard(ShardOperation::Advance { to }) if *to > Timestamp::ZERO => Some(*to),
+            _ => None,
+        }
+    }
+
+    pub(super) fn timestamp(&self, clock: &mut Clock, wall_ms: u64) -> Timestamp {
+        if let Self::Shard(operation) = self {
+            clock.observe(operation.after());
+        }
+        clock.next(wall_ms)
+    }
+
+    /// Encodes the command. The error says why it cannot be proposed.
+    pub(super) fn into_payload(self, version: u16, timestamp: Timestamp) -> Result<Payload, String> {
         let checked = |encoded: postcard::Result<Vec<u8>>| match encoded.map_err(|error| error.to_string())? {
             bytes if bytes.len() > MAX_COMMAND => Err(format!(
                 "the operation is {} bytes, but the limit is {MAX_COMMAND}; split it into smaller writes",
@@ -44,7 +54,7 @@ impl Proposal {
             Self::Write(operation) => {
                 let command = Command {
                     version,
-                    timestamp: clock.next(wall_ms),
+                    timestamp,
                     operation,
                 };
                 checked(postcard::to_stdvec(&command)).map(Payload::Command)
@@ -53,10 +63,9 @@ impl Proposal {
                 Err(format!("shards need apply version {SHARDING_VERSION}"))
             }
             Self::Shard(operation) => {
-                clock.observe(operation.after());
                 let command = ShardCommand {
                     version,
-                    timestamp: clock.next(wall_ms),
+                    timestamp,
                     operation,
                 };
                 checked(postcard::to_stdvec(&command)).map(Payload::ShardCommand)

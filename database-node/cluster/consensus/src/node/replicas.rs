@@ -78,6 +78,7 @@ impl<L: OrderedStore> Node<L> {
             self.apply.inactive.destroying.insert(id);
             self.recovered.staged.remove(&id);
             self.handovers.remove(id);
+            self.promises.remove(id);
             self.run(Task::Destroy { group: id });
         }
         for (id, record) in records {
@@ -483,6 +484,7 @@ impl<L: OrderedStore> Node<L> {
         self.forget_snapshots(id);
         self.apply.removed(id);
         self.handovers.remove(id);
+        self.promises.remove(id);
         self.quiescence.removed(id);
         if id != META {
             self.apply.inactive.destroying.insert(id);

@@ -7,7 +7,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use pliantdb_core::GroupId;
+use pliantdb_core::{GroupId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::group::config::GroupConfig;
@@ -21,7 +21,7 @@ pub const WIRE_VERSION: u8 = 1;
 
 /// The message level that this release supports. It increases when message types are added, here or to the
 /// requests between servers.
-pub const MESSAGE_LEVEL: u16 = 5;
+pub const MESSAGE_LEVEL: u16 = 6;
 
 /// The node attribute that announces a node's [`MESSAGE_LEVEL`]. The driver sets it at startup, and updates the meta
 /// state when it changes. A node without it has level 1.
@@ -111,6 +111,16 @@ pub enum Message {
     Usage(UsageReport),
     /// Reports the progress of splits and merges to the meta leader.
     Slots(Vec<SlotReport>),
+    /// The sender has stopped leading a group, and will promise nothing more in that term.
+    Promised(GroupId, Promised),
+}
+
+/// The latest timestamp that a leader or its predecessors may have promised to readers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Promised {
+    pub incarnation: Incarnation,
+    pub term: u64,
+    pub timestamp: Timestamp,
 }
 
 /// Whether a replica has the slots of a transfer that its group takes part in.
@@ -144,6 +154,7 @@ impl Message {
             Self::ShuttingDown | Self::AwaitsPromotion { .. } => 2,
             Self::FetchUpTo { .. } | Self::Usage(_) => 3,
             Self::Slots(_) => 5,
+            Self::Promised(..) => 6,
         }
     }
 }

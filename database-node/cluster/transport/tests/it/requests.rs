@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use load::metric::report_latency;
 use pliantdb_cluster_driver::Transport;
-use pliantdb_cluster_transport::{Hooks, MAX_REQUEST, MAX_RESPONSE, Network, RequestError};
+use pliantdb_cluster_transport::{Hooks, MAX_REQUEST, MAX_RESPONSE, Network, Pool, RequestError};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
@@ -175,10 +175,15 @@ async fn saturated_requests_delay_neither_consensus_nor_fast_requests() {
     let start = Instant::now();
     let urgent = Bytes::from_static(b"urgent");
     assert_eq!(
-        one.request_fast(id(3), urgent.clone(), TIMEOUT).await,
+        one.request_in(Pool::Control, id(3), urgent.clone(), TIMEOUT)
+            .await,
         Ok(urgent.clone())
     );
-    assert_eq!(one.long_poll(id(3), urgent.clone(), TIMEOUT).await, Ok(urgent));
+    assert_eq!(
+        one.request_in(Pool::LongPoll, id(3), urgent.clone(), TIMEOUT)
+            .await,
+        Ok(urgent)
+    );
     let goal = Duration::from_millis(500);
     report_latency("urgent_requests_behind_bulk_ms", &[start.elapsed()], goal);
     let mut sender = one.sender();

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use pliantdb_cluster::NodeId;
 use pliantdb_cluster::routing::Failure;
+use pliantdb_cluster_transport::Pool;
 use pliantdb_core::sync::Mutex;
 use serde_bytes::ByteBuf;
 use tokio::sync::oneshot;
@@ -76,24 +77,24 @@ pub(super) fn send_alone() -> Failure {
 pub(super) async fn forward(
     router: &Arc<Router>,
     group: &Arc<Group>,
-    node: NodeId,
+    (node, pool): (NodeId, Pool),
     request: Vec<u8>,
 ) -> Result<Bytes, Failure> {
     let (response, received) = oneshot::channel();
-    if group.forwarded_writes.push(QueuedWrite {
+    if group.forwarded(pool).push(QueuedWrite {
         node,
         request: request.into(),
         response,
     }) {
-        tokio::spawn(drain(Arc::clone(router), Arc::clone(group)));
+        tokio::spawn(drain(Arc::clone(router), Arc::clone(group), pool));
     }
     received
         .await
         .unwrap_or_else(|_| Err(Failure::Ambiguous(format!("node {node} did not respond"))))
 }
 
-async fn drain(router: Arc<Router>, group: Arc<Group>) {
-    while let Some(writes) = group.forwarded_writes.take(MAX_WRITES) {
+async fn drain(router: Arc<Router>, group: Arc<Group>, pool: Pool) {
+    while let Some(writes) = group.forwarded(pool).take(MAX_WRITES) {
         let mut by_node = BTreeMap::<_, Vec<_>>::new();
         for write in writes {
             by_node.entry(write.node).or_default().push(write);
@@ -105,17 +106,21 @@ async fn drain(router: Arc<Router>, group: Arc<Group>) {
                 MAX_DELAY
             };
             // The batch continues after the timeout.
-            let _ = timeout(max_delay, tokio::spawn(send(Arc::clone(&router), node, writes))).await;
+            let _ = timeout(
+                max_delay,
+                tokio::spawn(send(Arc::clone(&router), node, pool, writes)),
+            )
+            .await;
         }
     }
 }
 
-async fn send(router: Arc<Router>, node: NodeId, writes: Vec<QueuedWrite>) {
+async fn send(router: Arc<Router>, node: NodeId, pool: Pool, writes: Vec<QueuedWrite>) {
     let (requests, callers): (_, Vec<_>) = writes
         .into_iter()
         .map(|write| (write.request, write.response))
         .unzip();
-    let responses: Vec<_> = match router.peers.call(node, &rpc::ForwardBatch { requests }).await {
+    let responses: Vec<_> = match router.peers.send_batch(node, pool, requests).await {
         Ok(responses) => responses
             .into_iter()
             .map(|response| Ok(response.into_vec().into()))

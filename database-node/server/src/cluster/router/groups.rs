@@ -2,19 +2,22 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use pliantdb_cluster::META;
 use pliantdb_cluster::node::LogPosition;
 use pliantdb_cluster::routing::{Failure, LeaderCache};
+use pliantdb_cluster_transport::Pool;
 use pliantdb_core::sync::{Mutex, MutexGuard, RwLock};
 use pliantdb_core::{GroupId, Timestamp};
 use pliantdb_storage::AsyncDatabase;
-use pliantdb_storage::shard::Monitor;
+use pliantdb_storage::shard::{Locks, Monitor};
 use tokio::sync::oneshot;
 
 use super::batch::{Queue, QueuedWrite};
+use super::shards::DeclaredCache;
 use super::shards::target::check_read;
+use crate::execution::keyed_locks::KeyedLocks;
 use crate::execution::work::Work;
 
 /// The reads that wait for the next read index.
@@ -31,9 +34,16 @@ pub(crate) struct Group {
     pub(super) is_lagging: AtomicBool,
     pub(super) lease_reads: WaitingReads,
     pub(super) quorum_reads: WaitingReads,
-    pub(super) forwarded_writes: Queue<QueuedWrite>,
+    forwarded_writes: Queue<QueuedWrite>,
+    forwarded_steps: Queue<QueuedWrite>,
+    /// How many further writes skip the batches.
+    pub(super) unbatched_writes: AtomicU32,
     /// Held while this node coordinates a schema change.
     pub(super) schema_change: tokio::sync::Mutex<()>,
+    /// The writes that wait for a transaction's lock, by the hash of its key.
+    pub(super) lock_queues: KeyedLocks<u64>,
+    /// Only a database's first group has one.
+    pub(super) declared: DeclaredCache,
 }
 
 /// What responses have shown about a group.
@@ -55,6 +65,10 @@ impl Group {
             lease_reads: Queue::new(),
             quorum_reads: Queue::new(),
             forwarded_writes: Queue::new(),
+            forwarded_steps: Queue::new(),
+            unbatched_writes: AtomicU32::default(),
+            lock_queues: KeyedLocks::new(),
+            declared: DeclaredCache::default(),
             schema_change: tokio::sync::Mutex::default(),
         }
     }
@@ -66,6 +80,18 @@ impl Group {
     /// Every node has a replica of the meta group, although it is not a database.
     pub(crate) fn has_replica(&self) -> bool {
         self.id == META || self.database.read().is_some()
+    }
+
+    /// The writes that wait for the next batch of a pool.
+    pub(super) fn forwarded(&self, pool: Pool) -> &Queue<QueuedWrite> {
+        match pool {
+            Pool::ShardWrite => &self.forwarded_steps,
+            _ => &self.forwarded_writes,
+        }
+    }
+
+    pub(super) fn locks(&self) -> Arc<Locks> {
+        self.monitor.read().status().locks
     }
 
     pub(super) fn last_write(&self) -> Timestamp {

@@ -30,7 +30,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use pliantdb_cluster::NodeId;
 use pliantdb_cluster::meta::ShardMap;
-use pliantdb_cluster::node::{Freshness, LogPosition};
+use pliantdb_cluster::node::{Freshness, LogPosition, PROMISES_VERSION};
 use pliantdb_cluster::routing::{Access, Attempt, Failure, LeaderCache, Route};
 use pliantdb_cluster_driver::Handle;
 use pliantdb_core::{
@@ -44,7 +44,7 @@ use crate::cluster::admin::Cluster;
 use crate::execution::detach;
 use crate::execution::executor::Executor;
 use crate::execution::patch::Patch;
-use crate::execution::work::{Output, RequestOptions, Served, Work, outdated_node};
+use crate::execution::work::{DeclaredWork, Output, RequestOptions, Served, Work, outdated_node};
 pub(crate) use batch::serve_batch;
 pub(crate) use catalog::Catalog;
 use catalog::CatalogCache;
@@ -127,6 +127,12 @@ impl Router {
 
     pub(crate) fn catalog(&self) -> Result<Arc<Catalog>, Error> {
         self.catalog.current()
+    }
+
+    /// Whether all nodes serve short reads across shards, and queue for locks.
+    fn has_promises(&self) -> bool {
+        self.catalog()
+            .is_ok_and(|catalog| catalog.meta.apply_version() >= PROMISES_VERSION)
     }
 
     /// This node's replica of a group, which may not exist.
@@ -232,7 +238,17 @@ impl Router {
                 .id
                 .unwrap_or_else(|| *generated.get_or_init(|| new_request_id(&self.groups.get(first))))
         };
-        let choose = |catalog: &Catalog| Some(target::group_for(catalog.map_of(first)?, &work, request_id));
+        let home = match &work {
+            Work::Declared(DeclaredWork::Call(call)) if call.is_write() => self.home_of(first, call).await?,
+            _ => None,
+        };
+        let choose = |catalog: &Catalog| {
+            let map = catalog.map_of(first)?;
+            Some(home.map_or_else(
+                || target::group_for(map, &work, request_id),
+                |slot| map.group_of(slot),
+            ))
+        };
         let attempt = |group: Arc<Group>, attempt: Attempt, catalog: &Catalog| {
             let (mut work, options) = (
                 work.clone(),

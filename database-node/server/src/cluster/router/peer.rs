@@ -1,17 +1,18 @@
 //! The remote shard: forwards one attempt to another node's replica.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use pliantdb_cluster::NodeId;
 use pliantdb_cluster::node::{Freshness, LogPosition};
 use pliantdb_cluster::routing::{Attempt, Failure};
-use pliantdb_core::{Operation, Outcome, Rejection};
+use pliantdb_cluster_transport::Pool;
+use pliantdb_core::{Operation, Outcome, Rejection, Request};
 use tokio::time::sleep;
 
-use super::rpc::{self, Class};
-use super::{Group, Router, ShardWork, batch};
-use crate::execution::work::{RequestOptions, Served, Work, outdated_node};
+use super::{Group, Router, ShardWork, batch, rpc};
+use crate::execution::work::{DeclaredWork, RequestOptions, Served, Work, outdated_node};
 
 /// Caps a forwarded long poll, because the number of concurrent long polls between nodes is limited.
 const MAX_FORWARDED_WAIT: Duration = Duration::from_secs(1);
@@ -19,6 +20,8 @@ const MAX_FORWARDED_WAIT: Duration = Duration::from_secs(1);
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// How long a former leader has to report the outcome of the requests that it has started.
 const DEPOSED_LEADER_GRACE: Duration = Duration::from_millis(150);
+/// How many writes are sent alone after one that a batch could not serve. They probably involve other shards too.
+const UNBATCHED_WRITES: u32 = 16;
 
 #[derive(Clone, Copy)]
 pub(super) struct Peer<'r> {
@@ -29,12 +32,28 @@ pub(super) struct Peer<'r> {
 
 impl Peer<'_> {
     pub(super) async fn execute(self, mut work: Work, options: RequestOptions) -> Result<Served, Failure> {
-        let mut class = Class::Bulk;
+        let mut pool = match &work {
+            Work::Shard(_, ShardWork::Propose(_) | ShardWork::ProposeInTurn(_) | ShardWork::Decide(_)) => {
+                Pool::ShardWrite
+            }
+            Work::Shard(..) => Pool::ShardRead,
+            Work::Declared(DeclaredWork::Fetch { .. }) => Pool::Bulk,
+            Work::Declared(_)
+            | Work::Patch(_)
+            | Work::Define(_)
+            | Work::Request(Request::Call { .. } | Request::DeleteMatching(_)) => Pool::Compound,
+            _ => Pool::Bulk,
+        };
         if let Some(wait) = work.long_poll() {
-            (*wait, class) = (MAX_FORWARDED_WAIT.min(*wait), Class::LongPoll);
+            (*wait, pool) = (MAX_FORWARDED_WAIT.min(*wait), Pool::LongPoll);
         }
-        let is_write = matches!(&work, Work::Request(request) if request.is_write())
-            || matches!(work, Work::Shard(_, ShardWork::Propose(_)));
+        let unbatched = &self.group.unbatched_writes;
+        let is_batchable = match &work {
+            Work::Request(request) if request.is_write() => unbatched
+                .fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1))
+                .is_err(),
+            work => matches!(work, Work::Shard(_, ShardWork::Propose(_))),
+        };
         let has_fallback = matches!(work, Work::Collections | Work::Patch(_));
         let request = rpc::encode(&rpc::Forward {
             group: self.group.id,
@@ -43,21 +62,26 @@ impl Peer<'_> {
         })?;
         let node = self.attempt.target;
         // A batch leaves blocked writes and large responses to a retry, which is sent alone.
-        if is_write
+        if is_batchable
             && self.attempt.is_first
             && self.attempt.is_repeatable
             && batch::accepts(self.router, node, &request)
         {
             let response = self
-                .while_leader(batch::forward(self.router, self.group, node, request.clone()))
+                .while_leader(batch::forward(
+                    self.router,
+                    self.group,
+                    (node, pool),
+                    request.clone(),
+                ))
                 .await?;
             match rpc::decode_response::<rpc::Forward>(&response) {
-                Err(failure) if failure == batch::send_alone() => {}
+                Err(failure) if failure == batch::send_alone() => unbatched.store(UNBATCHED_WRITES, Relaxed),
                 result => return result,
             }
         }
         let response = self
-            .while_leader(self.router.peers.send(node, class, &request))
+            .while_leader(self.router.peers.send(node, pool, &request))
             .await?;
         match rpc::decode_response::<rpc::Forward>(&response) {
             Err(failure) if has_fallback && rpc::is_unknown_request(&failure) => Err(outdated_node().into()),

@@ -8,12 +8,13 @@ use bytes::Bytes;
 use futures::future::join_all;
 use pliantdb_cluster::NodeId;
 use pliantdb_cluster::routing::Failure;
-use pliantdb_cluster_transport::{MAX_RESPONSE, RequestError};
+use pliantdb_cluster_transport::{MAX_RESPONSE, Pool, RequestError};
 use pliantdb_core::Error;
 use pliantdb_core::sync::Mutex;
+use serde_bytes::ByteBuf;
 use tokio::time::timeout;
 
-use super::rpc::{self, Class, Rpc};
+use super::rpc::{self, Rpc};
 use crate::cluster::admin::Cluster;
 
 const RPC_TIMEOUT: Duration = Duration::from_secs(90);
@@ -40,16 +41,15 @@ impl Peers {
     }
 
     pub(crate) async fn call<R: Rpc>(&self, node: NodeId, request: &R) -> Result<R::Response, Failure> {
-        rpc::decode_response::<R>(&self.send(node, R::CLASS, &rpc::encode(request)?).await?)
+        rpc::decode_response::<R>(&self.send(node, R::POOL, &rpc::encode(request)?).await?)
     }
 
-    pub(super) async fn send(&self, node: NodeId, class: Class, request: &[u8]) -> Result<Bytes, Failure> {
-        let member = self.cluster.member();
-        let response = match class {
-            Class::Control => member.request_fast(node, request, RPC_TIMEOUT).await,
-            Class::Bulk => member.request(node, request, RPC_TIMEOUT).await,
-            Class::LongPoll => member.long_poll(node, request, RPC_TIMEOUT).await,
-        };
+    pub(super) async fn send(&self, node: NodeId, pool: Pool, request: &[u8]) -> Result<Bytes, Failure> {
+        let response = self
+            .cluster
+            .member()
+            .request_in(pool, node, request, RPC_TIMEOUT)
+            .await;
         response.map_err(|error| match error {
             RequestError::Unknown { .. } => Failure::Ambiguous(error.to_string()),
             RequestError::TooLarge { .. } => Failure::Rejected(Error::invalid(error)),
@@ -59,6 +59,21 @@ impl Peers {
             }),
             error => Failure::Retryable(error.to_string()),
         })
+    }
+
+    /// Sends encoded [`rpc::Forward`] requests in one call, and returns their encoded responses.
+    pub(super) async fn send_batch(
+        &self,
+        node: NodeId,
+        pool: Pool,
+        requests: Vec<ByteBuf>,
+    ) -> Result<Vec<ByteBuf>, Failure> {
+        let request = rpc::encode(&rpc::ForwardBatch { requests })?;
+        rpc::decode_response::<rpc::ForwardBatch>(&self.send(node, pool, &request).await?)
+    }
+
+    pub(super) fn is_connected(&self, node: NodeId) -> bool {
+        self.cluster.member().network().is_connected(node)
     }
 
     /// The other nodes, and whether each is connected.

@@ -8,12 +8,12 @@ use pliantdb_core::{
     Consistency, Error, Operation, Outcome, Position, Rejection, Request, RequestId, Response, TakeSnapshot,
 };
 use pliantdb_query::Additions;
-use pliantdb_storage::shard::needs_coordination;
+use pliantdb_storage::shard::{LockSet, needs_coordination};
 use pliantdb_storage::{AsyncDatabase, StorageError, into_response};
 
 use super::remote_snapshot::CONFIRM_TIMEOUT;
 use super::{Group, Router, batch, shard_of, target};
-use crate::execution::work::{Output, RequestOptions, Served, Work};
+use crate::execution::work::{DeclaredWork, Output, RequestOptions, Served, Work};
 
 #[derive(Clone, Copy)]
 pub(crate) struct Replica<'r> {
@@ -37,6 +37,15 @@ impl Replica<'_> {
                     .await
                     .map(Output::Shard)
             }
+            // The sender has an old shard map, or runs a release that leaves every call to the first shard.
+            work @ Work::Declared(_)
+                if target::reads_several(&work) && !shard_of(database.blocking())?.is_whole() =>
+            {
+                return self
+                    .router
+                    .read_shards(self.shard_map()?.first, work, options.consistency)
+                    .await;
+            }
             work if access == Access::Read => {
                 target::check_read(shard_of(database.blocking())?, &work)?;
                 self.barrier(options.consistency).await?;
@@ -49,22 +58,19 @@ impl Replica<'_> {
                     }
                     _ => {}
                 }
-                let database = if let Work::Declared(_) = work {
-                    self.whole_database(&database, options.consistency)?
-                } else {
-                    database
-                };
                 self.run(&database, work).await
             }
             work => {
                 Box::pin(self.confirm_leadership(options.consistency)).await?;
                 match work {
                     Work::Patch(patch) => return self.router.patch(self.group.id, patch, options.id).await,
+                    Work::Declared(DeclaredWork::Call(call)) => {
+                        return Box::pin(self.write_call(&database, call)).await;
+                    }
                     work @ Work::Define(_) => Box::pin(self.run(&database, work)).await,
                     work => {
                         self.wait_for_inherited_intents().await?;
-                        Box::pin(self.run(&self.whole_database(&database, Consistency::default())?, work))
-                            .await
+                        Box::pin(self.run(&self.whole_database(&database)?, work)).await
                     }
                 }
             }
@@ -103,10 +109,13 @@ impl Replica<'_> {
                         return Err(batch::send_alone());
                     }
                     let _permit = self.router.executor.permits.related_reads().await?;
-                    self.whole_database(database, Consistency::default())?
+                    self.whole_database(database)?
                         .prepare(request.clone(), id, &retry)
                         .await
                 } else {
+                    if database.prepare_reads(&request, &retry) {
+                        self.wait_for_inherited_intents().await?;
+                    }
                     database.prepare(request.clone(), id, &retry).await
                 };
             let (additions, outcome) = match prepared {
@@ -151,13 +160,28 @@ impl Replica<'_> {
 
     /// Appends an operation to the log, and waits until it is committed and applied.
     async fn append(self, operation: Operation) -> Result<Result<Outcome, Rejection>, Failure> {
-        match self
-            .submit(NodeRequest::Write {
+        let write = |operation| {
+            self.submit(NodeRequest::Write {
                 group: self.group.id,
                 operation,
             })
-            .await?
-        {
+        };
+        let response = if self.is_contended(&operation) {
+            if self.is_batched {
+                return Err(batch::send_alone());
+            }
+            let is_locked =
+                |response: &Result<_, Failure>| response.as_ref().err() == Some(&Refusal::Locked.into());
+            Box::pin(self.in_turn(
+                LockSet::of_operation(&operation),
+                || write(operation.clone()),
+                is_locked,
+            ))
+            .await
+        } else {
+            write(operation).await
+        };
+        match response? {
             NodeResponse::Written {
                 result: Err(Rejection::WrongShard { .. }),
                 ..

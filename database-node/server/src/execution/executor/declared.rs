@@ -2,32 +2,47 @@
 
 use std::sync::Arc;
 
-use pliantdb_core::{Body, Error, Request, Response};
+use futures::future::BoxFuture;
+use pliantdb_core::{Body, Change, Error, Position, Request, Response};
 use pliantdb_query::admin::{SCHEMA_API, Stored};
+use pliantdb_query::{Call, CombinedWrites, Schema};
 use pliantdb_storage::{AsyncDatabase, Database};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::execution::work::{DeclaredWork, Output};
+use super::Executor;
+use crate::execution::work::{DeclaredWork, Output, Served};
+use crate::execution::write_calls::CallTarget;
 
-/// Limits the blocking threads that wait for other shards. Those shards need blocking threads too, so the pool must never fill
-/// with waiters. Work of one kind waits only for kinds further down.
+/// Limits the blocking threads. Schema commands and related reads wait for other shards, which need such threads too, so the
+/// pool must never fill with them.
 pub(crate) struct Permits {
     commands: Arc<Semaphore>,
-    writes: Arc<Semaphore>,
-    reads: Arc<Semaphore>,
     related_reads: Arc<Semaphore>,
+    queries: Arc<Semaphore>,
+    /// Apart from the queries, so that slow scans do not delay writes.
+    plans: Arc<Semaphore>,
 }
 
 impl Permits {
     pub(super) fn new() -> Self {
-        let [commands, writes, reads, related_reads] =
-            [4, 16, 16, 8].map(|permits| Arc::new(Semaphore::new(permits)));
+        let [commands, related_reads, queries, plans] =
+            [4, 8, 16, 16].map(|permits| Arc::new(Semaphore::new(permits)));
         Self {
             commands,
-            writes,
-            reads,
             related_reads,
+            queries,
+            plans,
         }
+    }
+
+    /// For a call that reads from a snapshot of several shards.
+    pub(crate) async fn snapshot(&self, call: &Call) -> Result<OwnedSemaphorePermit, Error> {
+        acquire(if call.is_write() {
+            &self.plans
+        } else {
+            &self.queries
+        })
+        .await
     }
 
     /// For preparing a write that reads other shards.
@@ -43,26 +58,82 @@ async fn acquire(permits: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, Error
         .map_err(|_| Error::Closed)
 }
 
-pub(super) async fn run(
-    permits: &Permits,
+async fn run_blocking<T: Send + 'static>(
+    permits: &Arc<Semaphore>,
     database: &AsyncDatabase,
-    work: DeclaredWork,
-) -> Result<Output, Error> {
-    let permits = match &work {
-        DeclaredWork::Fetch { .. } => return execute(database.blocking(), work),
-        DeclaredWork::Call(call) if call.is_write() => &permits.writes,
-        DeclaredWork::Call(call) => match database.blocking().try_run_endpoint(call) {
-            Some(body) => return Ok(Output::Response(Response::Called(Ok(body)))),
-            None => &permits.reads,
-        },
-        DeclaredWork::Plan(_) => &permits.writes,
-        DeclaredWork::Command { .. } => &permits.commands,
-    };
+    work: impl FnOnce(&Database) -> Result<T, Error> + Send + 'static,
+) -> Result<T, Error> {
     let permit = acquire(permits).await?;
     // The thread keeps the permit if the caller stops waiting.
-    database
-        .run(move |database| (execute(database, work), permit).0)
+    database.run(move |database| (work(database), permit).0).await
+}
+
+impl Executor {
+    pub(super) async fn run_declared(
+        self: &Arc<Self>,
+        database: &AsyncDatabase,
+        work: DeclaredWork,
+    ) -> Result<Output, Error> {
+        let permits = match &work {
+            DeclaredWork::Fetch { .. } => return execute(database.blocking(), work),
+            DeclaredWork::Call(call) if call.is_write() => {
+                let target = Arc::new(LocalTarget(Arc::clone(self), database.clone()));
+                return Ok(Box::pin(self.write_call(database, target, call.clone())).await?.0);
+            }
+            DeclaredWork::Call(call) => match database.blocking().try_run_endpoint(call) {
+                Some(body) => return Ok(Output::Response(Response::Called(Ok(body)))),
+                None => &self.permits.queries,
+            },
+            DeclaredWork::Plan(_) => &self.permits.plans,
+            DeclaredWork::Command { .. } => &self.permits.commands,
+        };
+        run_blocking(permits, database, |database| execute(database, work)).await
+    }
+
+    /// Executes a call that writes. `database` must have the current schema, and may be one of the shards of `target`.
+    pub(crate) async fn write_call(
+        &self,
+        database: &AsyncDatabase,
+        target: Arc<dyn CallTarget>,
+        call: Call,
+    ) -> Result<Served, Error> {
+        let schema = database.blocking().declared_schema()?;
+        let schema = schema
+            .filter(|schema| schema.generation() == call.generation())
+            .ok_or_else(Schema::moved)?;
+        let key = (database.number(), schema.contention_key(&call));
+        let (body, position) = self.write_calls.run(target, key, call).await?;
+        Ok((Output::Response(Response::Called(Ok(body))), position))
+    }
+
+    /// Plans calls on a database that has all slots.
+    pub(crate) async fn plan_calls(
+        &self,
+        database: &AsyncDatabase,
+        calls: Vec<Call>,
+    ) -> Result<CombinedWrites, Error> {
+        run_blocking(&self.permits.plans, database, move |database| {
+            database.plan_endpoints(&calls)
+        })
         .await
+    }
+}
+
+struct LocalTarget(Arc<Executor>, AsyncDatabase);
+
+impl CallTarget for LocalTarget {
+    fn plan(&self, calls: Vec<Call>) -> BoxFuture<'_, Result<CombinedWrites, Error>> {
+        Box::pin(self.0.plan_calls(&self.1, calls))
+    }
+
+    fn commit(&self, changes: Vec<Change>) -> BoxFuture<'_, Result<Option<Position>, Error>> {
+        Box::pin(async {
+            self.0
+                .execute(&self.1, Request::Transact(changes), None)
+                .await
+                .map(|_| None)
+        })
+    }
 }
 
 fn execute(database: &Database, work: DeclaredWork) -> Result<Output, Error> {

@@ -13,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 use crate::execution::patch::{Patch, Patcher};
 use crate::execution::schemas::Schemas;
 use crate::execution::work::{Output, Work};
+use crate::execution::write_calls::WriteCalls;
 use crate::telemetry::metrics::Metrics;
 
 /// The maximum size of the documents in one response. Longer listings are paginated.
@@ -26,6 +27,7 @@ pub(crate) struct Executor {
     /// Cancelled on shutdown, which ends long polls for changes.
     stopping: CancellationToken,
     pub(crate) patcher: Patcher,
+    write_calls: Arc<WriteCalls>,
     pub(crate) permits: declared::Permits,
 }
 
@@ -37,6 +39,7 @@ impl Executor {
             writes: Arc::new(Semaphore::new(pliantdb_storage::QUEUE_CAPACITY)),
             stopping,
             patcher: Patcher::new(),
+            write_calls: Arc::default(),
             permits: declared::Permits::new(),
         }
     }
@@ -47,7 +50,7 @@ impl Executor {
 
     /// Executes work. A write with an id is applied at most once.
     pub(crate) async fn run(
-        &self,
+        self: &Arc<Self>,
         database: &AsyncDatabase,
         work: Work,
         id: Option<RequestId>,
@@ -62,7 +65,7 @@ impl Executor {
                     .await?;
                 Output::Defined
             }
-            Work::Declared(work) => declared::run(&self.permits, database, work).await?,
+            Work::Declared(work) => self.run_declared(database, work).await?,
             Work::Schema => Output::Schema(database.blocking().schema()?),
             Work::Collections => {
                 Output::Collections(database.run(|database| Ok(database.collections()?)).await?)

@@ -4,7 +4,6 @@
 //! unchanged. The log only sees an ordinary conditional write, so views, the change feed and replicas need no knowledge
 //! of patches. The loop runs on the database's leader, where patches of one document queue up instead of conflicting.
 
-mod locks;
 mod merge;
 
 use std::sync::Arc;
@@ -19,8 +18,8 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout_at};
 
+use super::keyed_locks::KeyedLocks;
 use crate::limits::request_memory::SMALL;
-use locks::KeyedLocks;
 
 /// How long a patch may wait for other writers of its document.
 const RETRY_BUDGET: Duration = Duration::from_secs(10);

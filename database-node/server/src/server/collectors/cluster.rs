@@ -113,7 +113,19 @@ fn counters(cluster: &Cluster, encoder: &mut DescriptorEncoder<'_>) -> Result<()
     counter("cluster_log_writes", help, None, log.writes)?;
     let help = "Bytes written to the Raft log";
     counter("cluster_log_written", help, Some(Unit::Bytes), log.bytes)?;
+    if let Ok(entries) = cluster
+        .member()
+        .handle()
+        .inspect(pliantdb_cluster::Node::proposed_entries)
+    {
+        let help = "Entries that this node has appended to the logs of databases as their leader";
+        counter("cluster_log_entries", help, None, entries)?;
+    }
     let network = cluster.member().network().counters();
+    let help = "Requests sent to other nodes";
+    counter("cluster_requests_sent", help, None, network.requests_sent)?;
+    let help = "Consensus messages sent to other nodes";
+    counter("cluster_messages_sent", help, None, network.messages_sent)?;
     let help = "Envelopes (message batches) sent to other nodes";
     counter("cluster_envelopes_sent", help, None, network.envelopes_sent)?;
     let help = "Envelopes (message batches) received from other nodes";

@@ -20,5 +20,6 @@ mod resharding;
 mod restored_placement;
 mod shard_admin;
 mod shard_clients;
+mod shop;
 mod shutdown;
 mod startup;

@@ -4,6 +4,7 @@ mod backup;
 mod backup_shards;
 mod database;
 mod interrupted;
+mod locks;
 mod log;
 mod script;
 mod transfer;

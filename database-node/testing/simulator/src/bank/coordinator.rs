@@ -1,20 +1,22 @@
-//! Writes, the two-phase commit, and intent recovery. This follows the server's `router::shards`.
+//! Writes, the host of the real coordinator, and intent recovery.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
+use pliantdb_cluster::coordinator::{OnLock, TransactionHost, coordinate};
 use pliantdb_cluster::meta::ShardMap;
 use pliantdb_cluster::node::{Freshness, NodeRequest, NodeResponse};
 use pliantdb_cluster::routing::{Access, Failure};
 use pliantdb_core::{GroupId, Operation, Outcome, Rejection, RequestId, ViewId};
 use pliantdb_storage::shard::{
-    Conclusion, Decision, Plan, ShardOperation, ShardOutcome, StoredKeys, TransactionId, Votes,
+    Decision, Plan, SHARED_LOCKS_VERSION, ShardOperation, ShardOutcome, StoredKeys, TransactionId,
     needs_coordination, operation_slot, unique_lookups,
 };
 
 use super::executor::{Context, join_all};
 use super::ledger::{Record, unique_key};
-use super::router::moved;
+use super::router::{moved, only};
 use super::shard_map;
 use crate::steps::Step;
 use crate::world::{MS, SECOND};
@@ -55,7 +57,16 @@ impl Context {
         }
         let result =
             if !shard.is_whole() && needs_coordination(&operation, shard.entry, &shard.slots(), &metadata) {
-                self.coordinate(group, &operation).await?
+                let deadline = self.now() + CONFLICT_TIMEOUT;
+                coordinate(
+                    &Host {
+                        node: &self,
+                        home: group,
+                        deadline,
+                    },
+                    &operation,
+                )
+                .await?
             } else {
                 match self.submit(NodeRequest::Write { group, operation }).await? {
                     NodeResponse::Written { result, .. } => result,
@@ -66,26 +77,6 @@ impl Context {
             Rejection::WrongShard { .. } => moved(),
             rejection => Failure::Rejected(rejection.into()),
         })
-    }
-
-    async fn coordinate(
-        &self,
-        group: GroupId,
-        operation: &Operation,
-    ) -> Result<Result<Outcome, Rejection>, Failure> {
-        let (deadline, mut backoff) = (self.now() + CONFLICT_TIMEOUT, 4 * MS);
-        while self.now() < deadline {
-            self.clone().wait_for(group, Freshness::Linearizable).await?;
-            if let Some(result) = self
-                .attempt(group, self.plan(group, operation).await?, deadline)
-                .await?
-            {
-                return Ok(result);
-            }
-            self.sleep(self.random(0..backoff)).await;
-            backoff = (2 * backoff).min(250 * MS);
-        }
-        Err(Failure::Retryable("the transaction kept conflicting".to_owned()))
     }
 
     async fn plan(&self, group: GroupId, operation: &Operation) -> Result<Plan, Failure> {
@@ -113,107 +104,26 @@ impl Context {
         Ok(Plan::new(operation, &shard, &metadata, stored, &map.ranges()))
     }
 
-    /// Returns `None` after a conflict.
-    async fn attempt(
-        &self,
+    /// Appends a prepare or a commit to the log of a group that the local node leads.
+    async fn append_part(
+        self,
         group: GroupId,
-        plan: Plan,
-        deadline: u64,
-    ) -> Result<Option<Result<Outcome, Rejection>>, Failure> {
-        let process = self.process_id();
-        let wall_ms = self.world(|world| world.hosts[process.0].clock.now(world.now()).wall_ms);
-        let now_ms = self
-            .replica(group, |state| state.position().timestamp.millis())?
-            .max(wall_ms);
-        let transaction = TransactionId {
-            home: plan.home_slot,
-            id: RequestId::new(now_ms, self.random(0..u64::MAX).into()),
-        };
-        let groups: Vec<GroupId> = plan.participants.keys().copied().collect();
-        self.state(|state| state.coordinating.insert((process, transaction)));
-        let concluded = self.decide(group, transaction, plan, deadline).await;
-        self.state(|state| state.coordinating.remove(&(process, transaction)));
-        self.log(|| format!("{transaction:?} of group {group} with {groups:?} ended with {concluded:?}"));
-        let decision = match &concluded {
-            Err(Failure::Ambiguous(_)) => return concluded.map(|_| None),
-            Err(_) => Decision::Aborted,
-            Ok(conclusion) => conclusion.decision,
-        };
-        if decision != Decision::Aborted && !groups.is_empty() {
-            self.record_step(Step::TransactionCommitted, group);
-        }
-        for group in groups {
-            self.spawn(Some(process), 0, |local| async move {
-                // Recovery resolves the intent if this fails.
-                let _ = local
-                    .propose_to(
-                        group,
-                        ShardOperation::Resolve {
-                            transaction,
-                            decision,
-                        },
-                    )
-                    .await;
-            });
-        }
-        concluded.map(|conclusion| conclusion.result)
-    }
-
-    async fn decide(
-        &self,
-        home: GroupId,
-        transaction: TransactionId,
-        plan: Plan,
-        deadline: u64,
-    ) -> Result<Conclusion, Failure> {
-        let has_participants = !plan.participants.is_empty();
-        let prepares = plan.participants.into_iter();
-        let prepares = prepares.map(|(group, part)| {
-            self.prepare(group, ShardOperation::Prepare { transaction, part }, deadline)
-        });
-        let mut votes = Votes::default();
-        for vote in join_all(prepares).await {
-            votes.add(vote?);
-        }
-        let Some(commit) = votes.commit(transaction, plan.home, plan.request) else {
-            return Ok(Conclusion::RETRY);
-        };
-        if has_participants {
-            self.record_step(Step::TransactionPrepared, home);
-            // A slow coordinator lets recovery, splits and merges come between the prepares and the commit.
-            let delay = if self.random(0..10) == 0 {
-                self.random(0..800 * MS)
-            } else {
-                1
-            };
-            self.sleep(delay).await;
-        }
-        Ok(votes.conclude(self.clone().append(home, commit).await?.1))
-    }
-
-    async fn prepare(
-        &self,
-        group: GroupId,
-        prepare: ShardOperation,
-        deadline: u64,
+        operation: ShardOperation,
+        on_lock: OnLock,
     ) -> Result<ShardOutcome, Failure> {
-        // An attempt that timed out can arrive at any later time.
-        if self.random(0..12) == 0 {
-            let copy = prepare.clone();
-            self.spawn(
-                Some(self.process_id()),
-                self.random(0..2 * SECOND),
-                |local| async move {
-                    let _ = local.propose_to(group, copy).await;
-                },
-            );
+        if let Some(wanted) = operation.locks().filter(|_| on_lock == OnLock::Queue) {
+            let monitor = self.replica(group, |state| Arc::clone(state.monitor()))?;
+            let is_free = || {
+                monitor
+                    .status()
+                    .locks
+                    .contended(&wanted, SHARED_LOCKS_VERSION)
+                    .is_none()
+                    .then_some(())
+            };
+            self.wait(SECOND, 10 * MS, is_free).await;
         }
-        loop {
-            match self.propose_to(group, prepare.clone()).await?.1 {
-                ShardOutcome::Draining if self.now() < deadline => self.sleep(30 * MS).await,
-                vote => return Ok(vote),
-            }
-        }
+        Ok(self.append(group, operation).await?.1)
     }
 
     fn record_step(&self, step: Step, group: GroupId) {
@@ -257,7 +167,7 @@ impl Context {
     }
 
     async fn recover(&self, group: GroupId, transaction: TransactionId) -> Result<Option<Decision>, Failure> {
-        let home = super::router::only(self.map()?.group_at(transaction.home));
+        let home = only(self.map()?.group_at(transaction.home));
         let outcome = self.route(Access::LeaderRead, home, |leader, home| async move {
             leader.clone().wait_for(home, Freshness::Linearizable).await?;
             // Safety must not depend on this check, because leadership can move and return during a transaction.
@@ -287,5 +197,123 @@ impl Context {
             .await?;
         self.state(|state| state.ledger.recovered += 1);
         Ok(Some(decision))
+    }
+}
+
+struct Host<'c> {
+    node: &'c Context,
+    home: GroupId,
+    deadline: u64,
+}
+
+impl TransactionHost for Host<'_> {
+    fn home(&self) -> GroupId {
+        self.home
+    }
+
+    async fn admit_to_queues(&self) -> bool {
+        self.node
+            .local(|process| Some(process.node.meta()?.apply_version()))
+            .is_ok_and(|version| version >= SHARED_LOCKS_VERSION)
+    }
+
+    fn is_late(&self) -> bool {
+        self.node.now() >= self.deadline
+    }
+
+    async fn back_off(&self, limit: Duration) {
+        self.node
+            .sleep(self.node.random(0..limit.as_nanos() as u64))
+            .await;
+    }
+
+    async fn plan(&self, operation: &Operation) -> Result<Plan, Failure> {
+        self.node
+            .clone()
+            .wait_for(self.home, Freshness::Linearizable)
+            .await?;
+        self.node.plan(self.home, operation).await
+    }
+
+    fn begin(&self, home: u16) -> Result<TransactionId, Failure> {
+        let (node, process) = (self.node, self.node.process_id());
+        let wall_ms = node.world(|world| world.hosts[process.0].clock.now(world.now()).wall_ms);
+        let log_ms = node.replica(self.home, |state| state.position().timestamp.millis())?;
+        let transaction = TransactionId {
+            home,
+            id: RequestId::new(log_ms.max(wall_ms), node.random(0..u64::MAX).into()),
+        };
+        node.state(|state| state.coordinating.insert((process, transaction)));
+        Ok(transaction)
+    }
+
+    fn end(&self, transaction: TransactionId) {
+        self.node
+            .state(|state| state.coordinating.remove(&(self.node.process_id(), transaction)));
+    }
+
+    async fn prepare(
+        &self,
+        group: GroupId,
+        prepare: ShardOperation,
+        on_lock: OnLock,
+    ) -> Result<ShardOutcome, Failure> {
+        let node = self.node;
+        // An attempt that timed out can arrive at any later time.
+        if node.random(0..12) == 0 {
+            let copy = prepare.clone();
+            node.spawn(
+                Some(node.process_id()),
+                node.random(0..2 * SECOND),
+                |local| async move {
+                    let _ = local.propose_to(group, copy).await;
+                },
+            );
+        }
+        node.route(Access::LeaderRead, only(group), |leader, group| {
+            leader.append_part(group, prepare.clone(), on_lock)
+        })
+        .await
+    }
+
+    async fn commit(&self, commit: ShardOperation, on_lock: OnLock) -> Result<ShardOutcome, Failure> {
+        let node = self.node;
+        node.record_step(Step::TransactionPrepared, self.home);
+        // A slow coordinator lets recovery, splits and merges come between the prepares and the commit.
+        node.sleep(if node.random(0..10) == 0 {
+            node.random(0..800 * MS)
+        } else {
+            1
+        })
+        .await;
+        node.clone().append_part(self.home, commit, on_lock).await
+    }
+
+    async fn resolve(&self, groups: Vec<GroupId>, resolve: ShardOperation, is_awaited: bool) {
+        let node = self.node;
+        node.log(|| format!("group {} sends {resolve:?} to {groups:?}", self.home));
+        if matches!(
+            resolve,
+            ShardOperation::Resolve {
+                decision: Decision::Committed(_),
+                ..
+            }
+        ) && !groups.is_empty()
+        {
+            node.record_step(Step::TransactionCommitted, self.home);
+        }
+        let send = |local: Context| async move {
+            join_all(
+                groups
+                    .into_iter()
+                    .map(|group| local.propose_to(group, resolve.clone())),
+            )
+            .await;
+        };
+        if is_awaited {
+            send(node.clone()).await;
+        } else {
+            node.spawn(Some(node.process_id()), 0, send);
+        }
     }
 }

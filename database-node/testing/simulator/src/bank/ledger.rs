@@ -45,6 +45,8 @@ pub enum WriteResult {
 pub struct Write {
     /// The new value of each document; `None` deletes it.
     pub changes: Vec<(DocumentId, Option<i64>)>,
+    /// A document that must exist when it commits.
+    pub parent: Option<DocumentId>,
     pub result: WriteResult,
 }
 
@@ -56,12 +58,14 @@ pub struct Snapshot {
     pub documents: BTreeMap<DocumentId, Record>,
 }
 
-/// A linearizable read of one account.
+/// A linearizable read of one document that is never deleted.
 #[derive(Debug, Clone)]
 pub struct PointRead {
     pub began: Time,
     pub id: DocumentId,
     pub record: Option<Record>,
+    /// The timestamp of the read across shards that it was part of.
+    pub at: Option<Timestamp>,
 }
 
 /// The database after the faults have ended.

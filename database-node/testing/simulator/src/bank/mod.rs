@@ -1,8 +1,8 @@
 //! The workload of the sharding scenario: a bank whose database is split and merged.
 //!
-//! - `workload`: transfers, blind writes, unique keys, schema changes, snapshots and a feed follower
+//! - `workload`: transfers, blind writes, unique keys, references, schema changes, snapshots and a feed follower
 //! - `ledger`: their history
-//! - `router`, `coordinator`, `reads`: each node's request path, around the real `Route`, `Plan`, `Votes` and `merge`
+//! - `router`, `coordinator`, `reads`, `short_reads`: each node's request path, around the real routing and coordinator
 //! - `executor`: runs all of these as tasks on virtual time
 
 mod coordinator;
@@ -10,6 +10,7 @@ mod executor;
 pub mod ledger;
 mod reads;
 mod router;
+mod short_reads;
 mod workload;
 
 use std::collections::BTreeSet;
@@ -82,6 +83,7 @@ impl Bank {
             self.0.spawn(world, Context::run_writer);
         }
         self.0.spawn(world, Context::run_reader);
+        self.0.spawn(world, Context::run_short_reader);
         self.0.spawn(world, Context::run_follower);
     }
 

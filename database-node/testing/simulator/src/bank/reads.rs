@@ -9,7 +9,7 @@ use pliantdb_cluster::node::Freshness;
 use pliantdb_cluster::routing::{Access, Failure};
 use pliantdb_core::{CollectionName, DocumentId, GroupId, Request, Response, Timestamp};
 use pliantdb_storage::shard::{
-    Bounds, Merged, ShardOperation, ShardRead, ShardResponse, ShardSnapshot, merge,
+    Bounds, Merged, Monitor, ShardOperation, ShardOutcome, ShardRead, ShardResponse, ShardSnapshot, merge,
 };
 use pliantdb_storage::store::MemoryStore;
 
@@ -134,6 +134,24 @@ impl Context {
         self.route(Access::Read, choose, open).await
     }
 
+    pub(super) async fn close_until(
+        &self,
+        group: GroupId,
+        monitor: &Monitor,
+        at: Timestamp,
+    ) -> Result<(), Failure> {
+        if monitor.status().closed() < at {
+            let (position, ShardOutcome::Done(promised)) =
+                self.propose_to(group, ShardOperation::Advance { to: at }).await?
+            else {
+                return Err(unexpected());
+            };
+            self.clone().wait_for(group, Freshness::AtLeast(position)).await?;
+            monitor.record_promise(promised);
+        }
+        Ok(())
+    }
+
     async fn read_part(
         self,
         part: Part,
@@ -141,10 +159,7 @@ impl Context {
         requests: Vec<Request>,
     ) -> Result<Vec<ShardResponse>, Failure> {
         let Part { group, snapshot, .. } = part;
-        if snapshot.monitor().status().applied < at {
-            let (advanced, _) = self.propose_to(group, ShardOperation::Advance { to: at }).await?;
-            self.clone().wait_for(group, Freshness::AtLeast(advanced)).await?;
-        }
+        self.close_until(group, snapshot.monitor(), at).await?;
         self.wait_for_status(snapshot.monitor(), |status| status.resolved() >= at)
             .await?;
         if !snapshot.seal(at) {

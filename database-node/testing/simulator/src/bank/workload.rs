@@ -33,7 +33,7 @@ fn id(kind: &str, number: u64) -> DocumentId {
 }
 
 /// Each kind of document has its own collection.
-fn collection_of(id: &DocumentId) -> CollectionName {
+pub(super) fn collection_of(id: &DocumentId) -> CollectionName {
     name(id.as_str().split('-').next().unwrap_or_default())
 }
 
@@ -61,8 +61,17 @@ fn document_change((id, precondition, value): Change) -> DocumentChange {
     }
 }
 
-fn transaction(changes: Vec<Change>, request: RequestId) -> Operation {
-    let changes = changes.into_iter().map(document_change).collect();
+fn transaction(changes: Vec<Change>, parent: Option<DocumentId>, request: RequestId) -> Operation {
+    let mut changes: Vec<_> = changes.into_iter().map(document_change).collect();
+    if let Some(id) = parent {
+        let check = DocumentChange {
+            collection: collection_of(&id),
+            id,
+            precondition: Precondition::Exists,
+            action: DocumentAction::Check,
+        };
+        changes.insert(1, check);
+    }
     Operation::write(name(NAME), WriteAction::Transact(changes), Some(request))
 }
 
@@ -226,6 +235,7 @@ impl Context {
                             began,
                             id: id.clone(),
                             record,
+                            at: None,
                         });
                     });
                     let precondition = record.map_or(Precondition::Absent, |record| {
@@ -249,10 +259,14 @@ impl Context {
                 .iter()
                 .map(|(id, _, value)| (id.clone(), *value))
                 .collect(),
+            parent: (changes.len() > 1
+                && collection_of(&changes[0].0).as_str() == NOTE
+                && self.random(0..2) == 0)
+                .then(|| id(USER, self.random(0..USERS))),
             result: WriteResult::Unknown,
         };
         self.state(|state| state.ledger.writes.insert(receipt.clone(), write.clone()));
-        let operation = transaction(changes, self.request_id());
+        let operation = transaction(changes, write.parent.clone(), self.request_id());
         write.result = WriteResult::Failed;
         for _ in 0..WRITE_ATTEMPTS {
             match self.on_any_host(|node| node.write(operation.clone(), 0)).await {
@@ -294,6 +308,30 @@ impl Context {
         }
     }
 
+    pub(super) async fn run_short_reader(self) {
+        while self.think(300 * MS).await {
+            let kinds = [
+                (NOTE, NOTES),
+                (ACCOUNT, ACCOUNTS),
+                (NOTE, NOTES),
+                (ACCOUNT, ACCOUNTS),
+            ];
+            let (began, ids) = (
+                self.now(),
+                kinds.map(|(kind, count)| id(kind, self.random(0..count))),
+            );
+            if let Ok((at, records)) = self.on_any_host(|node| node.read_in_steps(ids.to_vec())).await {
+                let reads = ids.into_iter().zip(records).map(|(id, record)| PointRead {
+                    began,
+                    id,
+                    record,
+                    at: Some(at),
+                });
+                self.state(|state| state.ledger.point_reads.extend(reads));
+            }
+        }
+    }
+
     pub(super) async fn run_follower(self) {
         let mut from = FeedStart::Oldest;
         while self.think(500 * MS).await {
@@ -324,7 +362,7 @@ impl Context {
         for key in 0..UNIQUE_KEYS {
             let claim = vec![(id(USER, USERS + key), Precondition::None, Some(key as i64))];
             match self
-                .write_persistently(transaction(claim, self.request_id()))
+                .write_persistently(transaction(claim, None, self.request_id()))
                 .await
             {
                 Ok(_) => free_keys.insert(key as i64, true),
@@ -335,7 +373,7 @@ impl Context {
         let everywhere =
             (0..16 * u64::from(SLOTS)).map(|number| (id("probe", number), Precondition::None, Some(0)));
         if self
-            .write_persistently(transaction(everywhere.collect(), self.request_id()))
+            .write_persistently(transaction(everywhere.collect(), None, self.request_id()))
             .await
             .is_ok()
         {

@@ -31,7 +31,7 @@ pub(crate) fn check(world: &World, ledger: &Ledger) -> Vec<Violation> {
         ),
     ];
     if !has_lost_entries(world) {
-        let checks: [(_, Check); 5] = [
+        let checks: [(_, Check); 7] = [
             (
                 "the feed has each committed transaction once, whole and at its own timestamp",
                 check_feed,
@@ -41,6 +41,8 @@ pub(crate) fn check(world: &World, ledger: &Ledger) -> Vec<Violation> {
                 "no key is lost, and no transaction is half visible",
                 check_snapshots,
             ),
+            ("a short read shows one timestamp", check_short_reads),
+            ("a referenced document exists", check_references),
             ("unique keys stay unique", check_unique_keys),
             ("reads across shards see acknowledged writes", check_freshness),
         ];
@@ -217,6 +219,31 @@ fn check_snapshots(ledger: &Ledger, audit: &Audit) -> Result<(), String> {
         let total: i64 = values(documents, ACCOUNT).sum();
         if total != 0 {
             return Err(format!("at {at:?}, the balances add up to {total}"));
+        }
+    }
+    Ok(())
+}
+
+fn check_short_reads(ledger: &Ledger, audit: &Audit) -> Result<(), String> {
+    for reads in ledger.point_reads.chunk_by(|one, other| one.at == other.at) {
+        let Some(at) = reads[0].at else { continue };
+        let expected = replay(ledger, audit, at, false);
+        if let Some(read) = reads
+            .iter()
+            .find(|read| read.record.as_ref() != expected.get(&read.id))
+        {
+            return Err(format!("{read:?} should have seen {:?}", expected.get(&read.id)));
+        }
+    }
+    Ok(())
+}
+
+fn check_references(ledger: &Ledger, audit: &Audit) -> Result<(), String> {
+    for write in ledger.writes.values() {
+        if let (Some(parent), WriteResult::Committed { at, .. }) = (&write.parent, write.result)
+            && !replay(ledger, audit, at, false).contains_key(parent)
+        {
+            return Err(format!("{write:?} committed without its parent"));
         }
     }
     Ok(())

@@ -66,4 +66,9 @@ seeded_bug_tests! {
     detects_late_prepare_applied_again: LatePrepareApplied in 60,
     detects_snapshot_that_ignores_intents: SnapshotIgnoresIntents in 60,
     detects_compaction_of_the_donors_log: DonorLogCompacted in 10,
+    detects_short_read_that_ignores_intents: ObservationIgnoresIntents in 60,
+    detects_delete_of_a_referenced_document: DeleteSharesLocks in 400,
+    detects_successor_that_ignores_promises: SuccessorIgnoresPromises in 400,
+    detects_promise_before_earlier_entries: PromiseBeforeApply in 150,
+    detects_short_read_without_validation: ReadsNotValidated in 150,
 }

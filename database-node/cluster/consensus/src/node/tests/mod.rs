@@ -8,6 +8,7 @@ mod forced_failover;
 mod handover;
 mod lease_state;
 mod outcomes;
+mod promises;
 mod quiescence;
 mod rebalancing;
 mod shutdown;

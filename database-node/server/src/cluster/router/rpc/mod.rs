@@ -11,6 +11,7 @@ use std::time::Duration;
 use pliantdb_cluster::node::LogPosition;
 use pliantdb_cluster::routing::Failure;
 use pliantdb_cluster::wire::ChunkData;
+use pliantdb_cluster_transport::Pool;
 use pliantdb_core::{Error, GroupId, Message, Operation, Outcome, Position, Rejection, Request, Timestamp};
 use pliantdb_storage::shard::{ShardRead, ShardResponse};
 use serde::de::DeserializeOwned;
@@ -29,26 +30,15 @@ const UNKNOWN_REQUEST: &str = "this version of pliant-node does not know what an
 /// A request to another node.
 pub(crate) trait Rpc: Serialize + DeserializeOwned + Sync {
     const ID: u8;
-    const CLASS: Class;
+    const POOL: Pool;
     /// What precedes a successful response.
     const TAG: &[u8];
     type Response: Serialize + DeserializeOwned + Send;
 }
 
-/// Each class has its own concurrency limit, so that slow requests do not block fast ones.
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum Class {
-    /// Small and fast.
-    Control,
-    /// Possibly large or slow.
-    Bulk,
-    /// Waits for an event.
-    LongPoll,
-}
-
-/// Declares requests as `id, class: Name { fields } -> [tag] Response`.
+/// Declares requests as `id, pool: Name { fields } -> [tag] Response`.
 macro_rules! rpcs {
-    ($($(#[$doc:meta])* $id:literal, $class:ident: $name:ident { $($field:ident: $type:ty),* } -> [$($tag:literal),*] $response:ty;)*) => {$(
+    ($($(#[$doc:meta])* $id:literal, $pool:ident: $name:ident { $($field:ident: $type:ty),* } -> [$($tag:literal),*] $response:ty;)*) => {$(
         $(#[$doc])*
         #[derive(Debug, Serialize, Deserialize)]
         pub(crate) struct $name {
@@ -57,7 +47,7 @@ macro_rules! rpcs {
 
         impl Rpc for $name {
             const ID: u8 = $id;
-            const CLASS: Class = Class::$class;
+            const POOL: Pool = Pool::$pool;
             const TAG: &[u8] = &[$($tag),*];
             type Response = $response;
         }
@@ -98,9 +88,9 @@ rpcs! {
     16, Control: CloseBackupSnapshot { number: u64 } -> [2] bool;
     /// Executes several encoded [`Forward`] requests, and returns their encoded responses.
     17, Bulk: ForwardBatch { requests: Vec<ByteBuf> } -> [12] Vec<ByteBuf>;
-/// Seals a shard's part of a snapshot at `at`, holds it for at least `lifetime`, and reads from it.
-18, Bulk: ReadShardSnapshot { number: u64, at: Timestamp, read: Option<ShardRead>, lifetime: Duration } -> [13] Option<ShardResponse>;
-19, Control: ReleaseShardSnapshot { number: u64 } -> [2] bool;
+    /// Seals a shard's part of a snapshot at `at`, holds it for at least `lifetime`, and reads from it.
+    18, ShardRead: ReadShardSnapshot { number: u64, at: Timestamp, read: Option<ShardRead>, lifetime: Duration } -> [13] Option<ShardResponse>;
+    19, Control: ReleaseShardSnapshot { number: u64 } -> [2] bool;
     /// Calls the task queue's broker. Sent only from apply version 5 on.
     20, Bulk: Queue { request: QueueRequest } -> [14] QueueResponse;
     /// Like [`Queue`], for a request that waits for a task.

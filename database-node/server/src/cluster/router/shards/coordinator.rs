@@ -1,20 +1,21 @@
-//! Runs the two-phase commit of a transaction, on the leader of its home shard.
+//! Makes the calls of a two-phase commit, on the leader of its home shard.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all, try_join_all};
+use pliantdb_cluster::coordinator::{OnLock, TransactionHost, coordinate};
 use pliantdb_cluster::meta::ShardMap;
-use pliantdb_cluster::routing::{Failure, MAX_BACKOFF};
-use pliantdb_core::backoff::Backoff;
+use pliantdb_cluster::routing::Failure;
 use pliantdb_core::sync::Mutex;
 use pliantdb_core::{Consistency, Error, GroupId, Operation, Outcome, Rejection, RequestId};
 use pliantdb_storage::shard::{
-    Conclusion, DocumentKey, Part, Plan, ShardOperation, ShardOutcome, StoredKeys, TransactionId, Votes,
-    changes_schema, operation_slot, unique_lookups,
+    DocumentKey, Plan, ShardOperation, ShardOutcome, StoredKeys, TransactionId, changes_schema,
+    operation_slot, unique_lookups,
 };
-use tokio::time::{Instant, sleep};
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::target::{moved, slot_of};
 use super::work::{shard_of, unexpected};
@@ -23,17 +24,28 @@ use crate::cluster::router::{Replica, Router};
 
 /// How long conflicts are retried.
 const CONFLICT_TIMEOUT: Duration = Duration::from_secs(10);
-const INITIAL_BACKOFF: Duration = Duration::from_millis(4);
-/// How often a schema change checks whether a shard's earlier transactions are resolved.
-const DRAIN_INTERVAL: Duration = Duration::from_millis(10);
+/// How many of a node's transactions queue for locks at once. They take at most half of its pool of requests for shard
+/// writes, so the holder of a lock can always take its next step.
+const MAX_QUEUING: usize = 32;
 
 /// The transactions that this node is coordinating. Recovery leaves them alone, however long they take.
-#[derive(Default)]
-pub(in crate::cluster::router) struct Coordinating(Mutex<BTreeSet<TransactionId>>);
+pub(in crate::cluster::router) struct Coordinating {
+    running: Mutex<BTreeSet<TransactionId>>,
+    queuing: Semaphore,
+}
+
+impl Default for Coordinating {
+    fn default() -> Self {
+        Self {
+            running: Mutex::default(),
+            queuing: Semaphore::new(MAX_QUEUING),
+        }
+    }
+}
 
 impl Coordinating {
     pub(super) fn contains(&self, transaction: TransactionId) -> bool {
-        self.0.lock().contains(&transaction)
+        self.running.lock().contains(&transaction)
     }
 }
 
@@ -63,14 +75,14 @@ impl Replica<'_> {
         operation: Operation,
     ) -> BoxFuture<'static, Result<Result<Outcome, Rejection>, Failure>> {
         let (router, group) = (Arc::clone(self.router), Arc::clone(self.group));
-        let task = tokio::spawn(async move { router.replica(&group).retry_conflicts(operation).await });
+        let task = tokio::spawn(async move { router.replica(&group).run_coordinator(operation).await });
         Box::pin(async {
             task.await
                 .unwrap_or_else(|error| Err(Failure::Ambiguous(error.to_string())))
         })
     }
 
-    async fn retry_conflicts(self, operation: Operation) -> Result<Result<Outcome, Rejection>, Failure> {
+    async fn run_coordinator(self, operation: Operation) -> Result<Result<Outcome, Rejection>, Failure> {
         let lock = &self.group.schema_change;
         let _exclusive = match SchemaChange::of(&operation) {
             Some(SchemaChange::Definition) => Some(lock.lock().await),
@@ -80,24 +92,15 @@ impl Replica<'_> {
             ),
             None => None,
         };
-        let (deadline, mut backoff) = (
-            Instant::now() + CONFLICT_TIMEOUT,
-            Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF),
-        );
-        loop {
-            // A former leader would take locks for a commit that it cannot propose.
-            self.confirm_leadership(Consistency::default()).await?;
-            if let Some(result) = self.attempt(self.plan(&operation).await?, deadline).await? {
-                return Ok(result);
-            }
-            if Instant::now() >= deadline {
-                return Err(Failure::Retryable(
-                    "the transaction kept conflicting with others on the same documents".to_owned(),
-                ));
-            }
-            // Transactions that block each other both abort, so they must not retry at the same time.
-            sleep(backoff.next_delay().mul_f64(rand::random())).await;
-        }
+        coordinate(
+            &Coordinator {
+                replica: self,
+                deadline: Instant::now() + CONFLICT_TIMEOUT,
+                admission: OnceLock::new(),
+            },
+            &operation,
+        )
+        .await
     }
 
     async fn plan(self, operation: &Operation) -> Result<Plan, Failure> {
@@ -132,37 +135,94 @@ impl Replica<'_> {
             .await?;
         Ok(Plan::new(operation, shard, &metadata, stored, &map.ranges()))
     }
+}
 
-    /// Returns `None` after a conflict.
-    async fn attempt(
-        self,
-        plan: Plan,
-        deadline: Instant,
-    ) -> Result<Option<Result<Outcome, Rejection>>, Failure> {
-        let id = RequestId::new(self.database()?.blocking().now_ms(), rand::random());
-        let transaction = TransactionId {
-            home: plan.home_slot,
-            id,
-        };
-        let groups: Vec<GroupId> = plan.participants.keys().copied().collect();
-        let is_schema_change = plan.participants.values().any(Part::is_exclusive);
+struct Coordinator<'r> {
+    replica: Replica<'r>,
+    deadline: Instant,
+    admission: OnceLock<SemaphorePermit<'r>>,
+}
 
-        self.router.coordinating.0.lock().insert(transaction);
-        let concluded = self.decide(transaction, plan, deadline).await;
-        self.router.coordinating.0.lock().remove(&transaction);
+impl TransactionHost for Coordinator<'_> {
+    fn home(&self) -> GroupId {
+        self.replica.group.id
+    }
 
-        let conclusion = match &concluded {
-            // The commit may be in the log. Recovery finds out.
-            Err(Failure::Ambiguous(_)) => return concluded.map(|_| None),
-            Err(_) => &Conclusion::RETRY,
-            Ok(conclusion) => conclusion,
+    async fn admit_to_queues(&self) -> bool {
+        let router = self.replica.router;
+        if router.has_promises()
+            && let Ok(Ok(permit)) = timeout_at(self.deadline, router.coordinating.queuing.acquire()).await
+        {
+            return self.admission.set(permit).is_ok();
+        }
+        false
+    }
+
+    fn is_late(&self) -> bool {
+        Instant::now() >= self.deadline
+    }
+
+    async fn back_off(&self, limit: Duration) {
+        sleep(limit.mul_f64(rand::random())).await;
+    }
+
+    async fn plan(&self, operation: &Operation) -> Result<Plan, Failure> {
+        self.replica.confirm_leadership(Consistency::default()).await?;
+        self.replica.plan(operation).await
+    }
+
+    fn begin(&self, home: u16) -> Result<TransactionId, Failure> {
+        let id = RequestId::new(self.replica.database()?.blocking().now_ms(), rand::random());
+        let transaction = TransactionId { home, id };
+        self.replica
+            .router
+            .coordinating
+            .running
+            .lock()
+            .insert(transaction);
+        Ok(transaction)
+    }
+
+    fn end(&self, transaction: TransactionId) {
+        self.replica
+            .router
+            .coordinating
+            .running
+            .lock()
+            .remove(&transaction);
+    }
+
+    async fn prepare(
+        &self,
+        group: GroupId,
+        prepare: ShardOperation,
+        on_lock: OnLock,
+    ) -> Result<ShardOutcome, Failure> {
+        let work = match on_lock {
+            OnLock::Conflict => ShardWork::Propose(prepare),
+            OnLock::Queue => ShardWork::ProposeInTurn(prepare),
         };
-        let resolve = ShardOperation::Resolve {
-            transaction,
-            decision: conclusion.decision,
+        match self
+            .replica
+            .router
+            .call_shard((None, group), work, Consistency::default())
+            .await?
+        {
+            ShardOutput::Applied(_, vote) => Ok(vote),
+            _ => Err(unexpected()),
+        }
+    }
+
+    async fn commit(&self, commit: ShardOperation, on_lock: OnLock) -> Result<ShardOutcome, Failure> {
+        let (_, outcome) = match on_lock {
+            OnLock::Conflict => self.replica.append_shard_operation(commit).await?,
+            OnLock::Queue => Box::pin(self.replica.append_in_turn(commit)).await?,
         };
-        let router = Arc::clone(self.router);
-        // Recovery resolves the intents for which this fails.
+        Ok(outcome)
+    }
+
+    async fn resolve(&self, groups: Vec<GroupId>, resolve: ShardOperation, is_awaited: bool) {
+        let router = Arc::clone(self.replica.router);
         let resolving = tokio::spawn(async move {
             join_all(
                 groups
@@ -171,50 +231,13 @@ impl Replica<'_> {
             )
             .await
         });
-        // The caller's next step would find its own locks.
-        if is_schema_change || matches!(concluded, Ok(Conclusion { result: None, .. })) {
+        if is_awaited {
             let _ = resolving.await;
         }
-        concluded.map(|conclusion| conclusion.result)
-    }
-
-    async fn decide(
-        self,
-        transaction: TransactionId,
-        plan: Plan,
-        deadline: Instant,
-    ) -> Result<Conclusion, Failure> {
-        let prepares = plan.participants.into_iter().map(|(group, part)| {
-            self.router
-                .prepare(group, ShardOperation::Prepare { transaction, part }, deadline)
-        });
-        let mut votes = Votes::default();
-        // All are awaited, so that no prepare arrives after its resolution.
-        for vote in join_all(prepares).await {
-            votes.add(vote?);
-        }
-        let Some(commit) = votes.commit(transaction, plan.home, plan.request) else {
-            return Ok(Conclusion::RETRY);
-        };
-        Ok(votes.conclude(self.append_shard_operation(commit).await?.1))
     }
 }
 
 impl Router {
-    async fn prepare(
-        self: &Arc<Self>,
-        group: GroupId,
-        prepare: ShardOperation,
-        deadline: Instant,
-    ) -> Result<ShardOutcome, Failure> {
-        loop {
-            match self.propose_to(group, prepare.clone()).await?.1 {
-                ShardOutcome::Draining if Instant::now() < deadline => sleep(DRAIN_INTERVAL).await,
-                vote => return Ok(vote),
-            }
-        }
-    }
-
     async fn stored_keys(
         self: &Arc<Self>,
         map: &ShardMap,

@@ -20,21 +20,17 @@ struct BlockingRouter {
     /// The database's first group.
     first: GroupId,
     runtime: Handle,
-    /// That of declared queries. Other requests use the default.
-    consistency: Consistency,
 }
 
 impl Replica<'_> {
     pub(in crate::cluster::router) fn whole_database(
         self,
         shard: &AsyncDatabase,
-        consistency: Consistency,
     ) -> Result<AsyncDatabase, Failure> {
         let router = BlockingRouter {
             router: Arc::clone(self.router),
             first: self.shard_map()?.first,
             runtime: Handle::current(),
-            consistency,
         };
         Ok(shard.blocking().with_router(Arc::new(router)).into())
     }
@@ -98,9 +94,11 @@ impl ShardRouter for BlockingRouter {
     }
 
     fn reader(&self, documents: Option<(CollectionName, Vec<DocumentId>)>) -> Result<Box<dyn Reader>, Error> {
-        let (router, first, consistency) = (Arc::clone(&self.router), self.first, self.consistency);
+        let (router, first) = (Arc::clone(&self.router), self.first);
         let snapshot = wait(&self.runtime, async move {
-            router.snapshot_for_queries(first, documents, consistency).await
+            router
+                .snapshot_for_queries(first, documents, Consistency::default())
+                .await
         })?;
         Ok(Box::new(ShardsReader {
             snapshot: Arc::new(snapshot),

@@ -1,4 +1,5 @@
-//! Requests to a database with several shards. [`pliantdb_storage::shard`] has the protocols; this module makes their calls.
+//! Requests to a database with several shards. [`pliantdb_cluster::coordinator`] and [`pliantdb_storage::shard`] have the
+//! protocols; this module makes their calls.
 //!
 //! The shard map may be out of date at any time. A replica therefore checks every request against the slots that it has, and
 //! the router tries again when the map has changed.
@@ -6,20 +7,31 @@
 //! - `target`: which shard a request belongs to
 //! - `work`: what one shard does for another node
 //! - `coordinator`, `recovery`: two-phase commit, and finishing transactions whose coordinator failed
-//! - `snapshot`, `reads`: reads from several shards at one timestamp
+//! - `lock_queue`: the writes that wait for a transaction
+//! - `session`, `snapshot`: reads from several shards at one timestamp; `reads`: those of plain requests
+//! - `observer`, `observed`: the two ends of a short read
+//! - `declared`, `queries`, `write_calls`: the calls of endpoints
 //! - `ordering`: positions, and the waits that keep reads and acknowledgements in order
 //! - `handler`: the database that custom API handlers get
 
 mod coordinator;
+mod declared;
 mod handler;
+mod lock_queue;
+mod observed;
+mod observer;
 mod ordering;
+mod queries;
 mod reads;
 mod recovery;
+mod session;
 mod snapshot;
 pub(super) mod target;
 mod work;
+mod write_calls;
 
 pub(crate) use crate::execution::shard_work::{Purpose, ShardOutput, ShardWork};
 pub(super) use coordinator::{Coordinating, SchemaChange};
+pub(super) use declared::DeclaredCache;
 pub(crate) use snapshot::{ClusterSnapshot, OpenSnapshot};
 pub(super) use work::shard_of;

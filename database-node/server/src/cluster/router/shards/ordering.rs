@@ -107,7 +107,7 @@ impl Replica<'_> {
         let applied = database
             .as_ref()
             .and_then(|database| database.blocking().shard())
-            .map(|shard| shard.monitor().status().applied.bits());
+            .map(|shard| shard.monitor().status().closed().bits());
         Ok(is_current && wanted.incarnation == current.incarnation && applied >= Some(wanted.index))
     }
 

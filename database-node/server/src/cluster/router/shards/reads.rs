@@ -16,6 +16,7 @@ use pliantdb_storage::shard::{Merged, ShardRead, ShardResponse, first_slot, merg
 use tokio::time::{Instant, sleep};
 
 use super::ordering::position;
+use super::session::Session;
 use super::target::{moved, slot_of};
 use super::work::unexpected;
 use super::{ClusterSnapshot, Purpose, ShardOutput, ShardWork};
@@ -42,22 +43,29 @@ fn groups_for(map: &ShardMap, request: &Request) -> Vec<GroupId> {
 
 impl ClusterSnapshot {
     pub(crate) async fn read(&self, request: Request) -> Result<Response, Failure> {
-        let (mut request, database) = (bounded(request), self.map.entry.id);
-        self.bounds.align(database, &mut request);
-        let groups = groups_for(&self.map, &request);
+        Session::Snapshot(self).request(request).await
+    }
+}
+
+impl Session<'_> {
+    async fn request(&mut self, request: Request) -> Result<Response, Failure> {
+        let (mut request, database) = (bounded(request), self.map().entry.id);
+        self.bounds().align(database, &mut request);
+        let groups = groups_for(self.map(), &request);
         let mut shares = groups.len();
         loop {
             let read = ShardRead::Request(share(&request, shares));
-            let responses =
-                try_join_all(groups.iter().map(|group| self.read_part(*group, read.clone()))).await?;
-            let response = match merge(&request, responses, database, self.bounds.last_write)? {
+            let responses = self
+                .read(groups.iter().map(|group| (*group, read.clone())).collect())
+                .await?;
+            let response = match merge(&request, responses, database, self.bounds().last_write)? {
                 Merged::Short(_) if shares > 1 => {
                     shares = 1;
                     continue;
                 }
                 Merged::Complete(response) | Merged::Short(response) => response,
-                Merged::Unreduced(read) => match self.read_part(self.map.first, read).await? {
-                    ShardResponse::Response(response) => response,
+                Merged::Unreduced(read) => match self.read(vec![(self.map().first, read)]).await?.pop() {
+                    Some(ShardResponse::Response(response)) => response,
                     _ => return Err(unexpected()),
                 },
             };
@@ -78,7 +86,7 @@ impl ClusterSnapshot {
 }
 
 impl Router {
-    fn shard_map(&self, first: GroupId) -> Result<Arc<ShardMap>, Failure> {
+    pub(super) fn shard_map(&self, first: GroupId) -> Result<Arc<ShardMap>, Failure> {
         self.catalog()?.map_of(first).cloned().ok_or_else(moved)
     }
 
@@ -161,6 +169,7 @@ impl Router {
                     (self.view_status(first, &request, consistency).await?, None)
                 }
                 Work::Request(request) => self.read_merged(first, request, consistency).await?,
+                Work::Declared(work) => return self.read_call(first, work, consistency).await,
                 Work::Collections => return self.collections(first, consistency).await,
                 // The database was split after the caller chose a snapshot of one shard.
                 _ => return Err(Error::Busy.into()),
@@ -200,6 +209,13 @@ impl Router {
         mut request: Request,
         consistency: Consistency,
     ) -> Result<(Response, Option<Position>), Failure> {
+        if matches!(request, Request::Get { .. } | Request::List { .. }) && self.has_promises() {
+            let mut session = Session::observing(self, first, consistency)?;
+            let response = session.request(request.clone()).await;
+            if let Some(served) = session.finish(response).await? {
+                return Ok(served);
+            }
+        }
         let (purpose, wait) = match &request {
             Request::Get { collection, ids } => (
                 Purpose::Documents(collection.clone(), ids.clone()),

@@ -3,13 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::try_join_all;
+use futures::future::{BoxFuture, try_join_all};
 use pliantdb_cluster::NodeId;
 use pliantdb_cluster::meta::ShardMap;
 use pliantdb_cluster::node::Freshness;
 use pliantdb_cluster::routing::Failure;
 use pliantdb_core::{Consistency, Error, GroupId, Query, Timestamp};
-use pliantdb_storage::shard::{Bounds, Monitor, ShardOperation, ShardRead, ShardResponse, ShardSnapshot};
+use pliantdb_storage::shard::{
+    Bounds, Monitor, ShardOperation, ShardOutcome, ShardRead, ShardResponse, ShardSnapshot,
+};
 use pliantdb_storage::{AsyncDatabase, StateStore};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
@@ -74,15 +76,36 @@ impl Router {
         monitor: &Monitor,
         at: Timestamp,
     ) -> Result<(), Failure> {
-        if monitor.status().applied < at {
-            let (advanced, _) = self.propose_to(group, ShardOperation::Advance { to: at }).await?;
-            // A follower applies entries promptly only if a read waits for them.
-            self.replica(&self.groups.get(group))
-                .wait_for(Freshness::AtLeast(advanced))
-                .await?
-                .map_err(|refusal| Failure::Retryable(refusal.to_string()))?;
-        }
+        self.close_until(group, monitor, at).await?;
         wait_for_status(monitor, |status| status.resolved() >= at).await
+    }
+
+    /// Waits until the local replica has every entry that will ever have a timestamp up to `at`.
+    pub(super) fn close_until<'r>(
+        self: &'r Arc<Self>,
+        group: GroupId,
+        monitor: &'r Monitor,
+        at: Timestamp,
+    ) -> BoxFuture<'r, Result<(), Failure>> {
+        if monitor.status().closed() >= at {
+            return Box::pin(async { Ok(()) });
+        }
+        Box::pin(async move {
+            let (position, ShardOutcome::Done(promised)) =
+                self.propose_to(group, ShardOperation::Advance { to: at }).await?
+            else {
+                return Err(unexpected());
+            };
+            if !self.handle.has_position(group, position) {
+                // A follower applies entries promptly only if a read waits for them.
+                self.replica(&self.groups.get(group))
+                    .wait_for(Freshness::AtLeast(position))
+                    .await?
+                    .map_err(|refusal| Failure::Retryable(refusal.to_string()))?;
+            }
+            monitor.record_promise(promised);
+            Ok(())
+        })
     }
 }
 
@@ -93,6 +116,7 @@ impl Replica<'_> {
         database: &AsyncDatabase,
         purpose: Purpose,
     ) -> Result<Arc<OpenSnapshot>, Failure> {
+        self.router.executor.metrics.shard_snapshots.inc();
         let documents = if let Purpose::Documents(collection, ids) = &purpose {
             Some((collection, ids.as_slice()))
         } else {

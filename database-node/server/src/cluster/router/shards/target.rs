@@ -6,7 +6,7 @@ use pliantdb_core::{ChangeAction, DocumentId, GroupId, Request, RequestId, Slot}
 use pliantdb_storage::DatabaseEntry;
 use pliantdb_storage::shard::{ShardReplica, first_slot};
 
-use crate::execution::work::Work;
+use crate::execution::work::{DeclaredWork, Work};
 
 /// The failure of a request that was routed by an outdated shard map.
 pub(in crate::cluster::router) fn moved() -> Failure {
@@ -21,6 +21,7 @@ pub(in crate::cluster::router) fn slot_of(database: DatabaseEntry, id: &Document
 pub(in crate::cluster::router) fn reads_several(work: &Work) -> bool {
     match work {
         Work::Request(Request::Get { ids, .. }) => ids.len() > 1,
+        Work::Declared(DeclaredWork::Call(call)) => !call.is_write(),
         Work::Request(
             Request::Transact(_)
             | Request::GetKey { .. }
@@ -33,8 +34,8 @@ pub(in crate::cluster::router) fn reads_several(work: &Work) -> bool {
         | Work::Schema
         | Work::Patch(_)
         | Work::Shard(..)
-        | Work::Declared(_) => false,
-        Work::Request(_) | Work::Snapshot | Work::Collections => true,
+        | Work::Declared(DeclaredWork::Fetch { .. } | DeclaredWork::Command { .. }) => false,
+        Work::Declared(DeclaredWork::Plan(_)) | Work::Request(_) | Work::Snapshot | Work::Collections => true,
     }
 }
 

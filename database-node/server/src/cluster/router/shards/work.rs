@@ -8,7 +8,7 @@ use futures::future::try_join_all;
 use pliantdb_cluster::meta::ShardMap;
 use pliantdb_cluster::node::{LogPosition, NodeRequest, NodeResponse};
 use pliantdb_cluster::routing::{Access, Attempt, Failure};
-use pliantdb_core::{Consistency, Error, GroupId};
+use pliantdb_core::{Consistency, Error, GroupId, ViewPolicy};
 use pliantdb_storage::shard::{ShardOperation, ShardOutcome, ShardReplica};
 use pliantdb_storage::{AsyncDatabase, Database};
 
@@ -108,7 +108,7 @@ impl Replica<'_> {
         match work.access() {
             Access::Read => self.barrier(consistency).await?,
             // A successful proposal proves that this node is the leader.
-            _ if matches!(work, ShardWork::Propose(_)) => {}
+            _ if matches!(work, ShardWork::Propose(_) | ShardWork::ProposeInTurn(_)) => {}
             _ => self.confirm_leadership(consistency).await?,
         }
         let shard = shard_of(database.blocking())?;
@@ -118,6 +118,26 @@ impl Replica<'_> {
         }
         let operation = match work {
             ShardWork::Propose(operation) => operation,
+            ShardWork::ProposeInTurn(operation) => {
+                let (at, outcome) = Box::pin(self.append_in_turn(operation)).await?;
+                return Ok(ShardOutput::Applied(at, outcome));
+            }
+            ShardWork::Observe { read, at } => return self.observe(database, &read, at).await,
+            ShardWork::UniqueViews => {
+                Self::wait_for_locks(database, None).await?;
+                let metadata = shard.metadata()?;
+                let unique = metadata
+                    .views
+                    .iter()
+                    .filter(|view| view.definition.policy == ViewPolicy::Unique);
+                let ids = unique.map(|view| {
+                    (
+                        (view.definition.collection.clone(), view.definition.name.clone()),
+                        view.id,
+                    )
+                });
+                return Ok(ShardOutput::UniqueViews(ids.collect()));
+            }
             ShardWork::Decide(transaction) if self.router.coordinating.contains(transaction) => {
                 return Ok(ShardOutput::Undecided);
             }
@@ -159,6 +179,21 @@ impl Replica<'_> {
         };
         let (at, outcome) = self.append_shard_operation(operation).await?;
         Ok(ShardOutput::Applied(at, outcome))
+    }
+
+    /// Like [`Replica::append_shard_operation`], but queues for locks.
+    pub(super) async fn append_in_turn(
+        self,
+        operation: ShardOperation,
+    ) -> Result<(LogPosition, ShardOutcome), Failure> {
+        let wanted = operation.locks().ok_or_else(unexpected)?;
+        let is_locked = |result: &Result<_, _>| matches!(result, Ok((_, ShardOutcome::Conflict)));
+        self.in_turn(
+            wanted,
+            || self.append_shard_operation(operation.clone()),
+            is_locked,
+        )
+        .await
     }
 
     /// Appends an entry to the log, and waits until it is committed and applied. Only the leader can.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use pliantdb_core::sync::{Mutex, MutexGuard};
 use tokio::sync::OwnedMutexGuard;
 
-pub(super) struct KeyedLocks<K>(Mutex<HashMap<K, Entry>>);
+pub(crate) struct KeyedLocks<K>(Mutex<HashMap<K, Entry>>);
 
 #[derive(Default)]
 struct Entry {
@@ -17,19 +17,19 @@ struct Entry {
 }
 
 /// Releases the lock when dropped.
-pub(super) struct Guard<'l, K: Hash + Eq> {
+pub(crate) struct Guard<'l, K: Hash + Eq> {
     locks: &'l KeyedLocks<K>,
     key: K,
     held: Option<OwnedMutexGuard<()>>,
 }
 
 impl<K: Hash + Eq> KeyedLocks<K> {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self(Mutex::default())
     }
 
     /// Waits for the lock of `key`, first come, first served.
-    pub(super) async fn lock(&self, key: K) -> Guard<'_, K>
+    pub(crate) async fn lock(&self, key: K) -> Guard<'_, K>
     where
         K: Clone,
     {

@@ -1,0 +1,202 @@
+//! Where the documents of a read or a call are, so that a database with several shards calls only those that have them.
+
+use pliantdb_core::{CollectionName, DocumentId, Error, Key as _, ViewName};
+
+use crate::call::Call;
+use crate::endpoint::StepKind;
+use crate::filter::{Constraint, Filter, Selectivity};
+use crate::json::Doc;
+use crate::key::KeySet;
+use crate::path::FieldPath;
+use crate::plan::{Constraints, Source};
+use crate::query::Query;
+use crate::schema::Schema;
+use crate::select::{RawDocument, Read, ReadKind, Scan, Selection, Store};
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Location {
+    Documents(Vec<DocumentId>),
+    /// The documents that have these keys of a unique index.
+    UniqueKeys(CollectionName, ViewName, Vec<Vec<u8>>),
+    Anywhere,
+}
+
+impl Location {
+    fn union(self, other: Self) -> Self {
+        match (self, other) {
+            (Self::Documents(mut ids), Self::Documents(more)) => {
+                ids.extend(more);
+                Self::Documents(ids)
+            }
+            (Self::UniqueKeys(collection, view, mut keys), Self::UniqueKeys(_, other, more))
+                if view == other =>
+            {
+                keys.extend(more);
+                Self::UniqueKeys(collection, view, keys)
+            }
+            _ => Self::Anywhere,
+        }
+    }
+}
+
+impl Query {
+    pub(crate) fn locate(&self, constraints: &[Constraint<'_>]) -> Location {
+        let constraints = Constraints(constraints);
+        match constraints
+            .plan(&self.collection, None, |index| index.unique)
+            .source
+        {
+            Source::Ids => {
+                let keys = constraints.keys(&FieldPath::id()).0;
+                Location::Documents(
+                    keys.iter()
+                        .filter_map(|(key, _)| DocumentId::decode(&mut key.as_slice()).ok())
+                        .collect(),
+                )
+            }
+            Source::Index { index, .. } if let Some(key) = constraints.unique_key(index) => {
+                Location::UniqueKeys(self.collection.name.clone(), index.view.clone(), vec![key])
+            }
+            Source::Index { .. } | Source::Scan => Location::Anywhere,
+        }
+    }
+}
+
+impl Schema {
+    /// Covers every document that a read can return.
+    ///
+    /// # Errors
+    /// If the read is for another schema.
+    pub fn locate(&self, read: &Read) -> Result<Location, Error> {
+        let selection = match &read.kind {
+            ReadKind::Stored(_, ids) | ReadKind::SelectOwned(_, ids) => {
+                return Ok(Location::Documents(ids.clone()));
+            }
+            ReadKind::Select(selection) => selection,
+        };
+        let query = self.query_of(selection)?;
+        let filter = Filter::bind(&query.conditions, &selection.arguments);
+        let unjoined = query.locate(&filter.constraints);
+        if query.join.is_none() || unjoined != Location::Anywhere {
+            return Ok(unjoined);
+        }
+        let joined = selection.keys.iter().map(|key| {
+            let join = query.join_constraint(KeySet::points(vec![key.clone()]));
+            query.locate(&Vec::from_iter(
+                join.into_iter().chain(filter.constraints.iter().cloned()),
+            ))
+        });
+        Ok(joined.reduce(Location::union).unwrap_or(unjoined))
+    }
+
+    /// The only documents that a call reads, if its parameters name them. Other shards then need not take part.
+    #[must_use]
+    pub fn documents_of(&self, call: &Call) -> Option<(CollectionName, Vec<DocumentId>)> {
+        let endpoint = self.called(call).ok().filter(|endpoint| !endpoint.is_write())?;
+        let [query] = *endpoint.queries().as_slice() else {
+            return None;
+        };
+        match query.locate(&Filter::bind(&query.conditions, &call.arguments).constraints) {
+            Location::Documents(ids) if !ids.is_empty() => Some((query.collection.name.clone(), ids)),
+            _ => None,
+        }
+    }
+
+    /// Identifies what a call updates or deletes first: the document's id, or else the values that the step's condition fixes.
+    /// Concurrent calls with the same key are likely to conflict.
+    #[must_use]
+    pub fn contention_key(&self, call: &Call) -> Option<Vec<u8>> {
+        let query = self.steps(call).ok()?.iter().find_map(|step| step.query())?;
+        let constraints = Filter::bind(&query.conditions, &call.arguments).constraints;
+        if let Location::Documents(ids) = query.locate(&constraints) {
+            return Some(ids.first()?.as_str().into());
+        }
+        let fixed = constraints
+            .into_iter()
+            .filter(|constraint| constraint.selectivity == Selectivity::Point);
+        let values = fixed
+            .flat_map(|constraint| constraint.keys.0)
+            .flat_map(|(key, _)| key);
+        let values: Vec<u8> = values.collect();
+        (!values.is_empty()).then(|| [query.collection.name.as_str().as_bytes(), &values].concat())
+    }
+
+    #[must_use]
+    pub fn only_inserts(&self, call: &Call) -> bool {
+        self.steps(call)
+            .is_ok_and(|steps| steps.iter().all(|step| step.query().is_none()))
+    }
+
+    /// What the first step of a call inserts: a given id, or else a key of a unique index.
+    #[must_use]
+    pub fn first_insert(&self, call: &Call) -> Option<Location> {
+        let step = self.steps(call).ok()?.first()?;
+        let StepKind::Insert { id, .. } = &step.kind else {
+            return None;
+        };
+        if let Some(id) = id.as_ref().and_then(|id| step.id(id, &call.arguments).ok()?) {
+            return Some(Location::Documents(vec![id]));
+        }
+        let index = step.collection.indexes.iter().find(|index| index.unique)?;
+        let body = step.assign(&call.arguments, &Doc::new("", "{}")).ok()?;
+        // A key with a null includes the id, which is not known yet.
+        let [keys, other] = ["", "other"].map(|id| index.keys(&Doc::new(id, &body)));
+        (keys == other).then(|| Location::UniqueKeys(step.collection.name.clone(), index.view.clone(), keys))
+    }
+
+    /// Whether a read usually examines so few documents that it needs no thread of its own.
+    #[must_use]
+    pub fn is_quick(&self, read: &Read) -> bool {
+        let (ReadKind::Select(selection) | ReadKind::SelectOwned(selection, _)) = &read.kind else {
+            return true;
+        };
+        self.query_of(selection)
+            .is_ok_and(|query| query.is_bounded() && query.aggregation.is_none())
+    }
+
+    pub(crate) fn query_of(&self, selection: &Selection) -> Result<&Query, Error> {
+        Ok(self.model(Some(selection.version))?.query(&selection.query)?)
+    }
+}
+
+impl Read {
+    /// Saves the shards a search for the documents that have the read's [`Location::UniqueKeys`].
+    #[must_use]
+    pub fn with_owners(self, owners: Vec<DocumentId>) -> Self {
+        match self.kind {
+            // A join would have to match each owner to its key.
+            ReadKind::Select(selection) if selection.keys.is_empty() => Self {
+                kind: ReadKind::SelectOwned(selection, owners),
+                ..self
+            },
+            _ => self,
+        }
+    }
+}
+
+/// A store that answers the lookup of a unique key with given documents.
+pub(crate) struct KnownOwners<'s> {
+    pub(crate) store: &'s dyn Store,
+    pub(crate) owners: &'s [DocumentId],
+}
+
+impl Store for KnownOwners<'_> {
+    fn is_ready(&self, collection: &CollectionName, view: &ViewName) -> bool {
+        self.store.is_ready(collection, view)
+    }
+
+    fn scan(
+        &self,
+        collection: &CollectionName,
+        scan: Scan<'_>,
+        visit: &mut dyn FnMut(RawDocument<'_>) -> Result<bool, Error>,
+    ) -> Result<(), Error> {
+        match scan {
+            Scan::Owner { .. } => self
+                .owners
+                .iter()
+                .try_for_each(|id| self.store.scan(collection, Scan::Id(id), visit)),
+            scan => self.store.scan(collection, scan, visit),
+        }
+    }
+}

@@ -1,0 +1,175 @@
+//! Runs the queries of a declared call on the shards that have their documents.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use pliantdb_cluster::routing::Failure;
+use pliantdb_core::{Consistency, DocumentId, Error, GroupId, Position, Response, ViewId};
+use pliantdb_query::{Call, Location, Partial, Read, Replay, Schema};
+use pliantdb_storage::shard::{INLINE_BYTES, ShardRead, ShardResponse, owner_slot};
+use tokio::task::spawn_blocking;
+
+use super::declared::Declared;
+use super::ordering::position;
+use super::session::Session;
+use super::target::slot_of;
+use super::work::unexpected;
+use crate::cluster::router::Router;
+use crate::execution::work::{DeclaredWork, Output, Served};
+
+/// How often a call is tried without a snapshot.
+const OBSERVING_ATTEMPTS: usize = 2;
+
+/// Computes a result from the reads so far. It must ask for the same reads whenever it is given the same results.
+type Computation<T> = Arc<dyn Fn(&Schema, &Replay) -> T + Send + Sync>;
+
+impl Router {
+    /// Executes a call that reads, or plans one that writes.
+    pub(super) async fn read_call(
+        self: &Arc<Self>,
+        first: GroupId,
+        work: DeclaredWork,
+        consistency: Consistency,
+    ) -> Result<Served, Failure> {
+        match work {
+            DeclaredWork::Call(call) => {
+                let copy = call.clone();
+                let run = Arc::new(move |schema: &Schema, reads: &Replay| schema.run_read(&copy, reads));
+                let (body, position) = self.compute(first, &call, consistency, run).await?;
+                Ok((Output::Response(Response::Called(Ok(body?))), position))
+            }
+            DeclaredWork::Plan(call) => {
+                let writes = Box::pin(self.plan_calls(first, vec![call], None)).await?;
+                Ok((Output::Planned(writes.into_single()?), None))
+            }
+            DeclaredWork::Fetch { .. } | DeclaredWork::Command { .. } => Err(unexpected()),
+        }
+    }
+
+    /// Runs a computation on the database as of one timestamp. `call` says what kind of reads to expect.
+    pub(super) async fn compute<T: Send + 'static>(
+        self: &Arc<Self>,
+        first: GroupId,
+        call: &Call,
+        consistency: Consistency,
+        computation: Computation<T>,
+    ) -> Result<(T, Option<Position>), Failure> {
+        let declared = self.declared(first, call.generation(), consistency).await?;
+        let is_short = self.has_promises() && !declared.schema.may_scan(call);
+        for _ in 0..if is_short { OBSERVING_ATTEMPTS } else { 0 } {
+            let mut session = Session::observing(self, first, consistency)?;
+            let result = session.compute(&declared, &computation).await;
+            if let Some(computed) = session.finish(result).await? {
+                return Ok(computed);
+            }
+        }
+        let _permit = self.executor.permits.snapshot(call).await?;
+        let snapshot =
+            Box::pin(self.snapshot_for_queries(first, declared.schema.documents_of(call), consistency))
+                .await?;
+        let result = Session::Snapshot(&snapshot)
+            .compute(&declared, &computation)
+            .await?;
+        Ok((result, Some(position(&snapshot.map, snapshot.bounds.last_write))))
+    }
+}
+
+impl Session<'_> {
+    async fn compute<T: Send + 'static>(
+        &mut self,
+        declared: &Arc<Declared>,
+        computation: &Computation<T>,
+    ) -> Result<T, Failure> {
+        let mut replay = Replay::default();
+        loop {
+            let result;
+            (result, replay) = if replay.bytes() <= INLINE_BYTES {
+                (computation(&declared.schema, &replay), replay)
+            } else {
+                let (declared, computation) = (Arc::clone(declared), Arc::clone(computation));
+                spawn_blocking(move || (computation(&declared.schema, &replay), replay))
+                    .await
+                    .map_err(|_| Error::Closed)?
+            };
+            let Some(read) = replay.take_missing() else {
+                return Ok(result);
+            };
+            replay.insert(&read, self.select(declared, read.clone()).await?);
+        }
+    }
+
+    async fn select(&mut self, declared: &Declared, mut read: Read) -> Result<Vec<Partial>, Failure> {
+        let map = Arc::clone(self.map());
+        let groups_of = |ids: Vec<DocumentId>| {
+            ids.iter()
+                .map(|id| map.group_of(slot_of(map.entry, id)))
+                .collect()
+        };
+        let groups: Option<BTreeSet<_>> = match declared.schema.locate(&read)? {
+            // One shard must confirm the schema that the call was authorized by.
+            Location::Documents(ids) if ids.is_empty() => Some([map.first].into()),
+            Location::Documents(ids) => Some(groups_of(ids)),
+            Location::UniqueKeys(collection, view, keys) => match declared
+                .unique_views
+                .as_ref()
+                .and_then(|views| views.get(&(collection, view)))
+            {
+                Some(view) => self.owners(&declared.schema, *view, keys).await?.map(|owners| {
+                    read = read.clone().with_owners(owners.clone());
+                    groups_of(owners)
+                }),
+                None => None,
+            },
+            Location::Anywhere => None,
+        };
+        let groups = groups.unwrap_or_else(|| map.groups().collect());
+        let reads = groups
+            .into_iter()
+            .map(|group| (group, ShardRead::Declared(read.clone())));
+        let partial = |response| match response {
+            ShardResponse::Declared(partial) => Ok(partial),
+            _ => Err(unexpected()),
+        };
+        self.read(reads.collect())
+            .await?
+            .into_iter()
+            .map(partial)
+            .collect()
+    }
+
+    /// The documents that have these keys of a unique index; `None` if it is not built.
+    async fn owners(
+        &mut self,
+        schema: &Schema,
+        view: ViewId,
+        keys: Vec<Vec<u8>>,
+    ) -> Result<Option<Vec<DocumentId>>, Failure> {
+        let (map, mut by_group) = (self.map(), BTreeMap::<_, Vec<_>>::new());
+        for key in keys {
+            by_group
+                .entry(map.group_of(owner_slot(map.entry, view, &key)))
+                .or_default()
+                .push(key);
+        }
+        let generation = schema.generation();
+        let reads = by_group.into_iter().map(|(group, keys)| {
+            (
+                group,
+                ShardRead::Owners {
+                    generation,
+                    view,
+                    keys,
+                },
+            )
+        });
+        let mut ids = Vec::new();
+        for response in self.read(reads.collect()).await? {
+            match response {
+                ShardResponse::Owners(Some(more)) => ids.extend(more),
+                ShardResponse::Owners(None) => return Ok(None),
+                _ => return Err(unexpected()),
+            }
+        }
+        Ok(Some(ids))
+    }
+}

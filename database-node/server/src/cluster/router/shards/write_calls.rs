@@ -1,0 +1,171 @@
+//! Runs a call that writes on the leader of the shard that its first change belongs to. Calls on one document then meet in
+//! one queue, and that document is never locked across a round trip.
+
+use std::collections::HashMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use pliantdb_cluster::routing::Failure;
+use pliantdb_core::sync::Mutex;
+use pliantdb_core::{Change, Consistency, DocumentId, Error, GroupId, Position, Request, Slot};
+use pliantdb_query::{Call, CombinedWrites, Location, Replay, Schema};
+use pliantdb_storage::shard::owner_slot;
+use pliantdb_storage::{AsyncDatabase, DatabaseEntry, generate_document_id};
+
+use super::target::slot_of;
+use super::work::{shard_of, unexpected};
+use crate::cluster::router::{Replica, Router};
+use crate::execution::work::{RequestOptions, Served, Work};
+use crate::execution::write_calls::CallTarget;
+
+impl Router {
+    /// The slot whose leader runs a call. `None` leaves it to the first shard.
+    pub(in crate::cluster::router) fn home_of<'r>(
+        self: &'r Arc<Self>,
+        first: GroupId,
+        call: &'r Call,
+    ) -> BoxFuture<'r, Result<Option<Slot>, Failure>> {
+        Box::pin(async move {
+            let map = self.shard_map(first)?;
+            if !map.is_sharded() || !self.has_promises() {
+                return Ok(None);
+            }
+            let declared = self
+                .declared(first, call.generation(), Consistency::default())
+                .await?;
+            if let Some(key) = declared.schema.contention_key(call) {
+                return Ok(Some(map.entry.slots.slot_of(&key)));
+            }
+            let inserted = declared
+                .schema
+                .first_insert(call)
+                .and_then(|location| match location {
+                    Location::Documents(ids) => Some(slot_of(map.entry, ids.first()?)),
+                    Location::UniqueKeys(collection, view, keys) => {
+                        let view = declared.unique_views.as_ref()?.get(&(collection, view))?;
+                        Some(owner_slot(map.entry, *view, keys.first()?))
+                    }
+                    Location::Anywhere => None,
+                });
+            Ok(inserted.or_else(|| Some(slot_of(map.entry, &generate_document_id()))))
+        })
+    }
+
+    /// Calls that only insert are spread evenly, so their ids can be generated within the slots of their `home`.
+    pub(super) async fn plan_calls(
+        self: &Arc<Self>,
+        first: GroupId,
+        calls: Vec<Call>,
+        home: Option<Range<u16>>,
+    ) -> Result<CombinedWrites, Failure> {
+        let (call, entry) = (
+            calls.first().cloned().ok_or_else(unexpected)?,
+            self.shard_map(first)?.entry,
+        );
+        let ids = Mutex::new(HashMap::new());
+        let plan = Arc::new(move |schema: &Schema, reads: &Replay| {
+            let home = home
+                .as_ref()
+                .filter(|_| calls.iter().all(|call| schema.only_inserts(call)));
+            let new_id = |position| {
+                ids.lock()
+                    .entry(position)
+                    .or_insert_with(|| generate_id(entry, home))
+                    .clone()
+            };
+            schema.plan_writes(&calls, reads, &new_id)
+        });
+        Ok(self.compute(first, &call, Consistency::default(), plan).await?.0)
+    }
+}
+
+fn generate_id(database: DatabaseEntry, slots: Option<&Range<u16>>) -> DocumentId {
+    loop {
+        let id = generate_document_id();
+        if slots.is_none_or(|slots| slots.is_empty() || slots.contains(&slot_of(database, &id).get())) {
+            return id;
+        }
+    }
+}
+
+impl Replica<'_> {
+    /// The caller has confirmed that this replica leads.
+    pub(in crate::cluster::router) async fn write_call(
+        self,
+        database: &AsyncDatabase,
+        call: Call,
+    ) -> Result<Served, Failure> {
+        self.wait_for_inherited_intents().await?;
+        Self::wait_for_locks(database, None).await?;
+        let home = Home {
+            router: Arc::clone(self.router),
+            first: self.shard_map()?.first,
+            database: database.clone(),
+        };
+        match self
+            .router
+            .executor
+            .write_call(database, Arc::new(home), call)
+            .await
+        {
+            Ok((output, position)) => Ok((output, position.or_else(|| self.position()))),
+            // Nothing was written.
+            Err(Error::Closed) => Err(Failure::NotLeader(None)),
+            Err(error) => Err(error.into()),
+        }
+    }
+}
+
+struct Home {
+    router: Arc<Router>,
+    first: GroupId,
+    database: AsyncDatabase,
+}
+
+impl CallTarget for Home {
+    fn plan(&self, calls: Vec<Call>) -> BoxFuture<'_, Result<CombinedWrites, Error>> {
+        Box::pin(async move {
+            let (
+                Self {
+                    router,
+                    first,
+                    database,
+                },
+                shard,
+            ) = (self, shard_of(self.database.blocking())?);
+            if !shard.is_whole() {
+                return Ok(router
+                    .plan_calls(*first, calls, router.has_promises().then(|| shard.slots()))
+                    .await?);
+            }
+            // The leadership may have moved while the calls waited.
+            router
+                .replica(&router.groups.get(*first))
+                .confirm_leadership(Consistency::default())
+                .await
+                .map_err(|_| Error::Closed)?;
+            router.executor.plan_calls(database, calls).await
+        })
+    }
+
+    fn commit(&self, changes: Vec<Change>) -> BoxFuture<'_, Result<Option<Position>, Error>> {
+        Box::pin(async move {
+            match self
+                .router
+                .execute(
+                    self.first,
+                    Work::Request(Request::Transact(changes)),
+                    RequestOptions::default(),
+                )
+                .await
+            {
+                Ok((_, position)) => Ok(position),
+                Err(Failure::Rejected(error @ Error::Closed)) => {
+                    Err(Failure::Ambiguous(error.to_string()).into())
+                }
+                Err(failure) => Err(failure.into()),
+            }
+        })
+    }
+}

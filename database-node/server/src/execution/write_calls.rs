@@ -1,0 +1,171 @@
+//! Executes the calls of endpoints that write.
+//!
+//! A call computes its changes from documents that it has read, so concurrent calls on one document would conflict. They
+//! queue instead. The calls that wait are computed one after another and commit together, so a contended document costs one
+//! commit per round trip, however many callers it has.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use pliantdb_core::backoff::Backoff;
+use pliantdb_core::sync::Mutex;
+use pliantdb_core::{Body, Change, Error, Position, Precondition, Rejection};
+use pliantdb_query::{Call, CombinedWrites};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep};
+
+/// How long a call waits for its turn, or is repeated while other writers change its documents.
+const TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_COMBINED_CALLS: usize = 64;
+
+/// The database of a call.
+pub(crate) trait CallTarget: Send + Sync {
+    fn plan(&self, calls: Vec<Call>) -> BoxFuture<'_, Result<CombinedWrites, Error>>;
+
+    fn commit(&self, changes: Vec<Change>) -> BoxFuture<'_, Result<Option<Position>, Error>>;
+}
+
+type CallResult = Result<(Body, Option<Position>), Error>;
+
+/// A database's number, and a [`pliantdb_query::Schema::contention_key`].
+type Key = (u32, Vec<u8>);
+
+struct Waiter {
+    target: Arc<dyn CallTarget>,
+    call: Call,
+    deadline: Instant,
+    result: oneshot::Sender<CallResult>,
+}
+
+/// A key has a queue while a task serves it.
+#[derive(Default)]
+pub(crate) struct WriteCalls(Mutex<HashMap<Key, VecDeque<Waiter>>>);
+
+impl WriteCalls {
+    pub(crate) async fn run(
+        self: &Arc<Self>,
+        target: Arc<dyn CallTarget>,
+        (database, mut key): (u32, Option<Vec<u8>>),
+        call: Call,
+    ) -> CallResult {
+        let deadline = Instant::now() + TIMEOUT;
+        let mut backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(50));
+        loop {
+            let result = match key {
+                None => execute(target.as_ref(), vec![call.clone()], &[]).await.pop(),
+                Some(key) => {
+                    let (result, received) = oneshot::channel();
+                    self.push(
+                        (database, key),
+                        Waiter {
+                            target: Arc::clone(&target),
+                            call: call.clone(),
+                            deadline,
+                            result,
+                        },
+                    );
+                    received.await.ok()
+                }
+            };
+            match result
+                .ok_or_else(|| Error::UnknownOutcome("the node stopped while it ran the call".to_owned()))?
+            {
+                Err(Error::Rejected(Rejection::PreconditionFailed {
+                    id,
+                    wanted: Precondition::Revision(_),
+                    ..
+                })) => {
+                    // The contended document need not be the call's first.
+                    key = Some(id.as_str().into());
+                }
+                result => return result,
+            }
+            sleep(backoff.next_delay().mul_f64(rand::random())).await;
+        }
+    }
+
+    fn push(self: &Arc<Self>, key: Key, waiter: Waiter) {
+        let mut queues = self.0.lock();
+        if let Some(queue) = queues.get_mut(&key) {
+            return queue.push_back(waiter);
+        }
+        queues.insert(key.clone(), [waiter].into());
+        tokio::spawn(Arc::clone(self).serve(key));
+    }
+
+    async fn serve(self: Arc<Self>, key: Key) {
+        while let Some((target, calls)) = self.next_calls(&key) {
+            let results = execute(target.as_ref(), calls, &key.1).await;
+            if let Some(queue) = self.0.lock().get_mut(&key) {
+                for (waiter, result) in queue.drain(..results.len()).zip(results) {
+                    // Fails only if the caller has stopped waiting.
+                    let _ = waiter.result.send(result);
+                }
+            }
+        }
+    }
+
+    /// The first calls of a queue. After `None`, the queue is gone.
+    fn next_calls(&self, key: &Key) -> Option<(Arc<dyn CallTarget>, Vec<Call>)> {
+        let (mut queues, now) = (self.0.lock(), Instant::now());
+        let is_waiting = |waiter: &Waiter| now < waiter.deadline && !waiter.result.is_closed();
+        let (queue, late): (VecDeque<_>, VecDeque<_>) = queues.remove(key)?.into_iter().partition(is_waiting);
+        for waiter in late {
+            let _ = waiter.result.send(Err(Error::Busy));
+        }
+        let target = Arc::clone(&queue.front()?.target);
+        let calls = queue
+            .iter()
+            .take(MAX_COMBINED_CALLS)
+            .map(|waiter| waiter.call.clone())
+            .collect();
+        queues.insert(key.clone(), queue);
+        Some((target, calls))
+    }
+}
+
+/// Returns the results of the first calls: at least one.
+async fn execute(target: &dyn CallTarget, mut calls: Vec<Call>, queue: &[u8]) -> Vec<CallResult> {
+    loop {
+        let (count, error) = match target.plan(calls.clone()).await {
+            Ok(CombinedWrites { changes, responses }) => {
+                let committed = if changes.is_empty() {
+                    Ok(None)
+                } else {
+                    target.commit(changes).await
+                };
+                match committed {
+                    Ok(position) => {
+                        return responses
+                            .into_iter()
+                            .map(|response| Ok((response?, position)))
+                            .collect();
+                    }
+                    Err(error) => (responses.len(), error),
+                }
+            }
+            Err(error) => (calls.len(), error),
+        };
+        if count <= 1 || !may_concern_one_call(&error, queue) {
+            return vec![Err(error); count];
+        }
+        calls.truncate(count / 2);
+    }
+}
+
+/// Whether nothing was written, and the other calls may succeed without one of them.
+fn may_concern_one_call(error: &Error, queue: &[u8]) -> bool {
+    match error {
+        Error::Rejected(Rejection::PreconditionFailed {
+            id,
+            wanted: Precondition::Revision(_),
+            ..
+        }) => id.as_str().as_bytes() != queue,
+        error => matches!(
+            error,
+            Error::Rejected(_) | Error::Invalid(_) | Error::OtherType { .. } | Error::View { .. }
+        ),
+    }
+}
