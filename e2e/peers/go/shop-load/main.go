@@ -15,6 +15,7 @@ var (
 	mongos       = flag.String("mongos", "", "MongoDB: the URL of mongos")
 	shards       = flag.String("shards", "", "MongoDB: the replica sets that fill adds, as space-separated NAME/MEMBER,...")
 	database     = flag.String("database", "shop", "database name")
+	shardBy      = flag.Bool("shard-by", false, "PliantDB: the orders have shardBy: customer")
 	operation    = flag.String("operation", "", "fill, verify or the name of a row")
 	customers    = flag.Int("customers", 10000, "number of customers that fill inserts")
 	milliseconds = flag.Int("milliseconds", 5000, "measurement duration in milliseconds")

@@ -4,15 +4,20 @@ import (
 	_ "embed"
 	"encoding/json"
 	"fmt"
+	"strings"
 	"time"
 
 	"pliantdb/bench/peers/internal/keepalive"
 )
 
 //go:embed schema.yaml
-var schema []byte
+var schema string
 
-const schemaTimeout = time.Minute
+const (
+	schemaTimeout = time.Minute
+	plainOrders   = "    fields:\n      customer: {"
+	shardByOrders = "    shardBy: customer\n" + plainOrders + "required: true, "
+)
 
 // A pliantDB has one connection to each node, and uses them in turn.
 type pliantDB struct {
@@ -57,8 +62,15 @@ func (db *pliantDB) query(call string) ([]document, error) {
 }
 
 func (db *pliantDB) createSchema() error {
+	source := schema
+	if *shardBy {
+		if strings.Count(schema, plainOrders) != 1 {
+			return fmt.Errorf("cannot add shardBy: schema.yaml must contain %q once", plainOrders)
+		}
+		source = strings.Replace(schema, plainOrders, shardByOrders, 1)
+	}
 	var status struct{ State string }
-	err := db.send("POST", route("_schema/apply"), schema, nil)
+	err := db.send("POST", route("_schema/apply"), []byte(source), nil)
 	for start := time.Now(); err == nil && status.State != "Ready"; time.Sleep(50 * time.Millisecond) {
 		if time.Since(start) > schemaTimeout {
 			return fmt.Errorf("the schema is still %s after %v", status.State, schemaTimeout)

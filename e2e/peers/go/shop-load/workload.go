@@ -53,10 +53,18 @@ func product(number int) document {
 	return document{ID: id, Name: "Product " + id, Stock: initialStock}
 }
 
+func orderID(owner, rest string) string {
+	if *shardBy {
+		return owner + ":" + rest
+	}
+	return rest
+}
+
 func order(number int) document {
+	owner := customer(number / ordersPerCustomer).ID
 	return document{
-		ID:       "o" + strconv.Itoa(number),
-		Customer: customer(number / ordersPerCustomer).ID,
+		ID:       orderID(owner, "o"+strconv.Itoa(number)),
+		Customer: owner,
 		Product:  product(number % products()).ID,
 		Placed:   number + 1,
 	}
@@ -106,7 +114,8 @@ func history(s shop) error {
 }
 
 func putOrderHot(s shop) error {
-	return s.putOrder(document{ID: newID(), Customer: customer(*customers - 1).ID, Product: product(0).ID, Placed: 1})
+	owner := customer(*customers - 1).ID
+	return s.putOrder(document{ID: orderID(owner, newID()), Customer: owner, Product: product(0).ID, Placed: 1})
 }
 
 func wrongResult(got, want any) error {

@@ -1,4 +1,4 @@
-//! A filled database and its measurements.
+//! Filled databases and their measurements.
 
 use std::collections::BTreeMap;
 use std::iter::zip;
@@ -12,6 +12,7 @@ use serde_json::Value;
 use tokio::runtime::Runtime;
 
 use super::setup::ShardedMongoDb;
+use super::{Row, Schema};
 use crate::nodes::cluster::Cluster;
 use crate::nodes::metrics::{LEADERSHIPS, Metrics};
 use crate::nodes::mongodb::MongoDb;
@@ -34,6 +35,8 @@ pub const COUNTS: &[(&str, &str)] = &[
     ("log_syncs", "pliantdb_cluster_log_syncs_total"),
 ];
 
+const NO_DATABASE: &str = "no database has the schema of this row";
+
 /// The output of one run of `shop-load`.
 #[derive(Deserialize)]
 struct Run {
@@ -45,75 +48,80 @@ struct Run {
     writes: Value,
 }
 
+struct Database {
+    program: LoadProgram,
+    /// The writes of each run.
+    writes: Vec<Value>,
+}
+
 pub struct Contender<'c> {
     pub name: &'static str,
     pub pids: Vec<u32>,
     cluster: Option<&'c Cluster>,
-    program: LoadProgram,
+    databases: BTreeMap<Schema, Database>,
     /// The value of each round, by row and metric.
     samples: BTreeMap<(&'static str, &'static str), Vec<f64>>,
-    writes: Vec<Value>,
 }
 
 impl<'c> Contender<'c> {
-    pub fn pliantdb(
-        name: &'static str,
-        go_programs: &Path,
-        cluster: &'c Cluster,
-        database: &str,
-    ) -> Result<Self, Failure> {
-        let (pids, addresses): (Vec<_>, Vec<_>) = cluster
-            .nodes()
-            .map(|(_, node)| (node.pid(), node.address.to_string()))
-            .unzip();
-        let target = ["-nodes", &addresses.join(","), "-database", database];
-        Self::fill(name, go_programs, &target, pids, Some(cluster))
+    fn new(name: &'static str, pids: Vec<u32>, cluster: Option<&'c Cluster>) -> Self {
+        Self {
+            name,
+            pids,
+            cluster,
+            databases: BTreeMap::new(),
+            samples: BTreeMap::new(),
+        }
+    }
+
+    pub fn pliantdb(name: &'static str, cluster: &'c Cluster) -> Self {
+        let pids = cluster.nodes().map(|(_, node)| node.pid()).collect();
+        Self::new(name, pids, Some(cluster))
     }
 
     pub fn mongodb(go_programs: &Path, servers: &ShardedMongoDb) -> Result<Self, Failure> {
         let shards: Vec<_> = servers.shards.iter().map(MongoDb::seed_list).collect();
         let target = ["-mongos", &servers.mongos.url(), "-shards", &shards.join(" ")];
-        Self::fill("mongodb", go_programs, &target, servers.pids(), None)
+        let mut contender = Self::new("mongodb", servers.pids(), None);
+        contender.fill(go_programs, Schema::ShardBy, &target)?;
+        Ok(contender)
     }
 
-    fn fill(
-        name: &'static str,
-        go_programs: &Path,
-        target: &[&str],
-        pids: Vec<u32>,
-        cluster: Option<&'c Cluster>,
-    ) -> Result<Self, Failure> {
+    /// Fills an empty database of the cluster, for the rows with this schema.
+    pub fn add_database(&mut self, go_programs: &Path, schema: Schema, name: &str) -> Result<(), Failure> {
+        let nodes = self.cluster.into_iter().flat_map(Cluster::nodes);
+        let addresses: Vec<_> = nodes.map(|(_, node)| node.address.to_string()).collect();
+        let shard_by = format!("-shard-by={}", schema == Schema::ShardBy);
+        let target = ["-nodes", &addresses.join(","), "-database", name, &shard_by];
+        self.fill(go_programs, schema, &target)
+    }
+
+    fn fill(&mut self, go_programs: &Path, schema: Schema, target: &[&str]) -> Result<(), Failure> {
         let customers = env_number("APPLICATION_CUSTOMERS", 10_000)?.to_string();
         let mut arguments = vec!["-customers", &customers];
         arguments.extend_from_slice(target);
-        eprintln!("filling {name}: shop-load {}", arguments.join(" "));
+        eprintln!("filling {}: shop-load {}", self.name, arguments.join(" "));
         let program = LoadProgram::new(go_programs.join("shop-load"), &arguments);
         program.run("fill", &[])?;
-        Ok(Self {
-            name,
-            pids,
-            cluster,
-            program,
-            samples: BTreeMap::new(),
-            writes: Vec::new(),
-        })
+        let writes = Vec::new();
+        self.databases.insert(schema, Database { program, writes });
+        Ok(())
     }
 
     /// Runs the next round of a row.
-    pub fn measure(
-        &mut self,
-        runtime: &Runtime,
-        row: &'static str,
-        milliseconds: u64,
-    ) -> Result<(), Failure> {
+    pub fn measure(&mut self, runtime: &Runtime, row: &Row, milliseconds: u64) -> Result<(), Failure> {
+        // MongoDB has one database for all rows.
+        let schema = self.cluster.map_or(Schema::ShardBy, |_| row.schema);
+        let program = &self.databases.get(&schema).ok_or(NO_DATABASE)?.program;
         let label = format!(
-            "{row}, {}, round {}",
+            "{}, {}, round {}",
+            row.name,
             self.name,
-            self.samples(row, RATE).len() + 1
+            self.samples(row.name, RATE).len() + 1
         );
         let arguments = ["-milliseconds", &milliseconds.to_string()];
         // The program waits between its warm-up and its measurement until the closure returns.
-        let ((before, cpu_before), output) = self.program.run_during(row, &arguments, || {
+        let ((before, cpu_before), output) = program.run_during(row.operation, &arguments, || {
             let before = self.scrape(runtime)?;
             eprintln!("start {label}");
             Ok((before, self.cpu()?))
@@ -149,17 +157,21 @@ impl<'c> Contender<'c> {
             .collect();
         eprintln!("  {} cpu_us_by_node={cpu:.0?}", summary.join(" "));
         for (metric, value) in values {
-            self.samples.entry((row, metric)).or_default().push(value);
+            self.samples.entry((row.name, metric)).or_default().push(value);
         }
-        self.writes.push(run.writes);
+        let database = self.databases.get_mut(&schema).ok_or(NO_DATABASE)?;
+        database.writes.push(run.writes);
         Ok(())
     }
 
     /// Checks the customers, the orders and the stock against the writes of all runs.
     pub fn verify(&self) -> Result<(), Failure> {
         eprintln!("verifying {}", self.name);
-        let writes = serde_json::to_string(&self.writes)?;
-        self.program.run("verify", &["-writes", &writes]).map(drop)
+        for database in self.databases.values() {
+            let writes = serde_json::to_string(&database.writes)?;
+            database.program.run("verify", &["-writes", &writes])?;
+        }
+        Ok(())
     }
 
     pub fn samples(&self, row: &'static str, metric: &'static str) -> &[f64] {

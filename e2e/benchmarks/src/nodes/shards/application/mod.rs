@@ -18,9 +18,18 @@ use super::{EIGHT_SHARDS, IDLE_TIMEOUT, ONE_SHARD, SHARDS};
 use crate::nodes::rounds::wait_until_idle;
 use contender::Contender;
 
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Schema {
+    Plain,
+    /// The orders have `shardBy: customer`.
+    ShardBy,
+}
+
 /// An operation of `shop-load`, and the goals for eight shards relative to one.
 struct Row {
     name: &'static str,
+    operation: &'static str,
+    schema: Schema,
     min_rate: f64,
     max_busiest_cpu: Option<f64>,
 }
@@ -37,14 +46,26 @@ const ROWS: &[Row] = &[
     Row::new(BUY, 0.4, None),
     Row::new(BUY_HOT, 0.3, None),
     Row::new("put_order_hot", 0.4, None),
+    Row::new("history_shard_by", 0.6, Some(1.0)).with_shard_by("history"),
+    Row::new("buy_shard_by", 0.4, None).with_shard_by(BUY),
 ];
 
 impl Row {
     const fn new(name: &'static str, min_rate: f64, max_busiest_cpu: Option<f64>) -> Self {
         Self {
             name,
+            operation: name,
+            schema: Schema::Plain,
             min_rate,
             max_busiest_cpu,
+        }
+    }
+
+    const fn with_shard_by(self, operation: &'static str) -> Self {
+        Self {
+            operation,
+            schema: Schema::ShardBy,
+            ..self
         }
     }
 }
@@ -69,18 +90,21 @@ pub fn run(
         .into());
     }
     let cluster = setup::cluster(runtime, node, &directory.join("pliantdb"), nodes)?;
-    let database = |name, shards| {
-        let database = setup::database(runtime, &cluster, shards)?;
-        Contender::pliantdb(name, go_programs, &cluster, &database)
-    };
-    let mut sharded = database(EIGHT_SHARDS, SHARDS)?;
+    let mut sharded = Contender::pliantdb(EIGHT_SHARDS, &cluster);
     let mongodb = mongod
         .map(|mongod| setup::ShardedMongoDb::start(mongod, go_programs, directory, nodes))
         .transpose()?;
     let mut baseline = match &mongodb {
         Some(mongodb) => Contender::mongodb(go_programs, mongodb)?,
-        None => database(ONE_SHARD, 1)?,
+        None => Contender::pliantdb(ONE_SHARD, &cluster),
     };
+    for schema in rows.iter().map(|row| row.schema).collect::<BTreeSet<_>>() {
+        let create = |shards| setup::database(runtime, &cluster, schema, shards);
+        sharded.add_database(go_programs, schema, &create(SHARDS)?)?;
+        if mongodb.is_none() {
+            baseline.add_database(go_programs, schema, &create(1)?)?;
+        }
+    }
 
     let pids: BTreeSet<u32> = sharded.pids.iter().chain(&baseline.pids).copied().collect();
     for round in 0..rounds {
@@ -90,7 +114,7 @@ pub fn run(
             for contender in order {
                 wait_until_idle(&pids, IDLE_TIMEOUT)?;
                 Command::new("sync").status()?;
-                contender.measure(runtime, row.name, milliseconds)?;
+                contender.measure(runtime, row, milliseconds)?;
             }
         }
     }

@@ -6,6 +6,7 @@ use std::path::Path;
 use load::Failure;
 use tokio::runtime::Runtime;
 
+use super::Schema;
 use crate::nodes::admin::Admin;
 use crate::nodes::cluster::{Cluster, Mode};
 use crate::nodes::mongodb::{MongoDb, Mongos};
@@ -36,8 +37,16 @@ pub fn cluster(runtime: &Runtime, node: &Path, directory: &Path, nodes: usize) -
 }
 
 /// Creates a database, checks that its replicas and leaders are spread, and returns its name.
-pub fn database(runtime: &Runtime, cluster: &Cluster, count: usize) -> Result<String, Failure> {
-    let name = format!("shop{count}");
+pub fn database(
+    runtime: &Runtime,
+    cluster: &Cluster,
+    schema: Schema,
+    count: usize,
+) -> Result<String, Failure> {
+    let name = match schema {
+        Schema::Plain => format!("shop{count}"),
+        Schema::ShardBy => format!("shardby{count}"),
+    };
     runtime.block_on(create_over_http(cluster.leader_http()?, &name, count))?;
     cluster.wait_until_settled()?;
     let shards = runtime.block_on(Admin::new(cluster.admin()?).shards(&name))?;
