@@ -135,10 +135,10 @@ fn shards_guide_works_as_written() {
     println!("{output}");
 
     let rows = Vec::from_iter(output.lines().map(|line| Vec::from_iter(line.split_whitespace())));
-    assert!(output.contains(" splits "), "the proposal has no splits");
+    assert!(output.contains("1 split and "), "the proposal has no splits");
     let has_shard = |slots: &str| rows.iter().any(|row| row.starts_with(&["bank", slots]));
     assert!(
-        has_shard("0-1") && has_shard("0-15"),
+        has_shard("0-7") && has_shard("0-15"),
         "the database did not split and merge"
     );
     let totals = Vec::from_iter(

@@ -73,7 +73,6 @@ fn oversized_shard_is_halved_until_every_part_fits() {
 
 #[test]
 fn spare_nodes_split_a_database_down_to_a_sixteenth_of_the_shard_size() {
-    assert_eq!(reasons(fixture(5, &[(SIZE, 0)])), [SplitReason::Balance; 7]);
     assert_eq!(reasons(fixture(5, &[(SIZE / 8, 0)])), [SplitReason::Balance]);
     assert_eq!(reasons(fixture(5, &[(SIZE / 16, 0)])), []);
     let mut filtered = fixture(5, &[(SIZE, 0)]);
@@ -172,5 +171,61 @@ fn merged_shard_is_not_split_again() {
                 assert_eq!(reasons(fixture(nodes, &[(2 * bytes, 2 * load)])), []);
             }
         }
+    }
+}
+
+/// Plans until nothing changes. Returns the number of shards, and the fullest node's bytes in percent of the mean.
+fn settle((mut cluster, mut database): (Cluster, Database)) -> (usize, u64) {
+    splits(&mut cluster, &mut database, SIZE);
+    for planned in balancing_moves(&cluster).moves {
+        if let Action::MoveReplica { from, to } = planned.action {
+            let shard = &mut cluster.shards[planned.shard];
+            shard.voters.retain(|node| *node != from);
+            shard.voters.push(to);
+            shard.leader = to;
+        }
+    }
+    assert_eq!(splits(&mut cluster, &mut database, SIZE), [], "{cluster:?}");
+    let held = (0..cluster.nodes.len()).map(|node| {
+        cluster
+            .shards
+            .iter()
+            .filter(|shard| shard.voters.contains(&node))
+            .map(|shard| shard.bytes)
+            .sum::<u64>()
+    });
+    (
+        database.shards.len(),
+        100 * held.len() as u64 * held.clone().max().unwrap() / held.sum::<u64>(),
+    )
+}
+
+#[test]
+fn balance_gets_no_more_shards_than_it_needs() {
+    assert_eq!(settle(fixture(6, &[(SIZE, 0)])), (2, 100));
+    assert_eq!(settle(fixture(6, &[(2 * SIZE + 4096, 0)])), (4, 100));
+    assert_eq!(settle(fixture(12, &[(SIZE, 0)])), (4, 100));
+    for nodes in 4..=12 {
+        let (shards, fullest) = settle(fixture(nodes, &[(SIZE, 0)]));
+        assert!(
+            shards <= nodes as usize + 1 && fullest <= 125,
+            "{nodes} nodes: {shards} shards, {fullest} %"
+        );
+    }
+}
+
+#[test]
+fn database_stays_whole_if_moving_another_balances_the_nodes() {
+    let mut two = fixture(6, &[(SIZE, 0)]);
+    two.0.shards.push(two.0.shards[0].clone());
+    assert_eq!(settle(two), (1, 100));
+}
+
+#[test]
+fn large_shards_merge_down_to_the_maximum() {
+    let mut large = fixture(3, &[(SIZE, SPLIT_LOAD); 4]);
+    for (maximum, expected) in [(4, 0), (3, 1), (1, 2)] {
+        large.1.max_shards = maximum;
+        assert_eq!(merged(&large).len(), expected);
     }
 }
