@@ -38,7 +38,9 @@ use crate::{Function, FunctionStatus, RawObject, SchemaStatus, SchemaVersion};
     validation = Rule::new("has(self.slots) == has(oldSelf.slots) && (!has(self.slots) || self.slots == oldSelf.slots)")
         .message("slots is immutable: create another PliantDatabase"),
     validation = Rule::new("!has(self.shards) || !has(self.slots) || self.shards <= self.slots")
-        .message("shards must not exceed slots, because every shard needs a slot")
+        .message("shards must not exceed slots, because every shard needs a slot"),
+    validation = Rule::new("!has(self.shards) || !has(self.maxShards) || self.shards <= self.maxShards")
+        .message("shards must not exceed maxShards")
 )]
 pub struct PliantDatabaseSpec {
     /// The PliantCluster, in the same namespace. Immutable.
@@ -55,6 +57,12 @@ pub struct PliantDatabaseSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 64))]
     pub shards: Option<i32>,
+
+    /// The most shards that splits may make; 1 keeps the database whole. A database that has more is merged in the next
+    /// maintenance windows. Removing this field removes the limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 64))]
+    pub max_shards: Option<i32>,
 
     /// The number of hash slots that the shards divide among them. Defaults to 16, or to 64 for more than 16 shards.
     /// Immutable.
@@ -147,6 +155,10 @@ pub struct PliantDatabaseStatus {
     /// The number of shards that the database has.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shards: Option<i32>,
+
+    /// The spec.maxShards that the operator has set. Without one, it keeps a limit that was set through the admin API.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_shards: Option<i32>,
 
     /// The effective replication factor.
     #[serde(default, skip_serializing_if = "Option::is_none")]

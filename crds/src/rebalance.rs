@@ -193,6 +193,9 @@ pub struct PliantRebalanceStatus {
     pub phase: RebalancePhase,
     /// Why the plan was made.
     pub reason: String,
+    /// For each database that the plan splits for the first time, the endpoints that will call every shard.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
     /// Why the plan is in its phase.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,

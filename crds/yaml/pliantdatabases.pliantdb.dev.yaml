@@ -106,6 +106,16 @@ spec:
                 x-kubernetes-list-map-keys:
                 - name
                 x-kubernetes-list-type: map
+              maxShards:
+                description: >-
+                  The most shards that splits may make; 1 keeps the database whole. A database
+                  that has more is merged in the next maintenance windows. Removing this field
+                  removes the limit.
+                format: int32
+                maximum: 64.0
+                minimum: 1.0
+                nullable: true
+                type: integer
               name:
                 description: The name of the database. Defaults to metadata.name. Immutable.
                 maxLength: 63
@@ -190,6 +200,8 @@ spec:
                 oldSelf.slots)
             - message: shards must not exceed slots, because every shard needs a slot
               rule: "!has(self.shards) || !has(self.slots) || self.shards <= self.slots"
+            - message: shards must not exceed maxShards
+              rule: "!has(self.shards) || !has(self.maxShards) || self.shards <= self.maxShards"
           status:
             description: The observed state of the database.
             nullable: true
@@ -270,6 +282,13 @@ spec:
                 x-kubernetes-list-map-keys:
                 - name
                 x-kubernetes-list-type: map
+              maxShards:
+                description: >-
+                  The spec.maxShards that the operator has set. Without one, it keeps a limit
+                  that was set through the admin API.
+                format: int32
+                nullable: true
+                type: integer
               nodes:
                 description: >-
                   How the spec's placement rule applies to each node, also if the rule was

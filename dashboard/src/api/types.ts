@@ -57,6 +57,7 @@ export interface Rebalance {
   message: string;
   settings: { approval: "Automatic" | "Manual"; bandwidth: number; maxConcurrentMoves: number };
   plan: Plan | null;
+  warnings?: string[];
   history: Plan[];
   requiredMoves: Move[];
   blocked: { database: string; message: string }[];

@@ -9,6 +9,7 @@ use crate::index::{Epochs, Index};
 use crate::json::{Doc, Object};
 use crate::limits::{MAX_INDEXES, MAX_ITEMS};
 use crate::path::{FieldPath, ID, Shape, Warnings};
+use crate::shard_key::ShardBy;
 use crate::validation;
 
 #[derive(Debug)]
@@ -17,6 +18,8 @@ pub(crate) struct Collection {
     pub(crate) definition: definition::Collection,
     pub(crate) indexes: Vec<Index>,
     pub(crate) references: Vec<Reference>,
+    pub(crate) is_referenced: bool,
+    pub(crate) shard_by: Option<ShardBy>,
 }
 
 /// A field that holds the id of a document, or an array of such ids.
@@ -53,10 +56,11 @@ impl Collection {
         )?;
 
         let shape = Shape::declared(name.as_str(), definition);
+        let shard_by = ShardBy::compile(name, definition, model)?;
         let mut indexes = Vec::<Index>::new();
         for (position, index) in definition.indexes.iter().enumerate() {
             let at = format!("{at}.indexes[{position}]");
-            let index = Index::compile(index, shape, epochs).at(&at)?;
+            let index = Index::compile(index, shape, epochs, shard_by.as_ref()).at(&at)?;
             ensure(
                 indexes.iter().all(|other| other.paths != index.paths),
                 &at,
@@ -100,7 +104,7 @@ impl Collection {
                     fields: vec![field_name.clone()],
                     unique: false,
                 };
-                indexes.push(Index::compile(&implied, shape, epochs).at(&at)?);
+                indexes.push(Index::compile(&implied, shape, epochs, shard_by.as_ref()).at(&at)?);
             }
             references.push(Reference {
                 path,
@@ -113,6 +117,12 @@ impl Collection {
             definition: definition.clone(),
             indexes,
             references,
+            is_referenced: model
+                .collections
+                .values()
+                .flat_map(|other| other.fields.values())
+                .any(|field| field.references.as_ref() == Some(name)),
+            shard_by,
         })
     }
 
@@ -136,6 +146,13 @@ impl Collection {
     pub(crate) fn admit(&self, doc: &Doc<'_>) -> Vec<Violation> {
         let mut violations =
             validation::validate(&self.definition.fields, self.definition.strict, &doc.fields);
+        if violations.is_empty() {
+            violations.extend(
+                self.shard_by
+                    .as_ref()
+                    .and_then(|shard_by| shard_by.violation(doc)),
+            );
+        }
         for index in &self.indexes {
             let keys = index.keys(doc);
             let message = if keys.len() > MAX_ITEMS {

@@ -87,6 +87,9 @@ impl Definition {
 pub struct Collection {
     #[serde(default, skip_serializing_if = "is_default")]
     pub description: Option<String>,
+    /// The field whose value starts each id, and decides the document's shard.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub shard_by: Option<String>,
     /// Refuses undeclared fields.
     #[serde(default, skip_serializing_if = "is_default")]
     pub strict: bool,

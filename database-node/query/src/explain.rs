@@ -6,9 +6,10 @@ use pliantdb_core::{ApiName, CollectionName};
 use serde::Serialize;
 
 use crate::endpoint::Endpoint;
+use crate::fan_out::FanOut;
 use crate::filter::{Condition, Selectivity};
 use crate::limits::DEFAULT_BUDGET;
-use crate::plan::Source;
+use crate::plan::{Constraints, Source};
 use crate::query::{Outline, Query};
 
 /// The plans of an endpoint when all its optional conditions apply and all indexes are built.
@@ -38,8 +39,12 @@ struct QueryPlan {
     sort: Vec<String>,
     sorts_in_memory: bool,
     max_documents: u64,
+    /// At most.
     shards_touched: usize,
     shards: usize,
+    fan_out: FanOut,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    suggestion: Option<String>,
 }
 
 impl Endpoint {
@@ -47,20 +52,19 @@ impl Endpoint {
     #[must_use]
     pub fn explain(&self, shards: usize) -> Explanation {
         let queries = self.queries();
-        let is_alone = queries.len() == 1 && !self.is_write();
         Explanation {
             endpoint: self.name.clone(),
             version: self.version,
             error: self.check_usable().err().map(|error| error.to_string()),
             queries: queries
                 .into_iter()
-                .map(|query| explain(query, is_alone, shards))
+                .map(|query| explain(self, query, shards))
                 .collect(),
         }
     }
 }
 
-fn explain(query: &Query, is_alone: bool, shards: usize) -> QueryPlan {
+fn explain(endpoint: &Endpoint, query: &Query, shards: usize) -> QueryPlan {
     let Outline {
         constraints,
         sort,
@@ -102,6 +106,8 @@ fn explain(query: &Query, is_alone: bool, shards: usize) -> QueryPlan {
     let has_one_id = constraints
         .iter()
         .any(|constraint| constraint.path.is_id && constraint.selectivity == Selectivity::Point);
+    let fan_out = endpoint.fan_out(query, Constraints(&constraints));
+    let suggestion = query.shard_by_candidate(Constraints(&constraints)).map(|field| format!("set collections.{}.shardBy to {field} to call one shard per value, if the field has many values and never changes", query.collection.name));
     QueryPlan {
         query: query.name.clone(),
         collection: query.collection.name.clone(),
@@ -112,7 +118,13 @@ fn explain(query: &Query, is_alone: bool, shards: usize) -> QueryPlan {
         sort: fields.collect(),
         sorts_in_memory: sort.is_some() && plan.order.is_none() && !has_one_id,
         max_documents: query.budget.unwrap_or(DEFAULT_BUDGET),
-        shards_touched: if is_alone && has_one_id { 1 } else { shards },
+        shards_touched: match fan_out {
+            FanOut::One => 1,
+            FanOut::Two => shards.min(2),
+            FanOut::PerKey | FanOut::All => shards,
+        },
+        fan_out,
+        suggestion,
         shards,
     }
 }
@@ -147,6 +159,12 @@ impl fmt::Display for Explanation {
                 "\n  {:17} {} documents\n  {:17} {} of {}",
                 "budget", plan.max_documents, "shards", plan.shards_touched, plan.shards
             )?;
+            if plan.fan_out == FanOut::PerKey && plan.shards > 1 {
+                write!(f, " at most: only those of its keys")?;
+            }
+            if let Some(suggestion) = &plan.suggestion {
+                write!(f, "\n  {:17} {suggestion}", "suggestion")?;
+            }
         }
         Ok(())
     }

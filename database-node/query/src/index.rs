@@ -12,6 +12,7 @@ use crate::json::Doc;
 use crate::key::{self, Key};
 use crate::limits::MAX_KEY_FIELDS;
 use crate::path::{FieldPath, Shape};
+use crate::shard_key::{COLOCATED_VIEW, ShardBy};
 use crate::views::RESERVED_PREFIX;
 
 pub(crate) const TUPLE_START: u8 = 0x40;
@@ -32,6 +33,7 @@ impl Index {
         definition: &definition::Index,
         shape: Shape<'_>,
         epochs: &Epochs,
+        shard_by: Option<&ShardBy>,
     ) -> Result<Self, String> {
         if !(1..=MAX_KEY_FIELDS).contains(&definition.fields.len()) {
             return Err(format!(
@@ -67,13 +69,17 @@ impl Index {
         }
         // Both versions of a migration can index one field with different values.
         let epoch = paths.iter().filter_map(|path| epochs.get(path.top())).max();
-        let kind = if definition.unique { "unique" } else { "index" };
+        let kind = match shard_by.and_then(|shard_by| paths.iter().position(|path| *path == shard_by.path)) {
+            _ if !definition.unique => format!("{RESERVED_PREFIX}index"),
+            Some(position) => format!("{COLOCATED_VIEW}{position}"),
+            None => format!("{RESERVED_PREFIX}unique"),
+        };
         let suffix = epoch.map(|epoch| format!("--v{epoch}")).unwrap_or_default();
-        let readable = format!("{RESERVED_PREFIX}{kind}.{}{suffix}", definition.fields.join("-"));
+        let readable = format!("{kind}.{}{suffix}", definition.fields.join("-"));
         let is_unambiguous =
             readable.len() <= MAX_NAME_LENGTH && !definition.fields.iter().any(|name| name.contains('-'));
         let hashed = format!(
-            "{RESERVED_PREFIX}{kind}-{:016x}{suffix}",
+            "{kind}-{:016x}{suffix}",
             xxh3_64(definition.fields.join("\0").as_bytes())
         );
         let view = readable

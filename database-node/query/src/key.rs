@@ -5,7 +5,7 @@
 
 use chrono::{DateTime, Utc};
 use pliantdb_core::Key as _;
-use pliantdb_core::key::{encode_str, prefix_end, text_prefix};
+use pliantdb_core::key::{encode_str, encoded_length, prefix_end, text_prefix};
 
 use crate::json::{Value, parse_timestamp};
 
@@ -46,6 +46,16 @@ pub(crate) fn of(value: &Value<'_>, is_timestamp: bool) -> Key {
     let mut key = Vec::with_capacity(24);
     encode(value, is_timestamp, &mut key);
     key
+}
+
+/// The bytes after the first value. A timestamp and a number have two components.
+pub(crate) fn skip(key: &[u8]) -> Option<&[u8]> {
+    let components = if matches!(key.first()?, 0x0c..=0x1c | 0x21) {
+        2
+    } else {
+        1
+    };
+    (0..components).try_fold(key, |rest, _| rest.get(encoded_length(rest)?..))
 }
 
 /// The first key after all that start with `key`.

@@ -22,6 +22,7 @@ mod error;
 mod explain;
 pub mod export;
 mod expression;
+mod fan_out;
 mod filter;
 mod index;
 mod infer;
@@ -44,6 +45,7 @@ mod route;
 mod schema;
 mod sealing;
 mod select;
+mod shard_key;
 mod sort;
 mod validation;
 mod views;
@@ -63,8 +65,9 @@ pub use rewrite::{Additions, Conclusion, VERSION_MEMBER};
 pub use schema::{Record, Schema};
 pub use sealing::{CursorKey, CursorSeal};
 pub use select::{Partial, RawDocument, Read, Reader, Scan, Store};
+pub use shard_key::{SHARD_BY_VERSION, SHARD_BY_VIEW, id_prefix, shard_key_of_unique};
 pub use views::{
-    CONVERSION_VIEW, RESERVED_PREFIX, is_guard_collection, is_queue_collection, is_reserved,
-    is_system_collection,
+    CONVERSION_VIEW, RESERVED_PREFIX, is_colocated_guard_collection, is_guard_collection,
+    is_queue_collection, is_reserved, is_system_collection,
 };
 pub use write::{CombinedWrites, Writes};

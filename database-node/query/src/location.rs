@@ -1,32 +1,47 @@
 //! Where the documents of a read or a call are, so that a database with several shards calls only those that have them.
 
-use pliantdb_core::{CollectionName, DocumentId, Error, Key as _, ViewName};
+use pliantdb_core::{CollectionName, DocumentId, Error, ViewName};
 
 use crate::call::Call;
 use crate::endpoint::StepKind;
 use crate::filter::{Constraint, Filter, Selectivity};
 use crate::json::Doc;
 use crate::key::KeySet;
-use crate::path::FieldPath;
 use crate::plan::{Constraints, Source};
 use crate::query::Query;
 use crate::schema::Schema;
 use crate::select::{RawDocument, Read, ReadKind, Scan, Selection, Store};
+use crate::shard_key::id_prefix;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Location {
-    Documents(Vec<DocumentId>),
+    Documents(CollectionName, Vec<DocumentId>),
+    /// The slots that these bytes hash to.
+    ShardKeys(Vec<Vec<u8>>),
     /// The documents that have these keys of a unique index.
     UniqueKeys(CollectionName, ViewName, Vec<Vec<u8>>),
     Anywhere,
 }
 
 impl Location {
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        match self {
+            Self::Documents(_, ids) => ids.is_empty(),
+            Self::ShardKeys(keys) | Self::UniqueKeys(_, _, keys) => keys.is_empty(),
+            Self::Anywhere => false,
+        }
+    }
+
     fn union(self, other: Self) -> Self {
         match (self, other) {
-            (Self::Documents(mut ids), Self::Documents(more)) => {
+            (Self::Documents(collection, mut ids), Self::Documents(_, more)) => {
                 ids.extend(more);
-                Self::Documents(ids)
+                Self::Documents(collection, ids)
+            }
+            (Self::ShardKeys(mut keys), Self::ShardKeys(more)) => {
+                keys.extend(more);
+                Self::ShardKeys(keys)
             }
             (Self::UniqueKeys(collection, view, mut keys), Self::UniqueKeys(_, other, more))
                 if view == other =>
@@ -42,18 +57,17 @@ impl Location {
 impl Query {
     pub(crate) fn locate(&self, constraints: &[Constraint<'_>]) -> Location {
         let constraints = Constraints(constraints);
+        if let Some(keys) = constraints.shard_keys(&self.collection) {
+            return Location::ShardKeys(keys.into_iter().map(String::into_bytes).collect());
+        }
         match constraints
             .plan(&self.collection, None, |index| index.unique)
             .source
         {
-            Source::Ids => {
-                let keys = constraints.keys(&FieldPath::id()).0;
-                Location::Documents(
-                    keys.iter()
-                        .filter_map(|(key, _)| DocumentId::decode(&mut key.as_slice()).ok())
-                        .collect(),
-                )
-            }
+            Source::Ids => Location::Documents(
+                self.collection.name.clone(),
+                constraints.ids().unwrap_or_default(),
+            ),
             Source::Index { index, .. } if let Some(key) = constraints.unique_key(index) => {
                 Location::UniqueKeys(self.collection.name.clone(), index.view.clone(), vec![key])
             }
@@ -69,8 +83,14 @@ impl Schema {
     /// If the read is for another schema.
     pub fn locate(&self, read: &Read) -> Result<Location, Error> {
         let selection = match &read.kind {
-            ReadKind::Stored(_, ids) | ReadKind::SelectOwned(_, ids) => {
-                return Ok(Location::Documents(ids.clone()));
+            ReadKind::Stored(collection, ids) => {
+                return Ok(Location::Documents(collection.clone(), ids.clone()));
+            }
+            ReadKind::SelectOwned(selection, ids) => {
+                return Ok(Location::Documents(
+                    self.query_of(selection)?.collection.name.clone(),
+                    ids.clone(),
+                ));
             }
             ReadKind::Select(selection) => selection,
         };
@@ -89,7 +109,7 @@ impl Schema {
         Ok(joined.reduce(Location::union).unwrap_or(unjoined))
     }
 
-    /// The only documents that a call reads, if its parameters name them. Other shards then need not take part.
+    /// Documents whose shards have all that a call reads, if its parameters name them. They need not exist.
     #[must_use]
     pub fn documents_of(&self, call: &Call) -> Option<(CollectionName, Vec<DocumentId>)> {
         let endpoint = self.called(call).ok().filter(|endpoint| !endpoint.is_write())?;
@@ -97,7 +117,12 @@ impl Schema {
             return None;
         };
         match query.locate(&Filter::bind(&query.conditions, &call.arguments).constraints) {
-            Location::Documents(ids) if !ids.is_empty() => Some((query.collection.name.clone(), ids)),
+            Location::Documents(collection, ids) if !ids.is_empty() => Some((collection, ids)),
+            // An id without a colon is its own shard key.
+            Location::ShardKeys(keys) if !keys.is_empty() => {
+                let ids = keys.iter().map(|key| str::from_utf8(key).ok()?.parse().ok());
+                Some((query.collection.name.clone(), ids.collect::<Option<_>>()?))
+            }
             _ => None,
         }
     }
@@ -108,7 +133,7 @@ impl Schema {
     pub fn contention_key(&self, call: &Call) -> Option<Vec<u8>> {
         let query = self.steps(call).ok()?.iter().find_map(|step| step.query())?;
         let constraints = Filter::bind(&query.conditions, &call.arguments).constraints;
-        if let Location::Documents(ids) = query.locate(&constraints) {
+        if let Some(ids) = Constraints(&constraints).ids() {
             return Some(ids.first()?.as_str().into());
         }
         let fixed = constraints
@@ -127,15 +152,32 @@ impl Schema {
             .is_ok_and(|steps| steps.iter().all(|step| step.query().is_none()))
     }
 
-    /// What the first step of a call inserts: a given id, or else a key of a unique index.
+    /// Where a call that writes should run. Calls with the same [`Schema::contention_key`] get the same location.
     #[must_use]
-    pub fn first_insert(&self, call: &Call) -> Option<Location> {
+    pub fn home(&self, call: &Call) -> Option<Location> {
+        let query = self.steps(call).ok()?.iter().find_map(|step| step.query());
+        match query.map(|query| query.locate(&Filter::bind(&query.conditions, &call.arguments).constraints)) {
+            located @ Some(Location::Documents(..) | Location::ShardKeys(_)) => located,
+            _ => self
+                .contention_key(call)
+                .map(|key| Location::ShardKeys(vec![key]))
+                .or_else(|| self.first_insert(call)),
+        }
+    }
+
+    /// What the first step of a call inserts: a given id, a value of `shardBy`, or else a key of a unique index.
+    fn first_insert(&self, call: &Call) -> Option<Location> {
         let step = self.steps(call).ok()?.first()?;
         let StepKind::Insert { id, .. } = &step.kind else {
             return None;
         };
         if let Some(id) = id.as_ref().and_then(|id| step.id(id, &call.arguments).ok()?) {
-            return Some(Location::Documents(vec![id]));
+            return Some(Location::Documents(step.collection.name.clone(), vec![id]));
+        }
+        if let Some((shard_by, body)) = step.shard_field(&call.arguments) {
+            return Some(Location::ShardKeys(vec![
+                id_prefix(&shard_by.value(&Doc::new("", &body))?).into(),
+            ]));
         }
         let index = step.collection.indexes.iter().find(|index| index.unique)?;
         let body = step.assign(&call.arguments, &Doc::new("", "{}")).ok()?;

@@ -3,13 +3,14 @@
 
 use std::cmp::Reverse;
 
-use pliantdb_core::Order;
+use pliantdb_core::{DocumentId, Key as _, Order};
 
 use crate::collection::Collection;
 use crate::filter::{Constraint, Selectivity};
 use crate::index::{Index, TUPLE_START};
 use crate::key::{self, Key, KeyRange, KeySet};
 use crate::path::FieldPath;
+use crate::shard_key;
 use crate::sort::{Cursor, Sort};
 
 #[derive(Debug, Clone, Copy)]
@@ -38,14 +39,14 @@ impl<'c, 'a> Constraints<'c, 'a> {
         self.0.iter().filter(move |constraint| constraint.path == path)
     }
 
-    fn selectivity(self, path: &FieldPath) -> Selectivity {
+    pub(crate) fn selectivity(self, path: &FieldPath) -> Selectivity {
         self.on(path)
             .map(|constraint| constraint.selectivity)
             .min()
             .unwrap_or(Selectivity::None)
     }
 
-    fn is_fixed(self, path: &FieldPath) -> bool {
+    pub(crate) fn is_fixed(self, path: &FieldPath) -> bool {
         self.selectivity(path) == Selectivity::Point
     }
 
@@ -57,6 +58,29 @@ impl<'c, 'a> Constraints<'c, 'a> {
         sets.map(|constraint| constraint.keys.clone())
             .reduce(|all, keys| all.intersection(&keys))
             .unwrap_or_default()
+    }
+
+    /// The only values that a field may have, if they are listed.
+    fn points(self, path: &FieldPath) -> Option<impl Iterator<Item = Key> + use<>> {
+        let keys = (self.selectivity(path) <= Selectivity::Points).then(|| self.keys(path))?;
+        Some(keys.0.into_iter().map(|(key, _)| key))
+    }
+
+    pub(crate) fn ids(self) -> Option<Vec<DocumentId>> {
+        Some(
+            self.points(&FieldPath::id())?
+                .filter_map(|key| DocumentId::decode(&mut key.as_slice()).ok())
+                .collect(),
+        )
+    }
+
+    /// The prefixes of all matching ids, if the constraints list the values of the `shardBy` field.
+    pub(crate) fn shard_keys(self, collection: &Collection) -> Option<Vec<String>> {
+        Some(
+            self.points(&collection.shard_by.as_ref()?.path)?
+                .filter_map(|key| shard_key::decode(&key))
+                .collect(),
+        )
     }
 
     /// The direction in which a source that is ordered by `paths`, then by id, has the order `sort`.

@@ -19,7 +19,6 @@ use crate::read::Session;
 use crate::relation::key_of_id;
 use crate::rewrite::{Address, Rewrite};
 use crate::schema::Schema;
-use crate::views::guard_collection;
 
 /// A reference, with the collection and the model that declare it.
 #[derive(Clone, Copy)]
@@ -147,7 +146,7 @@ impl Rewrite<'_> {
                 body: Body::from_checked("0".to_owned()),
                 precondition: Precondition::None,
             };
-            self.add(guard_collection(&collection)?, guard);
+            self.add(schema.guard_collection(&collection)?, guard);
             self.add(
                 collection,
                 ChangeAction::Check {
@@ -233,7 +232,7 @@ impl Rewrite<'_> {
         }
         self.check_size(own_count)?;
         for (target, ids) in deleted {
-            let guards = guard_collection(&target)?;
+            let guards = schema.guard_collection(&target)?;
             let stored = self.stored(ids.iter().map(|id| (guards.clone(), id.clone())).collect())?;
             for id in ids {
                 let action = match stored.get(&(guards.clone(), id.clone())) {

@@ -334,7 +334,7 @@ impl<'a> Rewrite<'a> {
             ChangeAction::Check { .. } => return Ok(()),
             ChangeAction::Delete { id, .. } => (id.clone(), None),
             ChangeAction::Insert { id, body } => {
-                let id = id.get_or_insert_with(new_id);
+                let id = id.get_or_insert_with(|| self.schema.complete_id(collection, new_id(), body));
                 *body = self.schema.admit(collection, id, body, None)?;
                 (id.clone(), Some(body.clone()))
             }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use pliantdb_core::{Body, CollectionName, Document, DocumentId, Error, Key as _, Order, Revision, ViewName};
+use pliantdb_core::{Body, CollectionName, Document, DocumentId, Error, Order, Revision, ViewName};
 use serde::{Deserialize, Serialize};
 
 use crate::aggregate::Groups;
@@ -13,7 +13,6 @@ use crate::index::TUPLE_END;
 use crate::json::Doc;
 use crate::key::{Key, KeySet};
 use crate::limits::{DEFAULT_BUDGET, MAX_RESULT_BYTES};
-use crate::path::FieldPath;
 use crate::plan::{Constraints, Plan, Source};
 use crate::query::Query;
 use crate::schema::Schema;
@@ -75,6 +74,20 @@ pub trait Store {
         scan: Scan<'_>,
         visit: &mut dyn FnMut(RawDocument<'_>) -> Result<bool, Error>,
     ) -> Result<(), Error>;
+
+    /// Like [`Store::scan`], but it may skip the slots that have none of the `shard_keys`.
+    ///
+    /// # Errors
+    /// As [`Store::scan`].
+    fn scan_slots(
+        &self,
+        collection: &CollectionName,
+        _shard_keys: Option<&[String]>,
+        scan: Scan<'_>,
+        visit: &mut dyn FnMut(RawDocument<'_>) -> Result<bool, Error>,
+    ) -> Result<(), Error> {
+        self.scan(collection, scan, visit)
+    }
 }
 
 /// A snapshot of a whole database.
@@ -197,6 +210,7 @@ impl Query {
             examined: 0,
             bytes: 0,
             buffer: Vec::new(),
+            shard_keys: None,
             lacks_index,
         };
         match &self.join {
@@ -244,6 +258,8 @@ struct Run<'a> {
     examined: u64,
     bytes: usize,
     buffer: Vec<u8>,
+    /// Those of the current pass.
+    shard_keys: Option<Vec<String>>,
     lacks_index: bool,
 }
 
@@ -256,6 +272,7 @@ impl Run<'_> {
         target: Option<usize>,
     ) -> Result<(), Error> {
         let (order, cursor) = (plan.order, self.selection.after.as_ref());
+        self.shard_keys = constraints.shard_keys(&self.query.collection);
         match plan.source {
             Source::Scan => self
                 .scan(
@@ -268,10 +285,7 @@ impl Run<'_> {
                 )
                 .map(drop),
             Source::Ids => {
-                let keys = constraints.keys(&FieldPath::id()).0;
-                let mut ids = keys
-                    .iter()
-                    .filter_map(|(key, _)| DocumentId::decode(&mut key.as_slice()).ok());
+                let mut ids = constraints.ids().into_iter().flatten();
                 ids.try_for_each(|id| self.scan(Scan::Id(&id), plan, target).map(drop))
             }
             Source::Index { index, used } => {
@@ -318,12 +332,18 @@ impl Run<'_> {
     /// Returns whether more rows are needed.
     fn scan(&mut self, scan: Scan<'_>, plan: Plan<'_>, target: Option<usize>) -> Result<bool, Error> {
         let (store, query, mut needs_more) = (self.store, self.query, true);
-        store.scan(&query.collection.name, scan, &mut |document| {
-            self.examine(document, target)?;
-            let rows = target.and_then(|target| self.rows.get(target));
-            needs_more = plan.order.is_none() || rows.is_none_or(|rows| rows.len() < self.selection.limit);
-            Ok(needs_more)
-        })?;
+        store.scan_slots(
+            &query.collection.name,
+            self.shard_keys.clone().as_deref(),
+            scan,
+            &mut |document| {
+                self.examine(document, target)?;
+                let rows = target.and_then(|target| self.rows.get(target));
+                needs_more =
+                    plan.order.is_none() || rows.is_none_or(|rows| rows.len() < self.selection.limit);
+                Ok(needs_more)
+            },
+        )?;
         Ok(needs_more)
     }
 

@@ -14,6 +14,7 @@ use crate::index::Index;
 use crate::json::Doc;
 use crate::schema::Schema;
 use crate::select::RawDocument;
+use crate::shard_key::SHARD_BY_VIEW;
 
 /// Starts the names of the views, collections, namespaces and APIs that PliantDB itself uses.
 pub const RESERVED_PREFIX: &str = "pliantdb.";
@@ -22,6 +23,7 @@ pub const CONVERSION_VIEW: &str = "pliantdb.conversion";
 /// Its key is `false` if a migration would lose a value, and `true` otherwise. Its value is the [`Violations`].
 pub(crate) const INVALID_VIEW: &str = "pliantdb.invalid";
 const GUARD_PREFIX: &str = "pliantdb.guards.";
+const COLOCATED_GUARD_PREFIX: &str = "pliantdb.guards.shardBy.";
 const QUEUE_PREFIX: &str = "pliantdb.queue.";
 
 #[must_use]
@@ -47,8 +49,10 @@ pub fn is_guard_collection(collection: &CollectionName) -> bool {
     collection.as_str().starts_with(GUARD_PREFIX)
 }
 
-pub(crate) fn guard_collection(target: &CollectionName) -> Result<CollectionName, Error> {
-    Ok(format!("{GUARD_PREFIX}{:016x}", xxh3_64(target.as_str().as_bytes())).parse()?)
+/// Whether it holds the guards of a collection with `shardBy`, which are placed like their documents.
+#[must_use]
+pub fn is_colocated_guard_collection(collection: &CollectionName) -> bool {
+    collection.as_str().starts_with(COLOCATED_GUARD_PREFIX)
 }
 
 fn hash(value: &impl Serialize) -> u64 {
@@ -56,6 +60,13 @@ fn hash(value: &impl Serialize) -> u64 {
 }
 
 impl Schema {
+    pub(crate) fn guard_collection(&self, target: &CollectionName) -> Result<CollectionName, Error> {
+        let prefix = self
+            .shard_field(target)
+            .map_or(GUARD_PREFIX, |_| COLOCATED_GUARD_PREFIX);
+        Ok(format!("{prefix}{:016x}", xxh3_64(target.as_str().as_bytes())).parse()?)
+    }
+
     /// The views of all versions, in a fixed order.
     #[must_use]
     pub fn views(&self) -> Vec<ViewDefinition> {
@@ -99,6 +110,9 @@ impl Schema {
                 hash(&(rules, steps)),
                 ViewPolicy::Eager,
             );
+            if let Some(field) = self.shard_field(collection) {
+                add(SHARD_BY_VIEW.parse().ok(), hash(&field), ViewPolicy::Eager);
+            }
             if self.record.conversion.is_some() && self.is_migrating(collection) {
                 add(CONVERSION_VIEW.parse().ok(), 0, ViewPolicy::Eager);
             }

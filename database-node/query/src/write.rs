@@ -17,12 +17,13 @@ use crate::expression::Expression;
 use crate::filter::Filter;
 use crate::json::{self, Doc, Object, Value};
 use crate::limits::MAX_ITEMS;
-use crate::location::Location;
+use crate::plan::Constraints;
 use crate::query::Query;
 use crate::read::{Session, page};
 use crate::rewrite::VERSION_MEMBER;
 use crate::schema::Schema;
 use crate::select::Reader;
+use crate::shard_key::ShardBy;
 use crate::validation::fill_defaults;
 
 /// No further call joins a transaction that has grown beyond these.
@@ -178,7 +179,8 @@ impl Transaction<'_> {
                         .map(|id| step.id(id, &self.arguments))
                         .transpose()?
                         .flatten();
-                    self.insert(step, id.unwrap_or_else(|| new_id(position)), alias.as_deref())?;
+                    let id = id.unwrap_or_else(|| step.complete_id(new_id(position), &self.arguments));
+                    self.insert(step, id, alias.as_deref())?;
                 }
                 StepKind::Update(query) | StepKind::Delete(query) => {
                     for target in self.targets(step, query)? {
@@ -221,8 +223,8 @@ impl Transaction<'_> {
             arguments: &self.arguments,
         };
         let is_written = |id: &DocumentId| self.written.contains_key(&(collection.clone(), id.clone()));
-        let stored = match query.locate(&filter.constraints) {
-            Location::Documents(ids) if !ids.is_empty() && ids.iter().all(is_written) => Vec::new(),
+        let stored = match Constraints(&filter.constraints).ids() {
+            Some(ids) if !ids.is_empty() && ids.iter().all(is_written) => Vec::new(),
             _ => session.rows(query, None, MAX_ITEMS + self.written.len() + 1)?,
         };
         let stored = stored.into_iter().map(|row| row.document);
@@ -293,6 +295,22 @@ impl Transaction<'_> {
 }
 
 impl Step {
+    /// What an insert assigns to the `shardBy` field, as a body.
+    pub(crate) fn shard_field(&self, arguments: &Arguments) -> Option<(&ShardBy, String)> {
+        let shard_by = self.collection.shard_by.as_ref()?;
+        let (name, value) = self.set.iter().find(|(name, _)| name == shard_by.path.top())?;
+        Some((
+            shard_by,
+            json::object([(name.as_str(), value.json(arguments, &Doc::default()).ok()?)]),
+        ))
+    }
+
+    fn complete_id(&self, generated: DocumentId, arguments: &Arguments) -> DocumentId {
+        self.shard_field(arguments)
+            .and_then(|(shard_by, body)| shard_by.prefixed(&generated, &body))
+            .unwrap_or(generated)
+    }
+
     /// `None` if the expression is null.
     pub(crate) fn id(&self, id: &Expression, arguments: &Arguments) -> Result<Option<DocumentId>, Error> {
         let invalid = |problem: String| Error::Invalid(format!("{}.id is invalid: {problem}", self.at));

@@ -176,11 +176,11 @@ impl AsyncDatabase {
         max_bytes: usize,
     ) -> Result<Found, Error> {
         if self.0.router.is_none() {
-            let (entry, store) = (self.0.entry()?, self.0.engine.store.as_ref());
+            let (state, store) = (self.0.state()?, self.0.engine.store.as_ref());
             if let Some(mut found) = self
                 .0
                 .engine
-                .read(|| reading::get_within_cached(store, entry, collection, id, max_bytes))?
+                .read(|| reading::get_within_cached(store, &state, collection, id, max_bytes))?
             {
                 self.0
                     .engine
@@ -215,7 +215,7 @@ impl AsyncDatabase {
         match request {
             Request::Get { collection, ids } => {
                 if let [id] = ids.as_slice()
-                    && let Some(mut found) = engine.get_cached(entry, &collection, id)?
+                    && let Some(mut found) = engine.get_cached(&self.0.state()?, &collection, id)?
                 {
                     engine.present(self.0.name(), &collection, &mut found)?;
                     return Ok(Response::Documents(found.into_iter().collect()));

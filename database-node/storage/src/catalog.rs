@@ -158,6 +158,16 @@ pub struct DatabaseState {
     pub makeup: Arc<DatabaseMetadata>,
 }
 
+/// A database without a schema.
+impl From<DatabaseEntry> for DatabaseState {
+    fn from(entry: DatabaseEntry) -> Self {
+        Self {
+            entry,
+            makeup: Arc::default(),
+        }
+    }
+}
+
 /// All databases by name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Catalog {

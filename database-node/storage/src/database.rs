@@ -11,12 +11,12 @@ use pliantdb_core::{
 };
 
 use crate::apis::Apis;
-use crate::catalog::{DatabaseEntry, DatabaseId};
+use crate::catalog::{DatabaseEntry, DatabaseId, DatabaseState};
 use crate::engine::Engine;
 use crate::error::StorageError;
 use crate::reading::{self, Found};
 use crate::shard::{self, ShardReplica, ShardRouter, storage_error};
-use crate::storage::{Inner, Options, StateStore, Storage, generate_document_id};
+use crate::storage::{Inner, Options, StateStore, Storage};
 use crate::store::OrderedStore;
 use crate::views::delete_matching;
 
@@ -255,10 +255,10 @@ impl Database {
                 .get_multiple_within(collection, std::slice::from_ref(id), usize::MAX)?
                 .and_then(|mut found| found.pop()));
         }
-        let entry = self.entry()?;
+        let state = self.state()?;
         let mut found = self
             .engine
-            .read(|| reading::get(self.engine.store.as_ref(), entry, collection, id))?;
+            .read(|| reading::get(self.engine.store.as_ref(), &state, collection, id))?;
         self.present(collection, &mut found)?;
         Ok(found)
     }
@@ -287,10 +287,10 @@ impl Database {
         if self.router.is_some() {
             return Ok(Found::within(self.get(collection, id)?, max_bytes));
         }
-        let entry = self.entry()?;
+        let state = self.state()?;
         let mut found = self
             .engine
-            .read(|| reading::get_within(self.engine.store.as_ref(), entry, collection, id, max_bytes))?;
+            .read(|| reading::get_within(self.engine.store.as_ref(), &state, collection, id, max_bytes))?;
         self.present(collection, found.document_mut())?;
         Ok(found)
     }
@@ -310,11 +310,11 @@ impl Database {
             return shard::get_all(|request| self.execute(request), collection, ids, max_bytes)
                 .map_err(storage_error);
         }
-        let entry = self.entry()?;
+        let state = self.state()?;
         let snapshot = self
             .engine
             .read(|| Ok::<_, StorageError>(self.engine.store.snapshot()))?;
-        let mut found = reading::get_all_at(&snapshot, entry, collection, ids, max_bytes)?;
+        let mut found = reading::get_all_at(&snapshot, &state, collection, ids, max_bytes)?;
         self.present(collection, found.iter_mut().flatten())?;
         Ok(found)
     }
@@ -393,9 +393,10 @@ impl Database {
     /// # Errors
     /// As [`Database::put`].
     pub fn push(&self, collection: &CollectionName, body: Body) -> Result<(DocumentId, Revision), Error> {
-        let id = generate_document_id();
-        let (revision, _) = self.put(collection, &id, body, Precondition::Absent)?;
-        Ok((id, revision))
+        match self.change(collection, ChangeAction::Insert { id: None, body })? {
+            ChangeOutcome::Written { id, revision, .. } => Ok((id, revision)),
+            _ => Err(Error::unexpected_response()),
+        }
     }
 
     /// Deletes a document if `precondition` holds.
@@ -419,6 +420,17 @@ impl Database {
             Response::Transacted(mut outcomes) => outcomes.pop().ok_or_else(Error::unexpected_response),
             _ => Err(Error::unexpected_response()),
         }
+    }
+
+    /// Like [`Database::entry`], with the schema.
+    pub(crate) fn state(&self) -> Result<DatabaseState, StorageError> {
+        self.engine.check_open()?;
+        let found = self
+            .engine
+            .state(&self.name)
+            .ok()
+            .filter(|state| state.entry.id == self.id);
+        found.ok_or_else(|| StorageError::UnknownDatabase(self.name.clone()))
     }
 
     /// Returns the catalog entry. Fails if the database was deleted, even if its name has been reused.

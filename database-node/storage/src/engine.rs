@@ -364,13 +364,13 @@ impl<S: OrderedStore> Engine<S> {
     fn handle_read_unchecked(&self, name: &DatabaseName, request: &Request) -> Result<Response, Error> {
         match request {
             Request::Get { collection, ids } => {
-                let entry = self.entry(name)?;
+                let state = self.state(name)?;
                 if let [id] = ids.as_slice() {
-                    let found = reading::get(self.store.as_ref(), entry, collection, id)?;
+                    let found = reading::get(self.store.as_ref(), &state, collection, id)?;
                     return Ok(Response::Documents(found.into_iter().collect()));
                 }
                 // Use one snapshot, or the result could include part of a transaction.
-                let found = reading::get_all_at(&self.store.snapshot(), entry, collection, ids, usize::MAX);
+                let found = reading::get_all_at(&self.store.snapshot(), &state, collection, ids, usize::MAX);
                 Ok(Response::Documents(
                     found.map_err(StorageError::from)?.unwrap_or_default(),
                 ))
@@ -435,11 +435,11 @@ impl<S: OrderedStore> Engine<S> {
     /// Reads a document from the cache. Returns `None` if that would need disk I/O.
     pub(crate) fn get_cached(
         &self,
-        entry: DatabaseEntry,
+        state: &DatabaseState,
         collection: &CollectionName,
         id: &DocumentId,
     ) -> Result<Option<Option<Document>>, Error> {
-        self.read(|| Ok(reading::get_cached(self.store.as_ref(), entry, collection, id)?))
+        self.read(|| Ok(reading::get_cached(self.store.as_ref(), state, collection, id)?))
     }
 
     /// Like [`Self::get_cached`], for the key-value store.

@@ -88,7 +88,7 @@ fn stored_keys() {
     let id: DocumentId = "1".parse().unwrap();
     let (collection, name) = ("orders".parse().unwrap(), "default".parse().unwrap());
     let seeds = [
-        keys::document(entry, &collection, &id),
+        keys::document(&entry.into(), &collection, &id),
         keys::entry(&("a\0".to_owned(), 7_i64).encoded(), &id, 3),
         keys::database(&name),
     ];
@@ -127,7 +127,11 @@ fn snapshot_chunks() {
     };
     let mut batch = Batch::default();
     for id in ["1", "2", "3"] {
-        let key = keys::document(shard.entry, &"orders".parse().unwrap(), &id.parse().unwrap());
+        let key = keys::document(
+            &shard.entry.into(),
+            &"orders".parse().unwrap(),
+            &id.parse().unwrap(),
+        );
         batch.put(key, b"\x01aaaaaaaa{}");
     }
     store.write(&batch, Durability::Buffered).unwrap();

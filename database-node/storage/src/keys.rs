@@ -37,7 +37,8 @@
 //!   end of the key. View keys are self-delimiting ([`pliantdb_core::Key`]).
 //! - A document and its view entries are stored in the slot of its id. Lazy view entries of all slots are stored in the
 //!   local slot (docs/decisions/0007-lazy-views-outside-slots.md). Before version 2 of the lazy view record, they were in the document's slot.
-//! - A unique key's slot is derived from its view id followed by its bytes. A key-value pair's slot is derived from its
+//! - With `shardBy`, only the id up to its first colon is hashed. Unique keys that contain the field share that slot.
+//! - Any other unique key's slot is derived from its view id followed by its bytes. A key-value pair's slot is derived from its
 //!   namespace and key. Numbers are big-endian.
 //! - A write's outcome is stored in the slot of its first document or key, and moves with that slot to another shard. A
 //!   request id starts with its timestamp.
@@ -52,8 +53,9 @@ use pliantdb_core::{
     ViewId, WriteAction,
 };
 
-use crate::catalog::{DatabaseEntry, DatabaseId};
+use crate::catalog::{DatabaseEntry, DatabaseId, DatabaseState};
 use crate::extent::Extent;
+use crate::partitioner::Partitioner;
 use crate::store::KeyRange;
 
 /// The kind of data stored under a key.
@@ -232,15 +234,10 @@ pub(crate) fn collection(
     key
 }
 
-/// The slot of a document and its view entries. The document's id is its shard key.
-pub(crate) fn slot_of(database: DatabaseEntry, id: &DocumentId) -> Slot {
-    database.slots.slot_of(id.as_str().as_bytes())
-}
-
-pub(crate) fn document(database: DatabaseEntry, in_collection: &CollectionName, id: &DocumentId) -> Vec<u8> {
+pub(crate) fn document(database: &DatabaseState, in_collection: &CollectionName, id: &DocumentId) -> Vec<u8> {
     let mut key = collection(
-        database.id,
-        slot_of(database, id),
+        database.entry.id,
+        database.slot_of(in_collection, id),
         in_collection,
         id.as_str().len(),
     );
@@ -345,7 +342,15 @@ pub(crate) fn entry_prefix(key: &[u8]) -> Option<&[u8]> {
     key.get(..key.len() - entry.len() + pliantdb_core::key::encoded_length(entry)?)
 }
 
-pub(crate) fn slot_of_owner(database: DatabaseEntry, view_id: ViewId, key: &[u8]) -> Slot {
+pub(crate) fn slot_of_owner(database: &DatabaseState, view_id: ViewId, key: &[u8]) -> Slot {
+    let view = database.makeup.views.iter().find(|view| view.id == view_id);
+    match view.and_then(|view| pliantdb_query::shard_key_of_unique(&view.definition.name, key)) {
+        Some(shard_key) => database.entry.slots.slot_of(shard_key.as_bytes()),
+        None => slot_of_unique_key(database.entry, view_id, key),
+    }
+}
+
+pub(crate) fn slot_of_unique_key(database: DatabaseEntry, view_id: ViewId, key: &[u8]) -> Slot {
     database
         .slots
         .slot_of(&[&view_id.get().to_be_bytes(), key].concat())
@@ -356,9 +361,9 @@ pub(crate) fn slot_of_key(database: DatabaseEntry, namespace: &NamespaceName, ke
 }
 
 /// The key that records which document owns a key of a unique view.
-pub(crate) fn owner(database: DatabaseEntry, view_id: ViewId, key: &[u8]) -> Vec<u8> {
+pub(crate) fn owner(database: &DatabaseState, view_id: ViewId, key: &[u8]) -> Vec<u8> {
     let slot = slot_of_owner(database, view_id, key);
-    let mut owner = view(database.id, slot, Space::Owners, view_id, key.len());
+    let mut owner = view(database.entry.id, slot, Space::Owners, view_id, key.len());
     owner.extend_from_slice(key);
     owner
 }
@@ -401,12 +406,14 @@ pub(crate) fn expiry(
 }
 
 /// The key of a write's outcome. `None` for an empty transaction.
-pub(crate) fn request(database: DatabaseEntry, id: RequestId, write: &WriteAction) -> Option<Vec<u8>> {
+pub(crate) fn request(database: &DatabaseState, id: RequestId, write: &WriteAction) -> Option<Vec<u8>> {
     let slot = match write {
-        WriteAction::Transact(changes) => slot_of(database, &changes.first()?.id),
-        WriteAction::ChangeKey { namespace, key, .. } => slot_of_key(database, namespace, key),
+        WriteAction::Transact(changes) => changes
+            .first()
+            .map(|change| database.slot_of(&change.collection, &change.id))?,
+        WriteAction::ChangeKey { namespace, key, .. } => slot_of_key(database.entry, namespace, key),
     };
-    Some(dated(database.id, slot, Space::Requests, id))
+    Some(dated(database.entry.id, slot, Space::Requests, id))
 }
 
 /// The key of a record in a space that is ordered by request or transaction id, and therefore by time.
@@ -481,7 +488,11 @@ mod tests {
             id: DatabaseId::FIRST,
             slots: SlotCount::default(),
         };
-        let key = document(entry, &"orders".parse().unwrap(), &"order-1".parse().unwrap());
+        let key = document(
+            &entry.into(),
+            &"orders".parse().unwrap(),
+            &"order-1".parse().unwrap(),
+        );
         assert_eq!(key, b"\0\0\0\x01\0\x06\x01orders\0order-1");
         assert_eq!(
             database(&DatabaseName::default_database()),
@@ -495,10 +506,7 @@ mod tests {
             id: DatabaseId::FIRST,
             slots: SlotCount::default(),
         };
-        let (id, slot) = (
-            "order-1".parse().unwrap(),
-            slot_of(entry, &"order-1".parse().unwrap()),
-        );
+        let (id, slot) = ("order-1".parse().unwrap(), entry.slots.slot_of(b"order-1"));
         let time = Timestamp::from_bits(0x0102);
         assert_eq!(
             change(entry.id, slot, time, 3),
@@ -524,7 +532,7 @@ mod tests {
             *b"\x0a\0\0\0\0\0\0\0\x05n\0k"
         );
         assert_eq!(
-            owner(entry, ViewId::FIRST, &key)[6..],
+            owner(&entry.into(), ViewId::FIRST, &key)[6..],
             *b"\x06\0\0\0\x01\x30a\0\x01"
         );
         let accounts = [
@@ -569,7 +577,7 @@ mod tests {
             slots: SlotCount::try_from(1).unwrap(),
         };
         let orders = "orders".parse().unwrap();
-        let key = |id: &str| document(entry, &orders, &id.parse().unwrap());
+        let key = |id: &str| document(&entry.into(), &orders, &id.parse().unwrap());
         let base = b"\0\0\0\x01\0\0\x01orders\0";
         // Tags for other kinds of id sort before all string ids, the smallest of which is a space.
         assert_eq!(key(" "), [&base[..], b" "].concat());
@@ -598,7 +606,7 @@ mod tests {
             };
             let key = |(id, name, document_id): &(u32, CollectionName, DocumentId)| {
                 let entry = DatabaseEntry { id: DatabaseId::from(*id), slots };
-                document(entry, name, document_id)
+                document(&entry.into(), name, document_id)
             };
             prop_assert_eq!(key(&a).cmp(&key(&b)), parts(&a).cmp(&parts(&b)));
             let (database, slot, name, id) = parts(&a);

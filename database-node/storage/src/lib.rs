@@ -80,6 +80,7 @@ pub mod memory;
 mod merge;
 pub mod node;
 pub mod open_files;
+mod partitioner;
 mod point_in_time;
 mod progress;
 mod proposer;

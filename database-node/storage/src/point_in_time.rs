@@ -134,7 +134,7 @@ impl PointInTime {
         ids: &[DocumentId],
         max_bytes: usize,
     ) -> Result<Option<Vec<Document>>, Error> {
-        let found = reading::get_all_at(snapshot, self.state.entry, collection, ids, max_bytes);
+        let found = reading::get_all_at(snapshot, &self.state, collection, ids, max_bytes);
         let mut found = found.map_err(StorageError::from)?;
         declared::present(self.declared.as_deref(), collection, found.iter_mut().flatten());
         Ok(found)
@@ -159,7 +159,7 @@ impl PointInTime {
         let read_only = |operation: &str| Err(Error::ReadOnlySnapshot(operation.to_owned()));
         let response = match request {
             Request::Get { collection, ids } => {
-                let found = reading::get_all_at(snapshot, entry, collection, ids, usize::MAX);
+                let found = reading::get_all_at(snapshot, &self.state, collection, ids, usize::MAX);
                 found.map(|found| Response::Documents(found.unwrap_or_default()))
             }
             Request::List { collection, listing } => {

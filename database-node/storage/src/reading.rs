@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use pliantdb_core::{CollectionName, Document, DocumentId, Listing, Order, Page};
 
-use crate::catalog::DatabaseEntry;
+use crate::catalog::DatabaseState;
 use crate::error::StorageError;
 use crate::extent::Extent;
 use crate::keys;
@@ -15,7 +15,7 @@ use crate::store::{Cursor, KeyRange, OrderedStore, Snapshot, StoreError};
 /// Reads one document.
 pub(crate) fn get(
     store: &impl OrderedStore,
-    database: DatabaseEntry,
+    database: &DatabaseState,
     collection: &CollectionName,
     id: &DocumentId,
 ) -> Result<Option<Document>, StorageError> {
@@ -31,7 +31,7 @@ pub(crate) fn get(
 /// Reads one document as of a snapshot.
 pub(crate) fn get_at(
     snapshot: &impl Snapshot,
-    database: DatabaseEntry,
+    database: &DatabaseState,
     collection: &CollectionName,
     id: &DocumentId,
 ) -> Result<Option<Document>, StoreError> {
@@ -48,7 +48,7 @@ pub(crate) fn get_at(
 /// `max_bytes` in total. Holds at most `max_bytes` plus one document in memory.
 pub(crate) fn get_all_at(
     snapshot: &impl Snapshot,
-    database: DatabaseEntry,
+    database: &DatabaseState,
     collection: &CollectionName,
     ids: &[DocumentId],
     max_bytes: usize,
@@ -70,7 +70,7 @@ pub(crate) fn get_all_at(
 /// Like [`get`], but returns `None` if the read would need disk I/O.
 pub(crate) fn get_cached(
     store: &impl OrderedStore,
-    database: DatabaseEntry,
+    database: &DatabaseState,
     collection: &CollectionName,
     id: &DocumentId,
 ) -> Result<Option<Option<Document>>, StorageError> {
@@ -114,7 +114,7 @@ impl Found {
 /// Reads a document if its body has at most `max_bytes` bytes.
 pub(crate) fn get_within(
     store: &impl OrderedStore,
-    database: DatabaseEntry,
+    database: &DatabaseState,
     collection: &CollectionName,
     id: &DocumentId,
     max_bytes: usize,
@@ -127,7 +127,7 @@ pub(crate) fn get_within(
 /// Like [`get_within`], but returns `None` if the read would need disk I/O.
 pub(crate) fn get_within_cached(
     store: &impl OrderedStore,
-    database: DatabaseEntry,
+    database: &DatabaseState,
     collection: &CollectionName,
     id: &DocumentId,
     max_bytes: usize,

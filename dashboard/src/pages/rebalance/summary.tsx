@@ -22,6 +22,12 @@ export function Summary({ plan, rebalance }: { plan: Plan; rebalance: Rebalance 
         {plan.reason}. <span class="muted">{schedule(plan, rebalance)}</span>
       </p>
       {plan.message && <Notice tone="warning">{plan.message}</Notice>}
+      {plan.id === rebalance.plan?.id &&
+        rebalance.warnings?.map((warning) => (
+          <Notice key={warning} tone="warning">
+            {warning}
+          </Notice>
+        ))}
       <div class="row">
         <progress aria-label="Progress of the plan" value={progress} />
         <strong class="numeric">{Math.floor(100 * progress)}%</strong>

@@ -6,7 +6,8 @@ use clap::Subcommand;
 use jiff::Timestamp;
 use pliantdb_core::admin::display;
 use pliantdb_core::admin::rebalance::{
-    Approval, Move, MoveKind, Permit, Phase, Plan, PlannerState, RebalanceStatus, Settings, SettingsPatch,
+    Approval, Move, MoveKind, Permit, Phase, Plan, PlannerState, RebalanceReport, RebalanceStatus, Settings,
+    SettingsPatch,
 };
 use pliantdb_core::{shorten, units};
 use serde_json::json;
@@ -120,7 +121,10 @@ fn parse_size(value: &str) -> Result<u64, String> {
 
 pub(super) fn run(command: &RebalanceCommand, out: Output) -> Result<(), Failure> {
     match command {
-        RebalanceCommand::Show { admin } => show(&status(&admin.connect()?)?, out),
+        RebalanceCommand::Show { admin } => show(
+            &parse_json(&admin.connect()?.send("GET", "/rebalance", None)?)?,
+            out,
+        ),
         RebalanceCommand::Watch { timeout, admin } => watch(&admin.connect()?, *timeout, out),
         RebalanceCommand::Approve {
             plan,
@@ -231,11 +235,17 @@ fn watch(admin: &AdminClient, timeout: Option<Duration>, out: Output) -> Result<
     out.result(&summary(&last), &last)
 }
 
-fn show(status: &RebalanceStatus, out: Output) -> Result<(), Failure> {
-    out.result(
-        &format!("{}\n\n{}", summary(status), describe_settings(&status.settings)),
-        status,
-    )?;
+fn show(report: &RebalanceReport, out: Output) -> Result<(), Failure> {
+    let status = &report.status;
+    let mut paragraphs = vec![summary(status)];
+    paragraphs.extend(
+        report
+            .warnings
+            .iter()
+            .map(|warning| format!("Warning: {warning}")),
+    );
+    paragraphs.push(describe_settings(&status.settings));
+    out.result(&paragraphs.join("\n\n"), report)?;
     let moves = status
         .required_moves
         .iter()

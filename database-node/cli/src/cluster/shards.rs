@@ -1,7 +1,7 @@
 //! `pliant-node cluster shards`.
 
 use pliantdb_core::admin::display;
-use pliantdb_core::admin::shards::{MinimumShards, Shards, Split};
+use pliantdb_core::admin::shards::{ShardLimits, Shards, Split};
 use serde_json::json;
 
 use super::connection::{AdminArgs, AdminClient, parse_json};
@@ -52,6 +52,22 @@ enum ShardsCommand {
         #[command(flatten)]
         admin: AdminArgs,
     },
+    /// Show or set a database's maxShards, which limits its splits
+    #[command(alias = "max-shards")]
+    Maximum {
+        /// The database
+        database: String,
+
+        /// The new maximum, from 1 to 64; 1 keeps the database whole. The next plans merge a database that has more shards
+        count: Option<u16>,
+
+        /// Remove the limit
+        #[arg(long, conflicts_with = "count")]
+        remove: bool,
+
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
 }
 
 pub(super) fn run(args: &ShardsArgs, out: Output) -> Result<(), Failure> {
@@ -69,19 +85,55 @@ pub(super) fn run(args: &ShardsArgs, out: Output) -> Result<(), Failure> {
             count,
             admin,
         }) => {
-            let path = format!("/databases/{}/shards", path_segment(database));
-            let body = count.map(|minimum| json!(MinimumShards { minimum }));
-            let method = if body.is_some() { "PUT" } else { "GET" };
-            let response: MinimumShards = parse_json(&admin.connect()?.send(method, &path, body)?)?;
+            let response = limits(
+                admin,
+                database,
+                ShardLimits {
+                    minimum: *count,
+                    max_shards: None,
+                },
+            )?;
             out.result(
                 &format!(
                     "the minimum number of shards of {database} is {}",
-                    response.minimum
+                    response.minimum.unwrap_or(1)
                 ),
                 &response,
             )
         }
+        Some(ShardsCommand::Maximum {
+            database,
+            count,
+            remove,
+            admin,
+        }) => {
+            let max_shards = (*remove || count.is_some()).then_some(*count);
+            let response = limits(
+                admin,
+                database,
+                ShardLimits {
+                    minimum: None,
+                    max_shards,
+                },
+            )?;
+            let shown = response
+                .max_shards
+                .flatten()
+                .map_or("not set".to_owned(), |count| count.to_string());
+            out.result(
+                &format!("the maximum number of shards of {database} is {shown}"),
+                &response,
+            )
+        }
     }
+}
+
+/// Reads the limits if `change` is empty.
+fn limits(admin: &AdminArgs, database: &str, change: ShardLimits) -> Result<ShardLimits, Failure> {
+    let path = format!("/databases/{}/shards", path_segment(database));
+    let body = (change != ShardLimits::default()).then(|| json!(change));
+    let method = if body.is_some() { "PUT" } else { "GET" };
+    parse_json(&admin.connect()?.send(method, &path, body)?)
 }
 
 fn show(Shards { supervised, shards }: Shards, out: Output) -> Result<(), Failure> {

@@ -13,11 +13,13 @@ use std::io::{Read, stdin};
 use anyhow::Context;
 use indicatif::ProgressBar;
 use pliantdb_import::{Document, Reader};
+use pliantdb_query::Schema;
 use serde_json::json;
 use serde_json::value::RawValue;
 
 use super::failure::{Failure, Kind};
 use super::output::{Output, printable};
+use crate::builtin;
 pub(crate) use args::ImportArgs;
 use batches::{Batch, Origin, Stop};
 use state::{Rejects, State, StateFile};
@@ -50,6 +52,8 @@ pub(crate) fn run(args: &ImportArgs, out: Output) -> Result<(), Failure> {
         state_file,
         rejects,
         counts: Counts::default(),
+        schema: None,
+        has_prefixed_ids: false,
         progress,
     };
     if !writes {
@@ -61,7 +65,9 @@ pub(crate) fn run(args: &ImportArgs, out: Output) -> Result<(), Failure> {
         collection: args.collection.clone(),
         on_conflict: args.on_conflict,
     };
-    let result = schema::fields(&writer.database, &args.collection).and_then(|fields| {
+    let result = builtin::schema_if_any(&writer.database).and_then(|declared| {
+        let fields = schema::fields(declared.as_ref(), &args.collection);
+        import.schema = declared;
         reader
             .apply_schema(&fields)
             .map_err(|error| Failure::usage(format!("cannot import {}: {error}", args.source())))?;
@@ -102,6 +108,8 @@ struct Import<'a> {
     state_file: StateFile,
     rejects: Rejects,
     counts: Counts,
+    schema: Option<Schema>,
+    has_prefixed_ids: bool,
     progress: ProgressBar,
 }
 
@@ -132,7 +140,8 @@ impl Import<'_> {
     }
 
     /// Writes a batch, then records that the file is imported up to its end.
-    fn commit(&mut self, batch: Batch, writer: Option<&Writer>) -> Result<(), Failure> {
+    fn commit(&mut self, mut batch: Batch, writer: Option<&Writer>) -> Result<(), Failure> {
+        self.prefix_ids(&mut batch);
         for (origin, reason) in &batch.rejected {
             self.reject(&batch, origin, reason)?;
         }
@@ -148,6 +157,31 @@ impl Import<'_> {
         self.state_file.save(&self.state)?;
         self.progress.set_message(counted(self.state.imported, "record"));
         Ok(())
+    }
+
+    /// Completes the ids of a collection with `shardBy`, unless the user has chosen them or they have a prefix.
+    fn prefix_ids(&mut self, batch: &mut Batch) {
+        let collection = &self.args.collection;
+        let Some((schema, field)) = self
+            .schema
+            .as_ref()
+            .and_then(|schema| Some((schema, schema.shard_field(collection)?)))
+        else {
+            return;
+        };
+        for (_, Document { id, body }) in &mut batch.documents {
+            if !self.args.id_column.is_empty() || id.as_str().contains(':') {
+                continue;
+            }
+            let prefixed = schema.complete_id(collection, id.clone(), body);
+            if prefixed != *id && !std::mem::replace(&mut self.has_prefixed_ids, true) {
+                let warning = format!(
+                    "{collection} has shardBy: {field}, so ids get that field as a prefix: {id:?} becomes {prefixed:?}"
+                );
+                self.progress.suspend(|| self.out.warning(&warning));
+            }
+            *id = prefixed;
+        }
     }
 
     fn write(&mut self, batch: &Batch, writer: &Writer) -> Result<(), Failure> {

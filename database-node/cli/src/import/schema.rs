@@ -2,25 +2,18 @@
 
 use pliantdb_core::CollectionName;
 use pliantdb_import::{FieldType as Type, SchemaFields};
+use pliantdb_query::Schema;
 use pliantdb_query::definition::FieldType;
 
-use crate::builtin;
-use crate::failure::Failure;
-use crate::target::TargetDatabase;
-
 /// Empty if the collection is not declared.
-pub(super) fn fields(
-    database: &TargetDatabase,
-    collection: &CollectionName,
-) -> Result<SchemaFields, Failure> {
-    let schema = builtin::schema_if_any(database)?;
+pub(super) fn fields(schema: Option<&Schema>, collection: &CollectionName) -> SchemaFields {
     // Writes use the current version, unless only the next one has the collection.
     let mut models = schema.iter().flat_map(|schema| schema.models());
     let declared = models.find_map(|model| model.definition().collections.get(collection));
     let fields = declared.into_iter().flat_map(|collection| &collection.fields);
-    Ok(fields
+    fields
         .map(|(name, field)| (name.clone(), cell_type(field.kind)))
-        .collect())
+        .collect()
 }
 
 fn cell_type(kind: FieldType) -> Type {

@@ -198,6 +198,13 @@ fn prepare_directory(
         }
         (Opened::Node(directory), _) => return Ok((directory, identity)),
         (Opened::Growing(growth), Some(bootstrap)) => {
+            if let Some(database) = growth.unsupported_database(bootstrap.apply_version) {
+                let message = format!(
+                    "database {database} uses shardBy, which apply version {} lacks; unset PLIANT_MAX_APPLY_VERSION",
+                    bootstrap.apply_version
+                );
+                return Err(pliantdb_cluster::meta::MetaRejection::Invalid(message).into());
+            }
             let databases = growth.contents().databases.len();
             tracing::info!(
                 databases,

@@ -2,7 +2,7 @@
 //!
 //! | Method | Path | Request | Response |
 //! |---|---|---|---|
-//! | `GET` | `…/rebalance` | | [`RebalanceStatus`] |
+//! | `GET` | `…/rebalance` | | [`RebalanceReport`] |
 //! | `PATCH` | `…/rebalance/settings` | [`SettingsPatch`] | [`Settings`] |
 //! | `PUT` | `…/rebalance/plans/{id}/permit` | [`Permit`] | |
 //! | `DELETE` | `…/rebalance/plans/{id}/permit` | | |
@@ -11,6 +11,17 @@
 use serde::{Deserialize, Serialize};
 
 use crate::DatabaseName;
+
+/// The status, and what its plan will change for applications.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct RebalanceReport {
+    /// Its fields are at the top level of the JSON.
+    #[serde(flatten)]
+    pub status: RebalanceStatus,
+    /// For each database that the current plan splits for the first time, the endpoints that will call every shard.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+}
 
 /// What the cluster is moving, and what it plans to move.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

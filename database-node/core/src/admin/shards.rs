@@ -3,11 +3,11 @@
 //! | Method | Path | Request | Response |
 //! |---|---|---|---|
 //! | `GET` | `…/shards` (`?database=NAME`) | | [`Shards`] |
-//! | `GET` | `…/databases/{name}/shards` | | [`MinimumShards`] |
-//! | `PUT` | `…/databases/{name}/shards` | [`MinimumShards`] | [`MinimumShards`] |
+//! | `GET` | `…/databases/{name}/shards` | | [`ShardLimits`] |
+//! | `PUT` | `…/databases/{name}/shards` | [`ShardLimits`] | [`ShardLimits`] |
 //! | `POST` | `…/databases/{name}/shards/split` | [`Split`] | [`Shards`] |
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::DatabaseName;
 
@@ -53,6 +53,27 @@ pub struct ShardStatus {
 pub struct MinimumShards {
     /// From 1 to 64, and at most the number of slots. The next plan splits a database that has fewer shards.
     pub minimum: u16,
+}
+
+/// The limits on a database's number of shards. A request changes those that it names, and its response repeats them.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct ShardLimits {
+    /// See [`MinimumShards`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub minimum: Option<u16>,
+    /// From the minimum to 64; null removes the limit. The next plans merge a database that has more shards.
+    #[serde(
+        default,
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "present"
+    )]
+    pub max_shards: Option<Option<u16>>,
+}
+
+/// Distinguishes null from an omitted field.
+fn present<'de, T: Deserialize<'de>, D: Deserializer<'de>>(deserializer: D) -> Result<Option<T>, D::Error> {
+    T::deserialize(deserializer).map(Some)
 }
 
 /// A request to split a shard now, without a permit. It raises the database's minimum to the new number of shards.

@@ -65,6 +65,12 @@ fn parts(model: &Model) -> BTreeMap<String, String> {
                 .iter()
                 .map(|text| (format!("{at}.description"), json(text))),
         );
+        parts.extend(
+            definition
+                .shard_by
+                .iter()
+                .map(|field| (format!("{at}.shardBy"), json(field))),
+        );
         parts.extend(definition.strict.then(|| (format!("{at}.strict"), String::new())));
     }
     parts

@@ -11,7 +11,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::{Check, Failure, Host, InvalidDocument, Report, Sample, State, Status};
 use crate::collection::Collection;
-use crate::error::{SchemaError, Violation};
+use crate::error::{SchemaError, Violation, ensure};
 use crate::json::Doc;
 use crate::limits::MAX_CHECKED;
 use crate::schema::Schema;
@@ -97,6 +97,46 @@ pub(super) fn run(
             .invalid
             .extend((check.count > 0 || !check.complete).then_some(check));
         report.samples.extend(samples);
+    }
+    Ok(())
+}
+
+/// `shardBy` decides where documents are stored. The state machine repeats this check atomically.
+pub(super) fn check_resharded_are_empty(
+    host: &dyn Host,
+    old: Option<&Schema>,
+    new: &Schema,
+) -> Result<(), Failure> {
+    for name in new.changed_shard_fields(old) {
+        let (collection, listing) = (
+            name.clone(),
+            Listing {
+                limit: 1,
+                ..Listing::default()
+            },
+        );
+        let Response::Page(page) = host.execute(Request::List { collection, listing })? else {
+            return Err(Error::unexpected_response().into());
+        };
+        let [from, to] = [old, Some(new)].map(|schema| {
+            schema
+                .and_then(|schema| schema.describe_shard_by(name))
+                .unwrap_or_else(|| "none".to_owned())
+        });
+        let message = if new.owner(name).is_some() {
+            format!(
+                "it cannot change from {from} to {to}, because {name} has documents; delete them first, or declare a new collection and copy them to it"
+            )
+        } else {
+            format!(
+                "{name} has documents, which only its declaration can locate; stop its writers and delete them before you remove it or roll it back"
+            )
+        };
+        ensure(
+            page.documents.is_empty() && page.too_large.is_none(),
+            format_args!("collections.{name}.shardBy"),
+            message,
+        )?;
     }
     Ok(())
 }

@@ -170,6 +170,8 @@ fn try_change(host: &dyn Host, command: &Command) -> Result<Report, Failure> {
     };
     let new = Schema::load(&record, u64::MAX)?;
     new.refuse_new_faults(old)?;
+    new.check_shard_fields()?;
+    inspection::check_resharded_are_empty(host, old, &new)?;
     for collection in new.migrations.keys().filter(|_| record.next.is_some()) {
         ensure(
             !host.has_rust_views(collection)?,

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::{Check, Host, InvalidDocument};
 use crate::limits::MAX_ITEMS;
 use crate::schema::Schema;
+use crate::shard_key::SHARD_BY_VIEW;
 use crate::views::{CONVERSION_VIEW, INVALID_VIEW};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -89,7 +90,7 @@ pub(super) fn read(host: &dyn Host, schema: Option<&Schema>) -> Result<Status, E
                 .invalid
                 .extend(Some(invalid(host, &view)?).filter(|check| check.count > 0)),
             (INVALID_VIEW, _) => status.checks.push(progress),
-            (CONVERSION_VIEW, ViewState::Ready) => {}
+            (CONVERSION_VIEW, ViewState::Ready) | (SHARD_BY_VIEW, _) => {}
             (CONVERSION_VIEW, _) => status.conversions.push(progress),
             _ => status.indexes.push(progress),
         }

@@ -145,6 +145,11 @@ fn step(context: &Context<'_>, at: String, step: &WriteStep, params: &Fields) ->
             &at,
             "set takes top-level fields other than id; an insert takes its id from the key id",
         )?;
+        ensure(
+            step.insert.is_some() || collection.definition.shard_by.as_ref() != Some(name),
+            &at,
+            "shardBy makes this field immutable; delete the document and insert a new one",
+        )?;
         let expression = match source {
             Value::String(source) => Expression::parse(source, variables),
             Value::Array(_) | Value::Object(_) if source.to_string().contains('"') => Err(

@@ -8,7 +8,7 @@ use pliantdb_core::protocol::DatabaseHandle;
 use pliantdb_core::sync::RwLock;
 use pliantdb_core::{Body, Consistency, DatabaseName, Error, Response};
 use pliantdb_query::admin::{Command, Stored};
-use pliantdb_query::{Definition, Schema};
+use pliantdb_query::{Definition, SHARD_BY_VERSION, Schema};
 
 use super::Dispatcher;
 use crate::access::Caller;
@@ -130,6 +130,14 @@ impl Dispatcher {
             && Definition::parse(source).is_ok_and(|definition| definition.uses_queue())
         {
             return Err(error);
+        }
+        if let Command::Apply { source, .. } = command
+            && self.databases.apply_version()? < SHARD_BY_VERSION
+            && Definition::parse(source).is_ok_and(|definition| definition.uses_shard_by())
+        {
+            return Err(Error::Invalid(format!(
+                "shardBy needs apply version {SHARD_BY_VERSION}; upgrade all nodes, and unset PLIANT_MAX_APPLY_VERSION"
+            )));
         }
         let _invalidation = audited.map(|_| self.responses.invalidate_after(&database.name, || None));
         let is_repeatable = !matches!(command, Command::Confirm | Command::Rollback);

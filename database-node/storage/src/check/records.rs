@@ -5,14 +5,15 @@ use std::fmt::Display;
 use std::str::FromStr;
 
 use pliantdb_core::{
-    Body, CollectionName, DatabaseName, DocumentId, KeyName, NamespaceName, Slot, SlotCount, Timestamp,
+    Body, CollectionName, DatabaseName, DocumentId, KeyName, NamespaceName, Slot, Timestamp,
 };
 
 use super::{CheckReport, CheckedDatabase, Fault};
 use crate::accounts;
-use crate::catalog::DatabaseEntry;
+use crate::catalog::{DatabaseEntry, DatabaseState};
 use crate::inspect::{self, ParsedKey};
 use crate::keys::{self, Space};
+use crate::partitioner::Partitioner;
 use crate::records;
 use crate::store::{EncryptedStore, RocksStore};
 
@@ -20,7 +21,7 @@ use crate::store::{EncryptedStore, RocksStore};
 pub(super) struct RecordChecker<'a> {
     store: &'a EncryptedStore<RocksStore>,
     pub(super) report: CheckReport,
-    databases: BTreeMap<u32, (DatabaseEntry, CheckedDatabase)>,
+    databases: BTreeMap<u32, (DatabaseState, CheckedDatabase)>,
     unknown: BTreeMap<u32, u64>,
     /// The timestamp of the last commit.
     applied: Option<Timestamp>,
@@ -69,10 +70,12 @@ impl<'a> RecordChecker<'a> {
 
     /// The smallest possible key of each slot of each database.
     pub(super) fn slot_starts(&self) -> impl Iterator<Item = Vec<u8>> {
-        self.databases.values().flat_map(|(entry, _)| {
-            let slots = entry.slots.slots().chain([Slot::LOCAL]);
-            slots.map(|slot| [&entry.id.get().to_be_bytes()[..], &slot.get().to_be_bytes()].concat())
-        })
+        self.databases
+            .values()
+            .flat_map(|(DatabaseState { entry, .. }, _)| {
+                let slots = entry.slots.slots().chain([Slot::LOCAL]);
+                slots.map(|slot| [&entry.id.get().to_be_bytes()[..], &slot.get().to_be_bytes()].concat())
+            })
     }
 
     /// Describes a key for the report.
@@ -135,7 +138,14 @@ impl<'a> RecordChecker<'a> {
                 Ok((name, entry)) => return self.add_database(name, entry),
                 Err(error) => Err(error),
             },
-            keys::METADATA => records::decode_metadata(value).map(drop),
+            keys::METADATA => records::decode_metadata(value).map(|metadata| {
+                if let Some((state, _)) = rest
+                    .first_chunk()
+                    .and_then(|id| self.databases.get_mut(&u32::from_be_bytes(*id)))
+                {
+                    state.makeup = metadata.into();
+                }
+            }),
             keys::ACCOUNTS => accounts::decode(rest, value).map(drop),
             keys::FILTERS => records::decode::<String>("placement filter", value).map(drop),
             keys::LAST_DATABASE => records::decode_last_database(value).map(drop),
@@ -154,7 +164,7 @@ impl<'a> RecordChecker<'a> {
             others: 0,
             bytes: 0,
         };
-        match self.databases.insert(number, (entry, checked)) {
+        match self.databases.insert(number, (entry.into(), checked)) {
             None => Ok(()),
             Some((_, other)) => Err(format!(
                 "{new:?} has the same id {number} as the database {:?}",
@@ -170,17 +180,17 @@ impl<'a> RecordChecker<'a> {
         key: &[u8],
         value: &[u8],
     ) -> Result<(), String> {
-        let Some((entry, counts)) = self.databases.get_mut(&number) else {
+        let Some((state, counts)) = self.databases.get_mut(&number) else {
             *self.unknown.entry(number).or_default() += 1;
             return Ok(());
         };
         counts.bytes += (key.len() + value.len()) as u64;
-        let (count, slots) = match parsed {
-            ParsedKey::Document { .. } => (&mut counts.documents, entry.slots),
-            ParsedKey::Value { .. } => (&mut counts.values, entry.slots),
-            ParsedKey::Meta { .. } | ParsedKey::Other { .. } => (&mut counts.others, entry.slots),
+        let count = match parsed {
+            ParsedKey::Document { .. } => &mut counts.documents,
+            ParsedKey::Value { .. } => &mut counts.values,
+            ParsedKey::Meta { .. } | ParsedKey::Other { .. } => &mut counts.others,
         };
-        check(parsed, slots, value, self.applied)?;
+        check(parsed, state, value, self.applied)?;
         *count += 1;
         Ok(())
     }
@@ -189,19 +199,20 @@ impl<'a> RecordChecker<'a> {
 /// Checks that a record can be decoded and is in the right slot.
 fn check(
     parsed: ParsedKey<'_>,
-    slots: SlotCount,
+    state: &DatabaseState,
     value: &[u8],
     applied: Option<Timestamp>,
 ) -> Result<(), String> {
-    let in_slot = |found: u16, shard_key: &[u8]| match slots.slot_of(shard_key).get() {
+    let in_slot = |found: u16, expected: Slot| match expected.get() {
         expected if expected == found => Ok(()),
         expected => Err(format!("it is in slot {found}, but belongs in slot {expected}")),
     };
     match parsed {
         ParsedKey::Document { slot, collection, id } => {
-            parse::<CollectionName>(collection)?;
-            parse::<DocumentId>(id)?;
-            in_slot(slot, id)?;
+            in_slot(
+                slot,
+                state.slot_of(&parse::<CollectionName>(collection)?, &parse::<DocumentId>(id)?),
+            )?;
             let (revision, body) = records::decode_document(value).map_err(|error| error.to_string())?;
             Body::parse(body.into_bytes()).map_err(|error| error.to_string())?;
             match applied {
@@ -212,9 +223,14 @@ fn check(
             }
         }
         ParsedKey::Value { slot, namespace, key } => {
-            parse::<NamespaceName>(namespace)?;
-            parse::<KeyName>(key)?;
-            in_slot(slot, &[namespace, &[0], key].concat())?;
+            in_slot(
+                slot,
+                keys::slot_of_key(
+                    state.entry,
+                    &parse::<NamespaceName>(namespace)?,
+                    &parse::<KeyName>(key)?,
+                ),
+            )?;
             let stored = records::decode_value(value).map_err(|error| error.to_string())?;
             Body::parse(stored.body.into_bytes()).map_err(|error| error.to_string())?;
             Ok(())

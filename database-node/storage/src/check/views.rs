@@ -3,11 +3,12 @@
 use pliantdb_core::{DatabaseName, DocumentId, Order, Slot, ViewPolicy};
 
 use super::{CheckReport, Fault};
-use crate::catalog::{DatabaseEntry, ViewRecord, ViewState};
+use crate::catalog::{DatabaseState, ViewRecord, ViewState};
 use crate::error::StorageError;
 use crate::inspect;
 use crate::keys::{self, Space};
 use crate::machine::views::numbered;
+use crate::partitioner::Partitioner;
 use crate::records::{self, LazyView, corrupt};
 use crate::store::{Cursor, KeyRange, Snapshot, StoreError};
 
@@ -17,7 +18,11 @@ pub(super) fn check(snapshot: &impl Snapshot, report: &mut CheckReport) -> Resul
         let makeup = snapshot
             .get(&keys::metadata(entry.id), records::decode_metadata)?
             .transpose()?;
-        for record in &makeup.unwrap_or_default().views {
+        let state = DatabaseState {
+            entry,
+            makeup: makeup.unwrap_or_default().into(),
+        };
+        for record in &state.makeup.views {
             if matches!(record.state, ViewState::Failed(_)) {
                 continue;
             }
@@ -30,7 +35,7 @@ pub(super) fn check(snapshot: &impl Snapshot, report: &mut CheckReport) -> Resul
                 snapshot,
                 report,
                 name: &name,
-                database: entry,
+                database: &state,
                 record,
                 is_local,
             };
@@ -48,7 +53,7 @@ struct ViewChecker<'a, S> {
     snapshot: &'a S,
     report: &'a mut CheckReport,
     name: &'a DatabaseName,
-    database: DatabaseEntry,
+    database: &'a DatabaseState,
     record: &'a ViewRecord,
     /// Whether the view's entries are in the local slot, instead of their documents' slots.
     is_local: bool,
@@ -106,7 +111,7 @@ impl<S: Snapshot> ViewChecker<'_, S> {
         let slot = if self.is_local {
             Slot::LOCAL
         } else {
-            keys::slot_of(self.database, id)
+            self.database.slot_of(&self.record.definition.collection, id)
         };
         let emitted_key = [self.base(slot, Space::Emitted).as_slice(), id.as_str().as_bytes()].concat();
         let emitted = self
@@ -137,7 +142,7 @@ impl<S: Snapshot> ViewChecker<'_, S> {
     }
 
     fn base(&self, slot: Slot, space: Space) -> Vec<u8> {
-        keys::view(self.database.id, slot, space, self.record.id, 0)
+        keys::view(self.database.entry.id, slot, space, self.record.id, 0)
     }
 
     fn fault(&mut self, reason: String) {

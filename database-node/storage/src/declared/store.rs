@@ -1,6 +1,6 @@
 //! Reads documents from a snapshot for declared queries.
 
-use pliantdb_core::{CollectionName, DatabaseName, DocumentId, Error, Order, ViewId, ViewName};
+use pliantdb_core::{CollectionName, DatabaseName, DocumentId, Error, Order, Slot, ViewId, ViewName};
 use pliantdb_query::{Partial, RawDocument, Read, Reader, Scan, Schema, Store};
 
 use super::limit::Limit;
@@ -108,6 +108,20 @@ impl<S: Snapshot> SnapshotStore<'_, S> {
             .map(|view| view.id)
     }
 
+    /// This shard's slots, or those among them that have one of the keys.
+    fn slots(&self, shard_keys: Option<&[String]>) -> Vec<Slot> {
+        let extent = self.point.extent;
+        let wanted: Option<Vec<_>> = shard_keys.map(|keys| {
+            keys.iter()
+                .map(|key| extent.database.slots.slot_of(key.as_bytes()))
+                .collect()
+        });
+        extent
+            .slots()
+            .filter(|slot| wanted.as_ref().is_none_or(|wanted| wanted.contains(slot)))
+            .collect()
+    }
+
     fn visit(&self, id: &str, value: &[u8], visit: Visit<'_>) -> Result<bool, Error> {
         self.limit.charge(value.len())?;
         let (revision, body) = records::split_document(value).map_err(failed)?;
@@ -124,7 +138,7 @@ impl<S: Snapshot> SnapshotStore<'_, S> {
         id: &DocumentId,
         visit: Visit<'_>,
     ) -> Result<bool, Error> {
-        let key = keys::document(self.point.state.entry, collection, id);
+        let key = keys::document(&self.point.state, collection, id);
         // The node's other shards share the store.
         if self.point.extent.check(&key).is_err() {
             return Ok(true);
@@ -137,14 +151,15 @@ impl<S: Snapshot> SnapshotStore<'_, S> {
 
     fn documents(
         &self,
-        collection: &CollectionName,
+        (collection, shard_keys): (&CollectionName, Option<&[String]>),
         order: Option<Order>,
         after: Option<&str>,
         visit: Visit<'_>,
     ) -> Result<(), Error> {
         let extent = self.point.extent;
-        let bases = extent
-            .slots()
+        let bases = self
+            .slots(shard_keys)
+            .into_iter()
             .map(|slot| keys::collection(extent.database.id, slot, collection, 0));
         let Some(order) = order else {
             // One slot after another is faster than a merge.
@@ -175,7 +190,7 @@ impl<S: Snapshot> SnapshotStore<'_, S> {
 
     fn entries(
         &self,
-        collection: &CollectionName,
+        (collection, shard_keys): (&CollectionName, Option<&[String]>),
         view: ViewId,
         (range, key): (KeyRange, Option<&[u8]>),
         order: Order,
@@ -188,7 +203,7 @@ impl<S: Snapshot> SnapshotStore<'_, S> {
             prefix.extend_from_slice(suffix);
             prefix
         };
-        let mut prefixes: Vec<_> = extent.slots().map(prefix).collect();
+        let mut prefixes: Vec<_> = self.slots(shard_keys).into_iter().map(prefix).collect();
         if key.is_some() {
             self.snapshot.discard_unused(&mut prefixes).map_err(failed)?;
         }
@@ -222,11 +237,21 @@ impl<S: Snapshot> Store for SnapshotStore<'_, S> {
     }
 
     fn scan(&self, collection: &CollectionName, scan: Scan<'_>, visit: Visit<'_>) -> Result<(), Error> {
+        self.scan_slots(collection, None, scan, visit)
+    }
+
+    fn scan_slots(
+        &self,
+        collection: &CollectionName,
+        shard_keys: Option<&[String]>,
+        scan: Scan<'_>,
+        visit: Visit<'_>,
+    ) -> Result<(), Error> {
         self.limit.charge(0)?;
         let id_of = |view| self.view(collection, view).ok_or_else(Schema::moved);
         match scan {
             Scan::Id(id) => self.document(collection, id, visit).map(drop),
-            Scan::All { order, after } => self.documents(collection, order, after, visit),
+            Scan::All { order, after } => self.documents((collection, shard_keys), order, after, visit),
             Scan::Entries {
                 view,
                 start,
@@ -239,7 +264,7 @@ impl<S: Snapshot> Store for SnapshotStore<'_, S> {
                     end: Some(end.to_vec()),
                 };
                 self.entries(
-                    collection,
+                    (collection, shard_keys),
                     id_of(view)?,
                     (range, key),
                     order.unwrap_or_default(),
@@ -248,7 +273,7 @@ impl<S: Snapshot> Store for SnapshotStore<'_, S> {
             }
             // The record of a key's owner is in the key's slot, which may be in another shard than the document.
             Scan::Owner { view, key } if !self.point.extent.is_whole() => self.entries(
-                collection,
+                (collection, shard_keys),
                 id_of(view)?,
                 (KeyRange::prefixed(key), Some(key)),
                 Order::Ascending,
@@ -256,7 +281,7 @@ impl<S: Snapshot> Store for SnapshotStore<'_, S> {
             ),
             Scan::Owner { view, key } => {
                 let owner = self.snapshot.get(
-                    &keys::owner(self.point.state.entry, id_of(view)?, key),
+                    &keys::owner(&self.point.state, id_of(view)?, key),
                     records::decode_owner,
                 );
                 owner

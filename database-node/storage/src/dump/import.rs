@@ -6,12 +6,14 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
 use pliantdb_core::{
-    Body, Change, ChangeAction, DatabaseName, Error, Expiry, KeyAction, KeyCondition, KeyStatus, Outcome,
-    Precondition, Rejection, Request, shorten,
+    Body, Change, ChangeAction, DatabaseName, Error, Expiry, KeyAction, KeyCondition, KeyStatus, Operation,
+    Outcome, Precondition, Rejection, Request, shorten,
 };
+use pliantdb_query::Schema;
 
 use super::line::{FORMAT, Line, Totals};
 use crate::declared::record;
+use crate::engine;
 use crate::error::StorageError;
 use crate::storage::Storage;
 
@@ -184,8 +186,8 @@ struct Loader<'a> {
     failed: BTreeMap<u64, Error>,
     in_flight: usize,
     bytes: usize,
-    /// Declared schemas by line. They are installed last, so that documents load as they were, valid or not.
-    schemas: Vec<(u64, DatabaseName, Body)>,
+    /// Declared schemas with their lines. They are installed last, so that documents load as they were, valid or not.
+    schemas: BTreeMap<DatabaseName, (u64, Schema)>,
 }
 
 impl<'a> Loader<'a> {
@@ -196,7 +198,7 @@ impl<'a> Loader<'a> {
             failed: BTreeMap::new(),
             in_flight: 0,
             bytes: 0,
-            schemas: Vec::new(),
+            schemas: BTreeMap::new(),
         }
     }
 
@@ -219,9 +221,8 @@ impl<'a> Loader<'a> {
                 Request::Transact(vec![Change { collection, action }])
             }
             Line::Value { namespace, value, .. } if namespace.as_str() == record::NAME => {
-                self.schemas
-                    .extend(database.map(|database| (line, database.clone(), value)));
-                return Ok(());
+                let declared = database.map_or(Ok(()), |database| self.declare(line, database, &value));
+                return declared.map_err(|error| not_stored(line, error));
             }
             Line::Value {
                 namespace,
@@ -253,8 +254,43 @@ impl<'a> Loader<'a> {
         }
     }
 
+    /// Installs only `shardBy` for now, because it decides the slots of the documents that follow.
+    fn declare(&mut self, line: u64, name: &DatabaseName, stored: &Body) -> Result<(), Error> {
+        let (database, schema) = (self.storage.get(name)?, record::compile(stored, 0)?);
+        if database.declared_schema()?.is_some() || self.schemas.contains_key(name) {
+            return Err(Error::Invalid(format!(
+                "the database {name} already has a declared schema; load into an empty directory"
+            )));
+        }
+        if let Some(shard_fields) = schema.only_shard_fields() {
+            record::install(&database, 0, &shard_fields)?;
+        }
+        self.schemas.insert(name.clone(), (line, schema));
+        Ok(())
+    }
+
+    fn operation(&self, name: &DatabaseName, request: Request) -> Result<Operation, Error> {
+        let engine = self.storage.engine();
+        let (Some((_, schema)), Request::Transact(changes)) = (self.schemas.get(name), &request) else {
+            return engine.operation(name, request, None);
+        };
+        for Change { collection, action } in changes {
+            if let ChangeAction::Put { id, body, .. } = action {
+                schema.check_id(collection, id, body)?;
+            }
+        }
+        let (state, schematic) = engine.state_and_schematic(name)?;
+        engine::operation(
+            name,
+            &state,
+            (&schematic, engine.declared_at(&state)?.as_deref()),
+            request,
+            None,
+        )
+    }
+
     fn submit(&mut self, line: u64, database: &DatabaseName, request: Request) -> Result<(), LoadError> {
-        let operation = self.storage.engine().operation(database, request, None);
+        let operation = self.operation(database, request);
         let operation = operation.map_err(|error| not_stored(line, error))?;
         let bytes = operation.size();
         while self.in_flight > 0 && (self.in_flight >= IN_FLIGHT || self.bytes + bytes > BYTES_IN_FLIGHT) {
@@ -301,15 +337,16 @@ impl<'a> Loader<'a> {
             self.receive();
         }
         self.first_failure()?;
-        for (line, name, stored) in &self.schemas {
+        for (name, (line, schema)) in &self.schemas {
             let install = || {
                 let database = self.storage.get(name)?;
-                if database.declared_schema()?.is_some() {
-                    return Err(Error::Invalid(format!(
-                        "the database {name} already has a declared schema; load into an empty directory"
-                    )));
-                }
-                record::install(&database, 0, &record::compile(stored, 0)?)
+                record::install(
+                    &database,
+                    database
+                        .declared_schema()?
+                        .map_or(0, |partial| partial.generation()),
+                    schema,
+                )
             };
             install().map_err(|error| not_stored(*line, error))?;
         }

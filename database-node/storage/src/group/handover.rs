@@ -85,7 +85,7 @@ fn adopt_views(
 ) -> Result<(), StorageError> {
     let extent = head.shard.extent()?;
     let database = extent.database.id;
-    let schema_changes = Locks::load(snapshot, extent)?.holders(None);
+    let schema_changes = Locks::load(snapshot, extent, &head.metadata)?.holders(None);
     let removed = &stored_views(&head.metadata) - &stored_views(adopted);
     for slot in extent.slots() {
         for transaction in &schema_changes {

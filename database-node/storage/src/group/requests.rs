@@ -9,6 +9,7 @@ use crate::catalog::DatabaseState;
 use crate::declared::Limit;
 use crate::error::StorageError;
 use crate::machine::Scope;
+use crate::partitioner::Partitioner;
 use crate::point_in_time::{CapturedState, PointInTime};
 use crate::shard::{Observation, ShardRead, ShardSnapshot, observe};
 use crate::store::OrderedStore;
@@ -27,8 +28,9 @@ impl<S: OrderedStore> GroupState<S> {
         let store_error = |error| Error::from(StorageError::Store(error));
         match request {
             Request::Get { collection, ids } => {
+                let state = self.state();
                 for id in ids {
-                    extent.check_slot(keys::slot_of(entry, id).get())?;
+                    extent.check_slot(state.slot_of(collection, id).get())?;
                 }
                 if !self
                     .monitor
@@ -40,12 +42,12 @@ impl<S: OrderedStore> GroupState<S> {
                     return Err(Error::Busy);
                 }
                 if let [id] = ids.as_slice() {
-                    let found = reading::get(store, entry, collection, id)?;
+                    let found = reading::get(store, &state, collection, id)?;
                     return Ok(Response::Documents(found.into_iter().collect()));
                 }
                 // Use one snapshot, or the result could include part of a transaction.
                 let snapshot = store.snapshot();
-                let get = |id| reading::get_at(&snapshot, entry, collection, id).transpose();
+                let get = |id| reading::get_at(&snapshot, &state, collection, id).transpose();
                 let found = ids.iter().filter_map(get).collect::<Result<_, _>>();
                 Ok(Response::Documents(found.map_err(store_error)?))
             }
@@ -108,6 +110,15 @@ impl<S: OrderedStore> GroupState<S> {
         observe(&self.monitor, take, read, (usize::MAX, &Limit::blocking()))
     }
 
+    #[doc(hidden)]
+    #[must_use]
+    pub fn state(&self) -> DatabaseState {
+        DatabaseState {
+            entry: self.extent.database,
+            makeup: self.metadata(),
+        }
+    }
+
     fn capture(&self) -> CapturedState {
         let synced = self.position().timestamp;
         CapturedState {
@@ -141,11 +152,13 @@ impl<S: OrderedStore> GroupState<S> {
         request: Request,
         id: Option<RequestId>,
     ) -> Result<Operation, Error> {
-        let state = DatabaseState {
-            entry: self.extent.database,
-            makeup: self.metadata(),
-        };
-        engine::operation(&self.shard().database, &state, (schematic, None), request, id)
+        engine::operation(
+            &self.shard().database,
+            &self.state(),
+            (schematic, None),
+            request,
+            id,
+        )
     }
 
     /// Returns the keys that have expired by log time, at most `limit` per slot, for the leader to remove with a

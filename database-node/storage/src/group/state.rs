@@ -131,7 +131,7 @@ impl<S: OrderedStore> GroupState<S> {
         let head = Head::read(&store.snapshot(), group)?;
         let Some(head) = head else { return Ok(None) };
         let extent = head.shard.extent()?;
-        let locks = Locks::load(&store.snapshot(), extent)?;
+        let locks = Locks::load(&store.snapshot(), extent, &head.metadata)?;
         Ok(Some(Self::from_head(
             store,
             group,

@@ -50,7 +50,7 @@ impl<S: OrderedStore> Applier<'_, S> {
         time: Timestamp,
     ) -> Result<Outcome, StorageError> {
         let state = self.database(database)?;
-        let request = keys::request(state.entry, id, write);
+        let request = keys::request(&state, id, write);
         if let Some(request) = &request {
             self.scope.extent(state.entry).check(request)?;
         }
@@ -354,7 +354,7 @@ mod tests {
                 updated(Some(body("2"))),
                 "the replay at version {version}"
             );
-            let key = keys::request(entry, id, &set("2")).unwrap();
+            let key = keys::request(&entry.into(), id, &set("2")).unwrap();
             let record = applier.pending.get(&key, records::decode_outcome).unwrap();
             assert_eq!(record, Some(updated(stored)), "the record at version {version}");
         }
@@ -373,10 +373,15 @@ mod tests {
             precondition: Precondition::None,
             action: DocumentAction::Check,
         };
-        let key = keys::request(entry, id, &WriteAction::Transact(vec![change("a"), change("b")])).unwrap();
-        let slot = keys::slot_of(entry, &"a".parse().unwrap()).get().to_be_bytes();
+        let key = keys::request(
+            &entry.into(),
+            id,
+            &WriteAction::Transact(vec![change("a"), change("b")]),
+        )
+        .unwrap();
+        let slot = entry.slots.slot_of(b"a").get().to_be_bytes();
         assert_eq!(key, [&[0, 0, 0, 1], &slot[..], &[11], &id.to_bytes()].concat());
-        let slot = keys::slot_of(entry, &"a".parse().unwrap());
+        let slot = entry.slots.slot_of(b"a");
         let range = |millis| keys::requests_before(entry.id, slot, millis);
         assert!(range(START).end.is_some_and(|end| end <= key));
         assert!(range(START + 1).end.is_some_and(|end| end > key) && range(START).start < key);

@@ -8,6 +8,7 @@ use pliantdb_core::{
 use super::{Applier, Pending, views};
 use crate::catalog::{DatabaseState, ViewRecord, ViewState};
 use crate::error::StorageError;
+use crate::partitioner::Partitioner;
 use crate::store::OrderedStore;
 use crate::{keys, records};
 
@@ -24,7 +25,7 @@ impl<S: OrderedStore> Applier<'_, S> {
         let extent = self.scope.extent(database.entry);
         let change = |(number, change): (u32, &DocumentChange)| {
             self.change(database, change, time, number, |pending, view, old, entries| {
-                views::update_owners(pending, extent, view, &change.id, old, entries)
+                views::update_owners(pending, (database, extent), view, &change.id, old, entries)
             })
         };
         (0..).zip(changes).map(change).collect()
@@ -51,7 +52,7 @@ impl<S: OrderedStore> Applier<'_, S> {
             action,
         } = change;
         let entry = database.entry;
-        let key = keys::document(entry, collection, id);
+        let key = keys::document(database, collection, id);
         let extent = self.scope.extent(entry);
         extent.check(&key)?;
         let read = |value: &[u8]| records::split_document(value).map(|(revision, _)| revision);
@@ -93,7 +94,7 @@ impl<S: OrderedStore> Applier<'_, S> {
             }
             let old = views::replace(
                 &mut self.pending,
-                extent,
+                (database, extent),
                 view,
                 id,
                 current.is_some(),
@@ -105,7 +106,7 @@ impl<S: OrderedStore> Applier<'_, S> {
             }
         }
         if !pliantdb_query::is_system_collection(collection) {
-            let slot = keys::slot_of(entry, id);
+            let slot = database.slot_of(collection, id);
             self.pending
                 .put_unread_with(keys::change(entry.id, slot, time, number), |to| {
                     records::encode_change(kind, collection, id, to);

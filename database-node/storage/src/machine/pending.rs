@@ -4,8 +4,9 @@ use std::hash::BuildHasher;
 
 use hashbrown::hash_table::Entry;
 use hashbrown::{DefaultHashBuilder, HashTable};
+use pliantdb_core::Order;
 
-use crate::store::{Batch, Change, KeyRange, PointReader, StoreError};
+use crate::store::{Batch, Change, Cursor, KeyRange, OrderedStore, PointReader, Snapshot, StoreError};
 
 /// The changes collected for a batch. Those of a rejected command can be rolled back.
 pub(crate) struct Pending<'a, S> {
@@ -169,6 +170,22 @@ impl<'a, S: PointReader> Pending<'a, S> {
 
     pub(crate) fn into_batch(self) -> Batch {
         self.batch
+    }
+}
+
+impl<S: OrderedStore> Pending<'_, S> {
+    /// Whether any key with this prefix has a value, including the batch's changes to keys that commands read.
+    pub(super) fn has_prefixed(&self, prefix: &[u8]) -> Result<bool, StoreError> {
+        let mut changes = self.latest.iter().filter_map(|index| self.batch.change(*index));
+        if changes.any(|change| matches!(change, Change::Put(key, _) if key.starts_with(prefix))) {
+            return Ok(true);
+        }
+        let snapshot = self.store.snapshot();
+        let mut cursor = snapshot.scan(KeyRange::prefixed(prefix), Order::Ascending)?;
+        while cursor.entry().is_some_and(|(key, _)| self.has_changed(key)) {
+            cursor.advance()?;
+        }
+        Ok(cursor.entry().is_some())
     }
 }
 

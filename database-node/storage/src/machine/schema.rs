@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use pliantdb_core::{DatabaseName, Rejection, SchemaName, SlotCount, Timestamp, ViewDefinition, ViewId};
+use pliantdb_query::SHARD_BY_VIEW;
 
 use super::Applier;
 use crate::catalog::{DatabaseEntry, DatabaseMetadata, DatabaseState, ViewRecord, ViewState};
@@ -71,7 +72,7 @@ impl<S: OrderedStore> Applier<'_, S> {
                 }
                 .into());
             }
-            (Some(_), _) => {}
+            (Some(_), _) => self.check_resharded_are_empty(&state, views)?,
             (None, _) => {
                 if let Some(current) = metadata
                     .schema
@@ -112,7 +113,11 @@ impl<S: OrderedStore> Applier<'_, S> {
                     ViewRecord {
                         id,
                         definition: definition.clone(),
-                        state: ViewState::Building,
+                        state: if definition.name.as_str() == SHARD_BY_VIEW {
+                            ViewState::Ready
+                        } else {
+                            ViewState::Building
+                        },
                         previous: known.and_then(|known| self.superseded(state.entry, &known)),
                     }
                 }
@@ -137,6 +142,32 @@ impl<S: OrderedStore> Applier<'_, S> {
             }
         }
         self.set_metadata(database, state.entry, metadata)
+    }
+
+    /// A change of `shardBy` would leave a collection's documents in the wrong slots.
+    fn check_resharded_are_empty(
+        &self,
+        state: &DatabaseState,
+        new: &[ViewDefinition],
+    ) -> Result<(), StorageError> {
+        let old = || state.makeup.views.iter().map(|view| &view.definition);
+        let markers = old()
+            .chain(new)
+            .filter(|view| view.name.as_str() == SHARD_BY_VIEW);
+        for marker in markers.filter(|marker| !new.contains(marker) || old().all(|view| view != *marker)) {
+            for slot in self.scope.extent(state.entry).slots() {
+                if self.pending.has_prefixed(&keys::collection(
+                    state.entry.id,
+                    slot,
+                    &marker.collection,
+                    0,
+                ))? {
+                    let (collection, view) = (marker.collection.clone(), marker.name.clone());
+                    return Err(Rejection::SchemaMoved { collection, view }.into());
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Returns the version that can serve queries once `view` is no longer maintained: `view` itself, or its

@@ -58,9 +58,7 @@ impl<S: OrderedStore> Applier<'_, S> {
     ) -> bool {
         let involves_others = || {
             let state = operation.database().and_then(|name| self.database(name).ok());
-            state.is_some_and(|state| {
-                needs_coordination(operation, extent.database, &extent.range(), &state.makeup)
-            })
+            state.is_some_and(|state| needs_coordination(operation, &state, &extent.range()))
         };
         (self.locks.blocks_operation(operation, *version) && !has(SeededBug::WriteIgnoresLocks))
             || (self.has_router && !extent.is_whole() && involves_others())
@@ -126,7 +124,8 @@ impl<S: OrderedStore> Applier<'_, S> {
             Ok(outcomes) => outcomes,
             Err(refusal) => return Ok(refusal),
         };
-        for (slot, part) in part.by_slot(extent.database) {
+        let state = self.database(&part.database)?;
+        for (slot, part) in part.by_slot(&state) {
             if !self.locks.slots(transaction).any(|locked| locked == slot) {
                 let intent = Intent {
                     transaction,
@@ -137,7 +136,7 @@ impl<S: OrderedStore> Applier<'_, S> {
                     intent_key(extent, transaction, slot)?,
                     records::encode("intent", &intent)?,
                 );
-                Arc::make_mut(&mut self.locks).insert(extent.database, slot, &intent);
+                Arc::make_mut(&mut self.locks).insert(&state, slot, &intent);
             }
         }
         // The other intents were checked against the current schema.
@@ -330,7 +329,7 @@ impl<S: OrderedStore> Applier<'_, S> {
                 view,
                 document,
             } => {
-                let key = keys::document(state.entry, collection, &document.id);
+                let key = keys::document(state, collection, &document.id);
                 extent.check(&key)?;
                 let revision = self.pending.get(&key, |value| {
                     records::split_document(value).map(|(revision, _)| revision)
@@ -340,7 +339,7 @@ impl<S: OrderedStore> Applier<'_, S> {
                 };
                 views::replace(
                     &mut self.pending,
-                    extent,
+                    (state, extent),
                     view,
                     &document.id,
                     true,
@@ -352,9 +351,9 @@ impl<S: OrderedStore> Applier<'_, S> {
                 let Some(view) = maintained(view) else {
                     return Ok(false);
                 };
-                views::claim(&mut self.pending, extent, view, key, id)?;
+                views::claim(&mut self.pending, (state, extent), view, key, id)?;
             }
-            Action::Release { view, key } => views::release(&mut self.pending, extent, *view, key)?,
+            Action::Release { view, key } => views::release(&mut self.pending, (state, extent), *view, key)?,
             Action::Schema { slots, .. } if *slots != extent.range() => return Ok(false),
             Action::Schema { operation, .. } => drop(self.apply_operation(operation, time)?),
         }

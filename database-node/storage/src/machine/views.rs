@@ -8,10 +8,11 @@ use pliantdb_core::{
 };
 
 use super::{Applier, Pending};
-use crate::catalog::{DatabaseEntry, ViewRecord, ViewState};
+use crate::catalog::{DatabaseEntry, DatabaseState, ViewRecord, ViewState};
 use crate::error::StorageError;
 use crate::extent::Extent;
 use crate::keys::{self, Space};
+use crate::partitioner::Partitioner;
 use crate::records;
 use crate::store::{OrderedStore, PointReader, SequentialReader};
 
@@ -20,16 +21,16 @@ use crate::store::{OrderedStore, PointReader, SequentialReader};
 /// document's old keys. For a unique view, the caller must also update their owners.
 pub(crate) fn replace<S: PointReader>(
     pending: &mut Pending<'_, S>,
-    extent: Extent,
+    (state, extent): (&DatabaseState, Extent),
     view: &ViewRecord,
     id: &DocumentId,
     existed: bool,
     entries: &[ViewEntry],
     stale_at: Option<Timestamp>,
 ) -> Result<Vec<Vec<u8>>, StorageError> {
-    let slot = entry_slot(extent, view, id);
+    let slot = entry_slot((state, extent), view, id);
     let base = |space, extra_capacity| keys::view(extent.database.id, slot, space, view.id, extra_capacity);
-    let emitted_key = emitted_key(extent, view, id);
+    let emitted_key = emitted_key((state, extent), view, id);
     let before = if existed {
         pending
             .get(&emitted_key, records::decode_emitted)?
@@ -62,15 +63,15 @@ pub(crate) fn replace<S: PointReader>(
     Ok(before)
 }
 
-fn entry_slot(extent: Extent, view: &ViewRecord, id: &DocumentId) -> Slot {
+fn entry_slot((state, extent): (&DatabaseState, Extent), view: &ViewRecord, id: &DocumentId) -> Slot {
     match view.definition.policy {
         ViewPolicy::Lazy => extent.local_slot(),
-        ViewPolicy::Eager | ViewPolicy::Unique => keys::slot_of(extent.database, id),
+        ViewPolicy::Eager | ViewPolicy::Unique => state.slot_of(&view.definition.collection, id),
     }
 }
 
-fn emitted_key(extent: Extent, view: &ViewRecord, id: &DocumentId) -> Vec<u8> {
-    let (slot, id) = (entry_slot(extent, view, id), id.as_str().as_bytes());
+fn emitted_key((state, extent): (&DatabaseState, Extent), view: &ViewRecord, id: &DocumentId) -> Vec<u8> {
+    let (slot, id) = (entry_slot((state, extent), view, id), id.as_str().as_bytes());
     concat(
         keys::view(extent.database.id, slot, Space::Emitted, view.id, id.len()),
         id,
@@ -83,7 +84,7 @@ fn emitted_key(extent: Extent, view: &ViewRecord, id: &DocumentId) -> Vec<u8> {
 /// [`Rejection::NotUnique`], [`Rejection::WrongShard`] if a key's slot is outside `extent`, and any store error.
 pub(super) fn update_owners<S: PointReader>(
     pending: &mut Pending<'_, S>,
-    extent: Extent,
+    (state, extent): (&DatabaseState, Extent),
     view: &ViewRecord,
     id: &DocumentId,
     old: &[Vec<u8>],
@@ -93,20 +94,20 @@ pub(super) fn update_owners<S: PointReader>(
         .iter()
         .filter(|key| !entries.iter().any(|entry| entry.key == **key))
     {
-        release(pending, extent, view.id, key)?;
+        release(pending, (state, extent), view.id, key)?;
     }
     entries
         .iter()
-        .try_for_each(|entry| claim(pending, extent, view, &entry.key, id))
+        .try_for_each(|entry| claim(pending, (state, extent), view, &entry.key, id))
 }
 
 pub(super) fn release<S: PointReader>(
     pending: &mut Pending<'_, S>,
-    extent: Extent,
+    (state, extent): (&DatabaseState, Extent),
     view: ViewId,
     key: &[u8],
 ) -> Result<(), StorageError> {
-    let owner = keys::owner(extent.database, view, key);
+    let owner = keys::owner(state, view, key);
     extent.check(&owner)?;
     pending.delete(owner);
     Ok(())
@@ -114,12 +115,12 @@ pub(super) fn release<S: PointReader>(
 
 pub(super) fn claim<S: PointReader>(
     pending: &mut Pending<'_, S>,
-    extent: Extent,
+    (state, extent): (&DatabaseState, Extent),
     view: &ViewRecord,
     key: &[u8],
     id: &DocumentId,
 ) -> Result<(), StorageError> {
-    let owner = keys::owner(extent.database, view.id, key);
+    let owner = keys::owner(state, view.id, key);
     extent.check(&owner)?;
     match pending.get(&owner, records::decode_owner)? {
         Some(existing) if existing != *id => {
@@ -185,7 +186,7 @@ impl<S: OrderedStore> Applier<'_, S> {
         let (mut stored, mut emitted) = (SequentialReader::new(&snapshot), SequentialReader::new(&snapshot));
         for document in documents {
             let prefix_length = |key: &[u8]| key.len() - document.id.as_str().len();
-            let key = keys::document(state.entry, &view.definition.collection, &document.id);
+            let key = keys::document(&state, &view.definition.collection, &document.id);
             extent.check(&key)?;
             let read = |value: &[u8]| records::split_document(value).map(|(revision, _)| revision);
             let current: Option<Revision> = if self.pending.has_changed(&key) {
@@ -198,11 +199,11 @@ impl<S: OrderedStore> Applier<'_, S> {
             }
             let before = self.pending.savepoint();
             let (owner, entries) = (&document.id, document.entries.as_slice());
-            let key = emitted_key(extent, view, owner);
+            let key = emitted_key((&state, extent), view, owner);
             let existed = self.pending.has_changed(&key) || emitted.get(&key, prefix_length(&key))?.is_some();
             let indexed = replace(
                 &mut self.pending,
-                extent,
+                (&state, extent),
                 view,
                 owner,
                 existed,
@@ -210,7 +211,9 @@ impl<S: OrderedStore> Applier<'_, S> {
                 Some(time),
             )
             .and_then(|old| match view.definition.policy {
-                ViewPolicy::Unique => update_owners(&mut self.pending, extent, view, owner, &old, entries),
+                ViewPolicy::Unique => {
+                    update_owners(&mut self.pending, (&state, extent), view, owner, &old, entries)
+                }
                 ViewPolicy::Lazy | ViewPolicy::Eager => Ok(()),
             });
             match indexed {

@@ -19,6 +19,7 @@ use std::sync::Arc;
 
 use pliantdb_core::access::Accounts;
 use pliantdb_core::{DatabaseName, GroupId, Timestamp};
+use pliantdb_query::{SHARD_BY_VERSION, SHARD_BY_VIEW};
 
 use super::{NodeDirectory, Opened, with_encryption};
 use crate::catalog::{Catalog, DatabaseEntry, SharedCatalog};
@@ -124,6 +125,21 @@ impl DirectoryConversion {
     pub fn contents(&self) -> &StandaloneContents {
         &self.contents
     }
+
+    /// A database whose schema has `shardBy`, if the apply version `version` lacks that.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn unsupported_database(&self, version: u16) -> Option<&DatabaseName> {
+        let (name, _) = self.catalog.databases().find(|(_, state)| {
+            state
+                .makeup
+                .views
+                .iter()
+                .any(|view| view.definition.name.as_str() == SHARD_BY_VIEW)
+        })?;
+        (version < SHARD_BY_VERSION).then_some(name)
+    }
+
     #[doc(hidden)]
     #[deprecated(note = "renamed to `contents`")]
     #[must_use]

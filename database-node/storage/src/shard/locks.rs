@@ -15,9 +15,10 @@ use super::footprint::Footprint;
 use super::plan::changes;
 use super::seeded_bugs::{SeededBug, has};
 use super::{Action, Part, TransactionId};
-use crate::catalog::DatabaseEntry;
+use crate::catalog::{DatabaseMetadata, DatabaseState};
 use crate::extent::Extent;
 use crate::keys::{self, Space};
+use crate::partitioner::Partitioner;
 use crate::records;
 use crate::store::{Cursor, KeyRange, Snapshot, StoreError};
 
@@ -116,13 +117,21 @@ impl LockSet {
 pub struct Locks(BTreeMap<(TransactionId, u16), Arc<Lock>>);
 
 impl Locks {
-    pub(crate) fn load(snapshot: &impl Snapshot, extent: Extent) -> Result<Self, StoreError> {
+    pub(crate) fn load(
+        snapshot: &impl Snapshot,
+        extent: Extent,
+        metadata: &DatabaseMetadata,
+    ) -> Result<Self, StoreError> {
+        let state = DatabaseState {
+            entry: extent.database,
+            makeup: Arc::new(metadata.clone()),
+        };
         let mut locks = Self::default();
         for slot in extent.slots() {
             let prefix = keys::space(extent.database.id, slot, Space::Intents, 0);
             let mut cursor = snapshot.scan(KeyRange::prefixed(&prefix), Order::Ascending)?;
             while let Some((_, value)) = cursor.entry() {
-                locks.insert(extent.database, slot.get(), &records::decode("intent", value)?);
+                locks.insert(&state, slot.get(), &records::decode("intent", value)?);
                 cursor.advance()?;
             }
         }
@@ -131,7 +140,7 @@ impl Locks {
 
     pub(crate) fn insert(
         &mut self,
-        database: DatabaseEntry,
+        database: &DatabaseState,
         slot: u16,
         Intent {
             transaction,
@@ -286,7 +295,7 @@ fn part_keys(part: &Part) -> impl Iterator<Item = (u64, Mode)> {
     })
 }
 
-fn written_keys(database: DatabaseEntry, part: &Part) -> BTreeSet<Vec<u8>> {
+fn written_keys(database: &DatabaseState, part: &Part) -> BTreeSet<Vec<u8>> {
     let mut written = BTreeSet::new();
     for (_, action) in &part.actions {
         match action {
@@ -294,8 +303,8 @@ fn written_keys(database: DatabaseEntry, part: &Part) -> BTreeSet<Vec<u8>> {
                 written.insert(keys::document(database, &change.collection, &change.id));
                 for Emitted { view, entries } in emitted(change) {
                     let base = keys::view(
-                        database.id,
-                        keys::slot_of(database, &change.id),
+                        database.entry.id,
+                        database.slot_of(&change.collection, &change.id),
                         Space::Entries,
                         *view,
                         0,

@@ -39,6 +39,7 @@ pub use locks::{LockSet, Locks, SHARED_LOCKS_VERSION};
 pub use merge::{Merged, merge, share};
 
 pub use crate::declared::INLINE_BYTES;
+pub use crate::partitioner::Partitioner;
 pub use monitor::{Monitor, Status};
 pub(crate) use observation::observe;
 pub use observation::{Observation, Validity};

@@ -9,10 +9,11 @@ use pliantdb_core::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::DatabaseEntry;
+use crate::catalog::DatabaseState;
 use crate::group::LogEntry;
 use crate::keys;
 use crate::machine::CommandResult;
+use crate::partitioner::Partitioner;
 
 /// Identifies one attempt at a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -66,16 +67,17 @@ pub enum Action {
 
 impl Action {
     /// The slot whose data it changes. Actions in different slots are independent.
-    pub(crate) fn slot(&self, database: DatabaseEntry) -> u16 {
+    pub(crate) fn slot(&self, database: &DatabaseState) -> u16 {
         match self {
             Self::Change {
-                change: DocumentChange { id, .. },
+                change: DocumentChange { collection, id, .. },
                 ..
             }
             | Self::Index {
+                collection,
                 document: IndexedDocument { id, .. },
                 ..
-            } => keys::slot_of(database, id).get(),
+            } => database.slot_of(collection, id).get(),
             Self::Claim { view, key, .. } | Self::Release { view, key } => {
                 keys::slot_of_owner(database, *view, key).get()
             }
@@ -93,7 +95,7 @@ impl Part {
     }
 
     /// Divides it by slot.
-    pub(crate) fn by_slot(&self, database: DatabaseEntry) -> BTreeMap<u16, Self> {
+    pub(crate) fn by_slot(&self, database: &DatabaseState) -> BTreeMap<u16, Self> {
         let mut parts = BTreeMap::new();
         for (number, action) in &self.actions {
             let part = parts.entry(action.slot(database)).or_insert_with(|| Self {

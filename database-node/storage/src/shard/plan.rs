@@ -11,9 +11,10 @@ use pliantdb_core::{
 use serde::{Deserialize, Serialize};
 
 use super::{Action, Part, UniqueKeys};
-use crate::catalog::{DatabaseEntry, DatabaseMetadata, ViewRecord, ViewState};
+use crate::catalog::{DatabaseEntry, DatabaseMetadata, DatabaseState, ViewRecord, ViewState};
 use crate::group::Shard;
 use crate::keys;
+use crate::partitioner::Partitioner;
 
 pub type DocumentKey = (CollectionName, DocumentId);
 
@@ -26,40 +27,45 @@ pub struct StoredKeys {
 
 /// The slot of a request's first document or key. `None` if it has none, or if that document has no id yet.
 #[must_use]
-pub fn first_slot(database: DatabaseEntry, request: &Request) -> Option<Slot> {
-    let id = match request {
-        Request::Get { ids, .. } => ids.first()?,
-        Request::Transact(changes) => match &changes.first()?.action {
-            ChangeAction::Insert { id, .. } => id.as_ref()?,
-            ChangeAction::Put { id, .. }
-            | ChangeAction::Delete { id, .. }
-            | ChangeAction::Check { id, .. } => id,
-        },
+pub fn first_slot(database: &impl Partitioner, request: &Request) -> Option<Slot> {
+    let (collection, id) = match request {
+        Request::Get { collection, ids } => (collection, ids.first()?),
+        Request::Transact(changes) => (
+            &changes.first()?.collection,
+            match &changes.first()?.action {
+                ChangeAction::Insert { id, .. } => id.as_ref()?,
+                ChangeAction::Put { id, .. }
+                | ChangeAction::Delete { id, .. }
+                | ChangeAction::Check { id, .. } => id,
+            },
+        ),
         Request::GetKey { namespace, key } | Request::ChangeKey { namespace, key, .. } => {
-            return Some(keys::slot_of_key(database, namespace, key));
+            return Some(keys::slot_of_key(database.entry(), namespace, key));
         }
         _ => return None,
     };
-    Some(keys::slot_of(database, id))
+    Some(database.slot_of(collection, id))
 }
 
 /// Like [`first_slot`], for a prepared write.
 #[must_use]
-pub fn operation_slot(database: DatabaseEntry, operation: &Operation) -> Option<Slot> {
+pub fn operation_slot(database: &impl Partitioner, operation: &Operation) -> Option<Slot> {
     match operation {
         Operation::ChangeKey { namespace, key, .. }
         | Operation::Once {
             write: WriteAction::ChangeKey { namespace, key, .. },
             ..
-        } => Some(keys::slot_of_key(database, namespace, key)),
-        _ => Some(keys::slot_of(database, &changes(operation).first()?.id)),
+        } => Some(keys::slot_of_key(database.entry(), namespace, key)),
+        _ => changes(operation)
+            .first()
+            .map(|change| database.slot_of(&change.collection, &change.id)),
     }
 }
 
-/// The slot that records which document has a key of a unique view.
+/// The slot that records which document has a key of a unique view that lacks the `shardBy` field.
 #[must_use]
 pub fn owner_slot(database: DatabaseEntry, view: ViewId, key: &[u8]) -> Slot {
-    keys::slot_of_owner(database, view, key)
+    keys::slot_of_unique_key(database, view, key)
 }
 
 pub(super) fn changes(operation: &Operation) -> &[DocumentChange] {
@@ -102,15 +108,11 @@ pub fn changes_schema(operation: &Operation) -> bool {
 
 /// Whether an operation may involve other shards than the one with `slots`. Any other is proposed as it is.
 #[must_use]
-pub fn needs_coordination(
-    operation: &Operation,
-    database: DatabaseEntry,
-    slots: &Range<u16>,
-    metadata: &DatabaseMetadata,
-) -> bool {
-    let is_foreign = |id: &DocumentId| !slots.contains(&keys::slot_of(database, id).get());
+pub fn needs_coordination(operation: &Operation, database: &DatabaseState, slots: &Range<u16>) -> bool {
+    let metadata = &database.makeup;
     let involves_others = |change: &DocumentChange| {
-        is_foreign(&change.id) || unique_views(metadata, &change.collection).next().is_some()
+        !slots.contains(&database.slot_of(&change.collection, &change.id).get())
+            || unique_views(metadata, &change.collection).next().is_some()
     };
     changes_schema(operation)
         || matches!(operation, Operation::BuildView { view, .. } if building_unique_view(metadata, *view).is_some())
@@ -158,7 +160,7 @@ impl Plan {
     pub fn new(
         operation: &Operation,
         shard: &Shard,
-        metadata: &DatabaseMetadata,
+        state: &DatabaseState,
         stored: BTreeMap<DocumentKey, StoredKeys>,
         shards: &[(Range<u16>, GroupId)],
     ) -> Self {
@@ -169,7 +171,7 @@ impl Plan {
                 .map_or(GroupId::META, |(_, group)| *group)
         };
         let mut planner = Planner {
-            metadata,
+            metadata: &state.makeup,
             stored,
             actions: Vec::new(),
         };
@@ -195,13 +197,13 @@ impl Plan {
         let mut participants = BTreeMap::new();
         for (number, action) in planner.actions {
             let part = participants
-                .entry(group_at(action.slot(shard.entry)))
+                .entry(group_at(action.slot(state)))
                 .or_insert_with(|| empty(&shard.database));
             part.actions.push((number, action));
         }
         let home = (!changes_schema(operation)).then(|| participants.remove(&group_at(shard.first_slot)));
         Self {
-            home_slot: operation_slot(shard.entry, operation).map_or(shard.first_slot, Slot::get),
+            home_slot: operation_slot(state, operation).map_or(shard.first_slot, Slot::get),
             request: if let Operation::Once { id, .. } = operation {
                 Some(*id)
             } else {

@@ -11,6 +11,7 @@ use crate::catalog::ViewState;
 use crate::declared::Limit;
 use crate::error::StorageError;
 use crate::group::Chunk;
+use crate::partitioner::Partitioner;
 use crate::point_in_time::PointInTime;
 use crate::store::Snapshot;
 use crate::{feed, keys, reading, records};
@@ -71,7 +72,7 @@ impl PointInTime {
                 // The node's other shards share the store.
                 ids.retain(|id| {
                     self.extent
-                        .check_slot(keys::slot_of(self.state.entry, id).get())
+                        .check_slot(self.state.slot_of(&collection, id).get())
                         .is_ok()
                 });
                 let found = self.get_all(snapshot, &collection, &ids, max_bytes)?;
@@ -148,7 +149,7 @@ impl PointInTime {
         }
         let mut ids = Vec::new();
         for key in unique_keys {
-            let key = keys::owner(self.state.entry, view, key);
+            let key = keys::owner(&self.state, view, key);
             self.extent.check(&key)?;
             ids.extend(snapshot.get(&key, records::decode_owner)?.transpose()?);
         }

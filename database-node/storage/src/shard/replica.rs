@@ -3,16 +3,19 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use pliantdb_core::{Error, Freshness, Order, Query, Rejection, ViewId, ViewPolicy};
+use pliantdb_core::{
+    CollectionName, DocumentId, Error, Freshness, Order, Query, Rejection, ViewId, ViewPolicy,
+};
 
 use super::{DocumentKey, INLINE_BYTES, Monitor, Observation, ShardRead, ShardSnapshot, StoredKeys, observe};
-use crate::catalog::{DatabaseEntry, DatabaseMetadata};
+use crate::catalog::{DatabaseEntry, DatabaseState};
 use crate::database::Database;
 use crate::declared::Limit;
 use crate::error::StorageError;
 use crate::extent::Extent;
 use crate::keys::{self, Space};
 use crate::machine::Scope;
+use crate::partitioner::Partitioner;
 use crate::point_in_time::{CapturedState, PointInTime};
 use crate::storage::StateStore;
 use crate::store::{Cursor, OrderedStore, Snapshot, StoreError};
@@ -55,9 +58,16 @@ impl<'d> ShardReplica<'d> {
         &self.0.engine.monitor
     }
 
-    pub fn metadata(self) -> Result<Arc<DatabaseMetadata>, Error> {
-        self.0.entry()?;
-        Ok(self.0.engine.state(self.0.name())?.makeup)
+    pub fn state(self) -> Result<DatabaseState, Error> {
+        Ok(self.0.state()?)
+    }
+
+    #[must_use]
+    pub fn has_document_slot(self, collection: &CollectionName, id: &DocumentId) -> bool {
+        self.is_whole()
+            || self
+                .state()
+                .is_ok_and(|state| self.slots().contains(&state.slot_of(collection, id).get()))
     }
 
     /// Whether this replica has indexed all of the shard's documents for a view.
@@ -67,22 +77,23 @@ impl<'d> ShardReplica<'d> {
 
     /// Reads the revisions and unique keys of documents. May block.
     pub fn stored_keys(self, documents: &[DocumentKey]) -> Result<Vec<StoredKeys>, Error> {
-        let (entry, metadata) = (self.0.entry()?, self.metadata()?);
+        let state = self.state()?;
         let snapshot = self.0.engine.store.snapshot();
         let read = |(collection, id): &DocumentKey| {
             let revision =
-                reading::get_at(&snapshot, entry, collection, id)?.map(|document| document.revision);
+                reading::get_at(&snapshot, &state, collection, id)?.map(|document| document.revision);
             let mut stored = StoredKeys {
                 revision,
                 keys: Vec::new(),
             };
-            for view in metadata
+            for view in state
+                .makeup
                 .eager_views(collection)
                 .filter(|view| view.definition.policy == ViewPolicy::Unique)
             {
                 let mut key = keys::view(
-                    entry.id,
-                    keys::slot_of(entry, id),
+                    state.entry.id,
+                    state.slot_of(collection, id),
                     Space::Emitted,
                     view.id,
                     id.as_str().len(),

@@ -81,7 +81,7 @@ impl<S: OrderedStore> Engine<S> {
             .iter()
             .filter_map(|view| Some((view, view.declared.as_ref()?)))
         {
-            let runtime = self.views.get(view.database.id, view.id);
+            let runtime = self.views.get(view.state.entry.id, view.id);
             if !runtime.is_built.load(Ordering::Acquire)
                 && !self.convert(name, state, view, schema, &runtime)?
             {
@@ -100,7 +100,7 @@ impl<S: OrderedStore> Engine<S> {
         view: &ResolvedView,
         keep_running: &dyn Fn() -> bool,
     ) -> Result<(), Error> {
-        let runtime = self.views.get(view.database.id, view.id);
+        let runtime = self.views.get(view.state.entry.id, view.id);
         // The last command fails until every shard of the database has come this far.
         if !runtime.is_built.load(Ordering::Acquire) {
             if view.record.definition.policy == ViewPolicy::Lazy {
@@ -129,7 +129,7 @@ impl<S: OrderedStore> Engine<S> {
         if !is_in_slots {
             pending.delete_unread(keys::lazy_view(view.extent, view.id));
         }
-        for range in keys::view_ranges(view.database.id, view.extent.local_slot(), view.id) {
+        for range in keys::view_ranges(view.state.entry.id, view.extent.local_slot(), view.id) {
             store_result(self.delete_range_if_present(&mut pending, range))?;
         }
         self.write_pending(std::mem::replace(&mut pending, Pending::new(self.store.as_ref())))?;
@@ -143,7 +143,7 @@ impl<S: OrderedStore> Engine<S> {
                 let entries = view.entries_of(&document)?;
                 views::replace(
                     &mut pending,
-                    view.extent,
+                    (&view.state, view.extent),
                     &record,
                     &document.id,
                     false,
@@ -170,7 +170,7 @@ impl<S: OrderedStore> Engine<S> {
             .into_iter()
             .flat_map(Extent::slots)
         {
-            for range in keys::view_ranges(view.database.id, slot, view.id) {
+            for range in keys::view_ranges(view.state.entry.id, slot, view.id) {
                 pending.delete_range(range);
             }
         }
@@ -313,7 +313,7 @@ impl<C: Cursor> SlotDocuments<C> {
         slot: Slot,
         after: Option<&DocumentId>,
     ) -> Result<Self, StoreError> {
-        let base = keys::collection(view.database.id, slot, &view.record.definition.collection, 0);
+        let base = keys::collection(view.state.entry.id, slot, &view.record.definition.collection, 0);
         Ok(Self {
             base: base.len(),
             cursor: snapshot.scan(

@@ -28,7 +28,7 @@ impl<'s, S: Snapshot> Entries<'s, S> {
         end: Option<&[u8]>,
         order: Order,
     ) -> Result<Self, StoreError> {
-        let base = |slot| keys::view(view.database.id, slot, Space::Entries, view.id, 0);
+        let base = |slot| keys::view(view.state.entry.id, slot, Space::Entries, view.id, 0);
         let range_of = |base: &[u8]| {
             let mut range = KeyRange::prefixed(base);
             range.start.extend_from_slice(start);

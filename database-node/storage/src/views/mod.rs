@@ -25,7 +25,7 @@ pub(crate) use self::deletion::delete_matching;
 use self::partials::MarkedFrom;
 pub(crate) use self::point_in_time::ViewsAt;
 pub(crate) use self::query::MAX_RESPONSE_BYTES;
-use crate::catalog::{DatabaseEntry, DatabaseId, DatabaseState, ViewRecord, ViewState};
+use crate::catalog::{DatabaseId, DatabaseState, ViewRecord, ViewState};
 use crate::engine::Engine;
 use crate::error::StorageError;
 use crate::extent::Extent;
@@ -71,7 +71,7 @@ impl ViewRuntimes {
 
 /// A view version resolved for reading.
 struct ResolvedView {
-    database: DatabaseEntry,
+    state: DatabaseState,
     extent: Extent,
     record: ViewRecord,
     /// The version to read: the record's own, or its predecessor.
@@ -104,7 +104,7 @@ impl ResolvedView {
     /// The current version of a view.
     fn current(scope: Scope, state: &DatabaseState, record: &ViewRecord, schematic: &Arc<Schematic>) -> Self {
         Self {
-            database: state.entry,
+            state: state.clone(),
             extent: scope.extent(state.entry),
             record: record.clone(),
             id: record.id,
@@ -224,7 +224,7 @@ impl<S: OrderedStore> Engine<S> {
 
     /// Whether this node has entries of a lazy view, from this process or an earlier one.
     fn has_local_entries(&self, view: &ResolvedView) -> Result<bool, Error> {
-        let runtime = self.views.get(view.database.id, view.id);
+        let runtime = self.views.get(view.state.entry.id, view.id);
         // If the lock is held, another thread is updating the view right now.
         let is_known = runtime.up_to.try_lock().is_some_and(|up_to| up_to.is_some());
         Ok(is_known || store_result(self.lazy_position(view))?.is_some())
@@ -258,7 +258,7 @@ impl<S: OrderedStore> Engine<S> {
     pub(crate) fn prepare_view(&self, name: &DatabaseName, query: &Query) -> Result<(), Error> {
         let view = self.resolve_view(name, query)?;
         if view.id == view.record.id && view.record.state == ViewState::Ready {
-            let refreshed = self.refresh_partials(&view, &self.views.get(view.database.id, view.id));
+            let refreshed = self.refresh_partials(&view, &self.views.get(view.state.entry.id, view.id));
             self.unless_replaced(name, &view, refreshed)?;
         }
         Ok(())

@@ -61,7 +61,7 @@ impl<'s, S: Snapshot> SlotPartials<'s, S> {
         slot: Slot,
         marked_from: Option<Timestamp>,
     ) -> Result<Self, StoreError> {
-        let base = |space| keys::view(view.database.id, slot, space, view.id, 0);
+        let base = |space| keys::view(view.state.entry.id, slot, space, view.id, 0);
         let marked = base(Space::Stale);
         let (mut stale, mut markers) = (BTreeSet::new(), Vec::new());
         let mut range = KeyRange::prefixed(&marked);
@@ -253,7 +253,7 @@ impl<S: OrderedStore> Engine<S> {
     /// Rebuilds the partials of all slots from scratch.
     pub(super) fn rebuild_partials(&self, view: &ResolvedView) -> Result<(), Error> {
         if view.record.definition.reduces {
-            let runtime = self.views.get(view.database.id, view.id);
+            let runtime = self.views.get(view.state.entry.id, view.id);
             // Otherwise a concurrent refresh could overwrite them with older values.
             let _guard = runtime.partials.lock();
             let reducer = Reducer::new(view)?;
@@ -266,7 +266,7 @@ impl<S: OrderedStore> Engine<S> {
 
     /// The earliest timestamps at which a view may have stale markers.
     pub(super) fn marked_from(&self, view: &ResolvedView) -> MarkedFrom {
-        let runtime = self.views.get(view.database.id, view.id);
+        let runtime = self.views.get(view.state.entry.id, view.id);
         runtime.partials.lock().clone()
     }
 

@@ -184,7 +184,15 @@ impl ViewsAt {
         for id in changed {
             let entries = view.map(snapshot, &id)?;
             let (extent, record, now) = (view.extent, &view.record, Some(self.applied));
-            views::replace(&mut pending, extent, record, &id, true, &entries, now)?;
+            views::replace(
+                &mut pending,
+                (&view.state, extent),
+                record,
+                &id,
+                true,
+                &entries,
+                now,
+            )?;
             if pending.size() > MAX_BYTES {
                 return Err(too_many());
             }

@@ -13,6 +13,7 @@ use super::{EntryLocation, ResolvedView, parse_id, store_result};
 use crate::engine::Engine;
 use crate::keys;
 use crate::machine::Scope;
+use crate::partitioner::Partitioner;
 use crate::records::{self, corrupt};
 use crate::store::{KeyRange, OrderedStore, Snapshot, StoreError};
 
@@ -98,7 +99,7 @@ impl<S: OrderedStore> Engine<S> {
             let view = self.resolve_view(name, query)?;
             check_reducible(&view, query)?;
             if view.id == view.record.id {
-                let runtime = self.views.get(view.database.id, view.id);
+                let runtime = self.views.get(view.state.entry.id, view.id);
                 let refreshed = self.refresh_partials(&view, &runtime);
                 self.unless_replaced(name, &view, refreshed)?;
             }
@@ -326,7 +327,7 @@ pub(super) fn rows(
 
 /// Whether the snapshot contains the view version being read.
 fn version_exists(scope: Scope, snapshot: &impl Snapshot, view: &ResolvedView) -> Result<bool, StoreError> {
-    let views = scope.metadata_at(snapshot, view.database)?.views;
+    let views = scope.metadata_at(snapshot, view.state.entry)?.views;
     Ok(views
         .iter()
         .any(|record| record.id == view.id || record.previous == Some(view.id)))
@@ -354,9 +355,11 @@ fn slot_of_owner(
     {
         return Ok(None);
     }
-    let key = keys::owner(view.database, view.id, key);
+    let key = keys::owner(&view.state, view.id, key);
     let owner = snapshot.get(&key, records::decode_owner)?.transpose()?;
-    Ok(Some(owner.map(|id| keys::slot_of(view.database, &id))))
+    Ok(Some(owner.map(|id| {
+        view.state.slot_of(&view.record.definition.collection, &id)
+    })))
 }
 
 fn document(
@@ -364,7 +367,7 @@ fn document(
     view: &ResolvedView,
     id: &DocumentId,
 ) -> Result<Option<Document>, StoreError> {
-    let key = keys::document(view.database, &view.record.definition.collection, id);
+    let key = keys::document(&view.state, &view.record.definition.collection, id);
     let found = snapshot.get(&key, records::decode_document)?.transpose()?;
     Ok(found.map(|(revision, body)| Document {
         id: id.clone(),

@@ -34,7 +34,7 @@ impl<S: OrderedStore> Engine<S> {
 
     /// Stores a lazy view's position, even if no change affected the view.
     fn store_lazy_position(&self, view: &ResolvedView) -> Result<(), Error> {
-        let runtime = self.views.get(view.database.id, view.id);
+        let runtime = self.views.get(view.state.entry.id, view.id);
         let up_to = runtime.up_to.lock();
         let mut pending = Pending::new(self.store.as_ref());
         if let Some(up_to) = *up_to {
@@ -48,7 +48,7 @@ impl<S: OrderedStore> Engine<S> {
     pub(crate) fn refresh_eager_views(&self, state: &DatabaseState) {
         let views = self.known_views(state).into_iter();
         for view in views.filter(|view| view.is_ready() && !view.is_lazy()) {
-            let runtime = self.views.get(view.database.id, view.id);
+            let runtime = self.views.get(view.state.entry.id, view.id);
             if let Err(error) = self.refresh_partials(&view, &runtime) {
                 tracing::warn!(view = %view.record.definition.name, %error, "failed to refresh partial reduce results");
             }
@@ -57,7 +57,7 @@ impl<S: OrderedStore> Engine<S> {
 
     /// Updates a lazy view to include everything committed so far.
     pub(super) fn update_lazy_view(&self, name: &DatabaseName, view: &ResolvedView) -> Result<(), Error> {
-        let runtime = self.views.get(view.database.id, view.id);
+        let runtime = self.views.get(view.state.entry.id, view.id);
         let mut up_to = runtime.up_to.lock();
         if up_to.is_none() {
             *up_to = Some(match store_result(self.lazy_position(view))? {
@@ -95,7 +95,7 @@ impl<S: OrderedStore> Engine<S> {
     /// trimmed.
     fn read_changes(&self, view: &ResolvedView, since: Timestamp) -> Result<Option<Timestamp>, Error> {
         let (snapshot, now) = self.resolved_snapshot()?;
-        let metadata = store_result(self.scope.metadata_at(&snapshot, view.database))?;
+        let metadata = store_result(self.scope.metadata_at(&snapshot, view.state.entry))?;
         if since.bits().saturating_add(1) < metadata.changes_from.bits() {
             return Ok(None);
         }
@@ -118,7 +118,7 @@ impl<S: OrderedStore> Engine<S> {
             let entries = view.map(&snapshot, &id)?;
             views::replace(
                 &mut pending,
-                view.extent,
+                (&view.state, view.extent),
                 &view.record,
                 &id,
                 true,
@@ -165,7 +165,7 @@ impl ResolvedView {
 
     /// Returns a document's entries as of a snapshot, or none if it does not exist.
     pub(super) fn map(&self, snapshot: &impl Snapshot, id: &DocumentId) -> Result<Vec<ViewEntry>, Error> {
-        let key = keys::document(self.database, &self.record.definition.collection, id);
+        let key = keys::document(&self.state, &self.record.definition.collection, id);
         let found = store_result(
             snapshot
                 .get(&key, records::decode_document)

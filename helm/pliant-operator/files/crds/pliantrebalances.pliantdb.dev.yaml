@@ -225,6 +225,13 @@ spec:
                 format: date-time
                 nullable: true
                 type: string
+              warnings:
+                description: >-
+                  For each database that the plan splits for the first time, the endpoints that
+                  will call every shard.
+                items:
+                  type: string
+                type: array
             type: object
         required:
         - spec

@@ -3,8 +3,8 @@
 use hyper::{Method, StatusCode};
 use pliantdb_core::DatabaseName;
 use pliantdb_core::admin::placement::{Explanation, Placement, Topology};
-use pliantdb_core::admin::rebalance::{Permit, RebalanceStatus, SettingsPatch};
-use pliantdb_core::admin::shards::MinimumShards;
+use pliantdb_core::admin::rebalance::{Permit, RebalanceReport, SettingsPatch};
+use pliantdb_core::admin::shards::ShardLimits;
 use serde::de::DeserializeOwned;
 
 use super::client::{CHANGE_TIMEOUT, NO_BODY, NodeClient, READ_TIMEOUT, check_status, node_path, read};
@@ -23,7 +23,7 @@ impl NodeClient {
     ///
     /// # Errors
     /// [`NodeError`].
-    pub async fn rebalance_status(&self, node: &Address) -> Result<Option<RebalanceStatus>, NodeError> {
+    pub async fn rebalance_status(&self, node: &Address) -> Result<Option<RebalanceReport>, NodeError> {
         self.get_optional(node, "/rebalance").await
     }
 
@@ -107,18 +107,31 @@ impl NodeClient {
         read(&self.change(node, Method::PUT, &path, Some(placement)).await?)
     }
 
-    /// Sets the minimum number of shards of an existing database.
+    /// The limits on a database's number of shards; `None` if the node predates shards.
     ///
     /// # Errors
-    /// [`NodeError::Refused`] if the database has too few slots.
-    pub async fn set_minimum_shards(
+    /// [`NodeError`].
+    pub async fn shard_limits(
         &self,
         node: &Address,
         database: &DatabaseName,
-        minimum: u16,
+    ) -> Result<Option<ShardLimits>, NodeError> {
+        self.get_optional(node, &format!("/databases/{database}/shards"))
+            .await
+    }
+
+    /// Changes the limits of an existing database.
+    ///
+    /// # Errors
+    /// [`NodeError::Refused`] if the database has too few slots.
+    pub async fn set_shard_limits(
+        &self,
+        node: &Address,
+        database: &DatabaseName,
+        limits: ShardLimits,
     ) -> Result<(), NodeError> {
         let path = format!("/databases/{database}/shards");
-        self.change(node, Method::PUT, &path, Some(&MinimumShards { minimum }))
+        self.change(node, Method::PUT, &path, Some(&limits))
             .await
             .map(drop)
     }

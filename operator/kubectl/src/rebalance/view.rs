@@ -132,6 +132,12 @@ impl Plan {
         ];
         let lines = fields
             .into_iter()
+            .chain(
+                status
+                    .warnings
+                    .iter()
+                    .map(|warning| ("warning", Some(warning.clone()))),
+            )
             .filter_map(|(name, value)| Some(format!("{name:<10}{}", value?)));
         Vec::from_iter(lines).join("\n")
     }

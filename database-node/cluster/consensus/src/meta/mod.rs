@@ -32,8 +32,8 @@ pub use rebalancing::{
 };
 
 pub use resharding::{
-    DEFAULT_SHARD_SIZE, MIN_SHARD_SIZE, ReshardCommand, Resharding, StepShard, Transfer, TransferPhase,
-    split_point,
+    DEFAULT_SHARD_SIZE, MAX_SHARDS_VERSION, MIN_SHARD_SIZE, ReshardCommand, Resharding, StepShard, Transfer,
+    TransferPhase, split_point,
 };
 pub use shards::{InvalidLayout, Layout, MAX_SHARDED_SLOTS, MAX_SHARDS, SHARDING_VERSION, ShardMap};
 

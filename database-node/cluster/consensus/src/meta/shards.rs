@@ -240,16 +240,21 @@ impl Meta {
     /// # Errors
     /// [`MetaRejection::Invalid`], which names the nodes to upgrade.
     pub fn require_sharding(&self) -> Result<(), MetaRejection> {
-        if self.apply_version >= SHARDING_VERSION {
+        self.require_version("shards and slots need", SHARDING_VERSION)
+    }
+
+    /// Checks that every node supports an apply version. `subject` starts the message, as in "maxShards needs".
+    ///
+    /// # Errors
+    /// [`MetaRejection::Invalid`].
+    pub fn require_version(&self, subject: &str, version: u16) -> Result<(), MetaRejection> {
+        if self.apply_version >= version {
             return Ok(());
         }
-        let behind = self
-            .nodes
-            .values()
-            .filter(|node| node.apply_version < SHARDING_VERSION);
+        let behind = self.nodes.values().filter(|node| node.apply_version < version);
         let behind: Vec<&str> = behind.map(|node| node.name.as_str()).collect();
         Err(MetaRejection::Invalid(format!(
-            "shards and slots need apply version {SHARDING_VERSION}, but these nodes announce an older one: {}. Upgrade them, \
+            "{subject} apply version {version}, but these nodes announce an older one: {}. Upgrade them, \
              and unset PLIANT_MAX_APPLY_VERSION",
             behind.join(", ")
         )))

@@ -9,12 +9,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::group::config::GroupConfig;
 use crate::ids::EntryId;
-use crate::meta::{Meta, SHARDING_VERSION};
+use crate::meta::{MAX_SHARDS_VERSION, Meta, Resharding, SHARDING_VERSION};
 
 /// The meta group's state at a log position.
 ///
 /// Under apply version 1 it is encoded as its three fields, so that the previous release can read it. From version 2,
-/// the state of rebalancing follows, and from version 3 that of resharding.
+/// the state of rebalancing follows, from version 3 that of resharding, and from version 7 each `maxShards`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Checkpoint {
     pub(crate) at: EntryId,
@@ -26,7 +26,7 @@ pub(crate) struct Checkpoint {
 impl Checkpoint {
     /// The version of its log record, which follows the apply version. An older build refuses the record instead of
     /// dropping the placement rules (version 2), taking one shard for a whole database (version 3), or breaking the promises
-    /// of other leaders (version 4, from apply version 6).
+    /// of other leaders (version 4, from apply version 6). Version 5 adds `maxShards`.
     pub(crate) fn record_version(&self) -> u8 {
         self.states() + u8::from(self.meta.apply_version() >= super::PROMISES_VERSION)
     }
@@ -34,7 +34,9 @@ impl Checkpoint {
     /// How many parts of the meta state it encodes.
     fn states(&self) -> u8 {
         let supports_sharding = self.meta.apply_version() >= SHARDING_VERSION;
-        1 + u8::from(self.meta.supports_rebalancing()) + u8::from(supports_sharding)
+        1 + u8::from(self.meta.supports_rebalancing())
+            + u8::from(supports_sharding)
+            + u8::from(self.meta.apply_version() >= MAX_SHARDS_VERSION)
     }
 }
 
@@ -51,13 +53,16 @@ impl Serialize for Checkpoint {
         if self.meta.apply_version() >= SHARDING_VERSION {
             fields.serialize_element(self.meta.resharding())?;
         }
+        if self.meta.apply_version() >= MAX_SHARDS_VERSION {
+            fields.serialize_element(&self.meta.resharding().maximums)?;
+        }
         fields.end()
     }
 }
 
 impl<'de> Deserialize<'de> for Checkpoint {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_tuple(5, CheckpointVisitor)
+        deserializer.deserialize_tuple(6, CheckpointVisitor)
     }
 }
 
@@ -79,7 +84,11 @@ impl<'de> Visitor<'de> for CheckpointVisitor {
             meta.restore_rebalancing(fields.next_element()?.ok_or_else(|| missing("rebalancing"))?);
         }
         if meta.apply_version() >= SHARDING_VERSION {
-            meta.restore_resharding(fields.next_element()?.ok_or_else(|| missing("resharding"))?);
+            let mut resharding: Resharding = fields.next_element()?.ok_or_else(|| missing("resharding"))?;
+            if meta.apply_version() >= MAX_SHARDS_VERSION {
+                resharding.maximums = fields.next_element()?.ok_or_else(|| missing("maximums"))?;
+            }
+            meta.restore_resharding(resharding);
         }
         let meta = Arc::new(meta);
         Ok(Checkpoint { at, config, meta })

@@ -13,7 +13,10 @@ use crate::applier::Task;
 use crate::group::payload::Payload;
 use crate::group::{Group, Halt};
 use crate::ids::EntryId;
-use crate::meta::{META, Meta, MetaCommand, MetaOutcome, MetaRejection, Mode, TransferPhase};
+use crate::meta::{
+    MAX_SHARDS_VERSION, META, Meta, MetaCommand, MetaOutcome, MetaRejection, Mode, ReshardCommand,
+    TransferPhase,
+};
 use crate::seeded_bugs::{SeededBug, has};
 use crate::timing::{Instant, Now};
 
@@ -622,6 +625,13 @@ impl<L: OrderedStore> Node<L> {
             MetaCommand::Rebalance(_) => self
                 .meta()
                 .and_then(|meta| Some(meta.require_rebalancing().err()?.to_string())),
+            MetaCommand::Reshard(ReshardCommand::SetLimits { .. }) => self.meta().and_then(|meta| {
+                Some(
+                    meta.require_version("maxShards needs", MAX_SHARDS_VERSION)
+                        .err()?
+                        .to_string(),
+                )
+            }),
             MetaCommand::CreateShardedDatabase { .. } | MetaCommand::Reshard(_) => self
                 .meta()
                 .and_then(|meta| Some(meta.require_sharding().err()?.to_string())),

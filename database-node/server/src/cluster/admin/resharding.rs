@@ -1,11 +1,12 @@
-//! Manual splits, and the minimum number of shards.
+//! Manual splits, and the limits on the number of shards.
 
 use std::cmp::Reverse;
 use std::time::Duration;
 
 use pliantdb_cluster::Meta;
-use pliantdb_cluster::meta::{MetaCommand, ReshardCommand, split_point};
+use pliantdb_cluster::meta::{MAX_SHARDS, MAX_SHARDS_VERSION, MetaCommand, ReshardCommand, split_point};
 use pliantdb_core::DatabaseName;
+use pliantdb_core::admin::shards::ShardLimits;
 use tokio::time::{Instant, timeout_at};
 
 use super::changes::{AdminResult, invalid};
@@ -35,8 +36,39 @@ impl Cluster {
         self.change_and_apply(MetaCommand::Reshard(command)).await
     }
 
-    pub(crate) fn minimum_shards(&self, database: &DatabaseName) -> AdminResult<u16> {
-        Ok(self.meta()?.minimum_shards(database))
+    pub(crate) fn shard_limits(&self, database: &DatabaseName) -> AdminResult<ShardLimits> {
+        let meta = self.meta()?;
+        Ok(ShardLimits {
+            minimum: Some(meta.minimum_shards(database)),
+            max_shards: meta.maximum_shards(database).map(Some),
+        })
+    }
+
+    pub(crate) async fn set_shard_limits(
+        &self,
+        database: &DatabaseName,
+        minimum: Option<u16>,
+        maximum: Option<u16>,
+    ) -> AdminResult {
+        minimum.map_or(Ok(()), |minimum| {
+            self.check_minimum_shards(database, "minimum", minimum)
+        })?;
+        if let Some(maximum) = maximum.filter(|maximum| !(1..=MAX_SHARDS).contains(maximum)) {
+            let hint = format!("maxShards is {maximum}; choose 1 to {MAX_SHARDS}");
+            return Err(invalid("maxShards", &maximum.to_string(), hint));
+        }
+        let supported = self
+            .meta()?
+            .require_version("maxShards needs", MAX_SHARDS_VERSION);
+        supported.map_err(|refusal| AdminError::Refused(refusal.to_string()))?;
+        let database = database.clone();
+        self.reshard(ReshardCommand::SetLimits {
+            database,
+            minimum,
+            maximum,
+        })
+        .await
+        .map(drop)
     }
 
     /// Checks that a database can have this minimum. `field` is its name in the request.

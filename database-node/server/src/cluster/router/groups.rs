@@ -10,8 +10,8 @@ use pliantdb_cluster::routing::{Failure, LeaderCache};
 use pliantdb_cluster_transport::Pool;
 use pliantdb_core::sync::{Mutex, MutexGuard, RwLock};
 use pliantdb_core::{GroupId, Timestamp};
-use pliantdb_storage::AsyncDatabase;
 use pliantdb_storage::shard::{Locks, Monitor};
+use pliantdb_storage::{AsyncDatabase, DatabaseState};
 use tokio::sync::oneshot;
 
 use super::batch::{Queue, QueuedWrite};
@@ -88,6 +88,10 @@ impl Group {
             Pool::ShardWrite => &self.forwarded_steps,
             _ => &self.forwarded_writes,
         }
+    }
+
+    pub(super) fn state(&self) -> Option<DatabaseState> {
+        self.database()?.blocking().shard()?.state().ok()
     }
 
     pub(super) fn locks(&self) -> Arc<Locks> {

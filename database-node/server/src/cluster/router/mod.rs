@@ -37,7 +37,7 @@ use pliantdb_core::{
     CollectionName, Consistency, DocumentId, Error, GroupId, LatestPosition, Operation, Outcome, Position,
     Rejection, Request, RequestId, Response,
 };
-use pliantdb_storage::shard::operation_slot;
+use pliantdb_storage::shard::{Partitioner, operation_slot};
 use pliantdb_storage::{AsyncDatabase, AsyncDatabaseSnapshot, Found, StateStore};
 
 use crate::cluster::admin::Cluster;
@@ -245,27 +245,38 @@ impl Router {
         let choose = |catalog: &Catalog| {
             let map = catalog.map_of(first)?;
             Some(home.map_or_else(
-                || target::group_for(map, &work, request_id),
+                || target::group_for(map, &self.partitioner(map), &work, request_id),
                 |slot| map.group_of(slot),
             ))
         };
         let attempt = |group: Arc<Group>, attempt: Attempt, catalog: &Catalog| {
-            let (mut work, options) = (
-                work.clone(),
+            let (original, options) = (
+                &work,
                 RequestOptions {
                     id: attempt.id,
                     ..options
                 },
             );
-            let is_sharded = catalog.map_of(first).is_some_and(|map| map.is_sharded());
-            if is_sharded {
-                target::assign_ids(&mut work, request_id);
-            }
+            let sharded = catalog.map_of(first).filter(|map| map.is_sharded());
+            let partitioner = sharded.map(|map| self.partitioner(map));
             async move {
-                if is_sharded && target::reads_several(&work) {
-                    return self.read_shards(first, work, options.consistency).await;
+                let mut work = original.clone();
+                if let Some(partitioner) = &partitioner {
+                    if target::reads_several(&work) {
+                        return self.read_shards(first, work, options.consistency).await;
+                    }
+                    target::assign_ids(&mut work, partitioner, request_id);
                 }
-                self.shard(&group, attempt).execute(work, options).await
+                match (
+                    self.shard(&group, attempt).execute(work, options).await,
+                    &partitioner,
+                ) {
+                    (Err(failure), Some(used)) if target::depends_on_shard_by(original) => Err(Box::pin(
+                        self.correct_partitioner(first, used, options.consistency, failure),
+                    )
+                    .await),
+                    (result, _) => result,
+                }
             }
         };
         let group = || Some(self.groups.get(choose(self.catalog().ok()?.as_ref())?));
@@ -303,7 +314,11 @@ impl Router {
             } else {
                 group.id
             };
-            Some(operation_slot(map.entry, &operation).map_or(own, |slot| map.group_of(slot)))
+            let slot = match group.state() {
+                Some(state) => operation_slot(&state, &operation),
+                None => operation_slot(&self.partitioner(map), &operation),
+            };
+            Some(slot.map_or(own, |slot| map.group_of(slot)))
         };
         let attempt = |home: Arc<Group>, attempt, _: &Catalog| {
             let operation = operation.clone();
@@ -363,13 +378,13 @@ impl Router {
         max_bytes: usize,
         consistency: Consistency,
     ) -> Result<(Found, Option<Position>), Failure> {
-        let slot = target::slot_of(map.entry, &id);
+        let slot = self.partitioner(map).slot_of(&collection, &id);
         let group = &self.groups.get(map.group_of(slot));
         if let Some(local) = self.readable(group, consistency).await?
-            && shard_of(local.blocking())?.slots().contains(&slot.get())
             && Replica::wait_for_locks(&local, Some((&collection, std::slice::from_ref(&id))))
                 .await
                 .is_ok()
+            && shard_of(local.blocking())?.has_document_slot(&collection, &id)
         {
             match local.get_within(&collection, &id, max_bytes).await {
                 Err(Error::Closed) if !self.executor.is_stopping() => {}

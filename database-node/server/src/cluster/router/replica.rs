@@ -47,7 +47,6 @@ impl Replica<'_> {
                     .await;
             }
             work if access == Access::Read => {
-                target::check_read(shard_of(database.blocking())?, &work)?;
                 self.barrier(options.consistency).await?;
                 match &work {
                     Work::Request(Request::Get { collection, ids }) => {
@@ -58,6 +57,8 @@ impl Replica<'_> {
                     }
                     _ => {}
                 }
+                // Only now does the replica know the current `shardBy`.
+                target::check_read(shard_of(database.blocking())?, &work)?;
                 self.run(&database, work).await
             }
             work => {
@@ -141,8 +142,8 @@ impl Replica<'_> {
             // The build may have covered only the slots from before a merge.
             matches!(operation, Operation::BuildView { is_last: true, .. }) && self.has_timestamp_positions()
         } else {
-            let metadata = shard.metadata().map_err(|_| target::moved())?;
-            needs_coordination(&operation, shard.entry(), &shard.slots(), &metadata)
+            let state = shard.state().map_err(|_| target::moved())?;
+            needs_coordination(&operation, &state, &shard.slots())
         };
         if is_coordinated && self.is_batched {
             return Err(batch::send_alone());
@@ -228,10 +229,10 @@ impl Replica<'_> {
     pub(super) async fn read_when_caught_up(self, work: Work) -> Result<Served, Failure> {
         self.catch_up().await?;
         let database = self.database()?;
-        target::check_read(shard_of(database.blocking())?, &work)?;
         if let Work::Request(Request::Get { collection, ids }) = &work {
             Self::wait_for_locks(&database, Some((collection, ids))).await?;
         }
+        target::check_read(shard_of(database.blocking())?, &work)?;
         Ok((self.run(&database, work).await?, self.position()))
     }
 

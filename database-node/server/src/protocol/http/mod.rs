@@ -33,6 +33,7 @@ mod problem;
 mod rebalance;
 mod routes;
 mod shards;
+mod split_warnings;
 mod startup;
 mod tasks;
 #[cfg(feature = "test-hooks")]

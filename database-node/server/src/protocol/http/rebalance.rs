@@ -9,13 +9,14 @@ use axum::routing::{delete, get, patch, post, put};
 use axum::{Extension, Json, Router};
 use pliantdb_core::access::{Action, Need, Resource};
 use pliantdb_core::admin::placement::Explanation;
-use pliantdb_core::admin::rebalance::{RebalanceStatus, Settings};
+use pliantdb_core::admin::rebalance::{RebalanceReport, Settings};
 use pliantdb_core::{DatabaseName, Error, Rejection};
 use serde::Deserialize;
 
 use super::accounts::read;
 use super::cluster::{audited, cluster, query, require_admin};
 use super::shards::{parse_layout, set_minimum};
+use super::split_warnings::with_warnings;
 use super::{Problem, problem};
 use crate::access::Caller;
 use crate::protocol::app::App;
@@ -55,9 +56,11 @@ pub(super) fn database_name(text: &str) -> Result<DatabaseName, Problem> {
 async fn status(
     State(app): State<Arc<App>>,
     Extension(caller): Extension<Caller>,
-) -> Result<Json<RebalanceStatus>, Problem> {
+) -> Result<Json<RebalanceReport>, Problem> {
     require_monitor(&caller)?;
-    Ok(Json(cluster(&app)?.rebalance_status().await?))
+    Ok(Json(
+        with_warnings(&app, cluster(&app)?.rebalance_status().await?).await,
+    ))
 }
 
 async fn configure(

@@ -6,7 +6,7 @@ use axum::extract::{Path, RawQuery, Request, State};
 use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
 use pliantdb_cluster::meta::Layout;
-use pliantdb_core::admin::shards::{MinimumShards, Shards, Split};
+use pliantdb_core::admin::shards::{ShardLimits, Shards, Split};
 use pliantdb_core::{DatabaseName, Error};
 
 use super::accounts::read;
@@ -23,7 +23,7 @@ pub(super) fn router() -> Router<Arc<App>> {
         .route("/admin/v1/cluster/shards", get(list))
         .route(
             "/admin/v1/cluster/databases/{name}/shards",
-            get(get_minimum).put(put_minimum),
+            get(get_limits).put(put_limits),
         )
         .route("/admin/v1/cluster/databases/{name}/shards/split", post(split))
         .method_not_allowed_fallback(problem::method_not_allowed)
@@ -45,28 +45,36 @@ async fn list(
 }
 
 /// `GET /admin/v1/cluster/databases/{name}/shards`
-async fn get_minimum(
+async fn get_limits(
     State(app): State<Arc<App>>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
-) -> Result<Json<MinimumShards>, Problem> {
+) -> Result<Json<ShardLimits>, Problem> {
     require_monitor(&caller)?;
     let name = existing_database(&app, &name).await?;
-    let minimum = cluster(&app)?.minimum_shards(&name)?;
-    Ok(Json(MinimumShards { minimum }))
+    Ok(Json(cluster(&app)?.shard_limits(&name)?))
 }
 
 /// `PUT /admin/v1/cluster/databases/{name}/shards`
-async fn put_minimum(
+async fn put_limits(
     State(app): State<Arc<App>>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
     request: Request,
-) -> Result<Json<MinimumShards>, Problem> {
+) -> Result<Json<ShardLimits>, Problem> {
     require_admin(&caller)?;
-    let body: MinimumShards = read(&app, request).await?;
+    let body: ShardLimits = read(&app, request).await?;
     let name = existing_database(&app, &name).await?;
-    set_minimum(&app, &caller, &name, body.minimum).await?;
+    match (body.minimum, body.max_shards) {
+        (minimum, Some(maximum)) => {
+            let result = cluster(&app)?.set_shard_limits(&name, minimum, maximum).await;
+            let failure = result.as_ref().err().map(Error::invalid);
+            caller.record("set shard limits", Some(name.as_str()), None, failure.as_ref());
+            result?;
+        }
+        (Some(minimum), None) => set_minimum(&app, &caller, &name, minimum).await?,
+        (None, None) => return Err(Problem::invalid("minimum", "", "give minimum, maxShards or both")),
+    }
     Ok(Json(body))
 }
 

@@ -2,13 +2,14 @@
 
 use std::time::Instant;
 
+use pliantdb_conformance::ports::reserved_address;
 use pliantdb_core::SlotCount;
 use serde_json::{Value, json};
 
-use super::cli::text;
+use super::cli::{refused, text};
 use super::nodes::{TestCluster, is_settled, until};
 use crate::declared::{apply, ok, wait_for};
-use crate::node::{HttpResponse, Node};
+use crate::node::{HttpResponse, Node, run, serve};
 use crate::queue::eventually;
 
 const SCHEMA: &str = r"
@@ -25,7 +26,24 @@ collections:
     fields:
       customer: {type: string, references: customers}
       product: {type: string, references: products}
+  reviews:
+    shardBy: customer
+    fields:
+      customer: {type: string, required: true, references: customers}
+      number: {type: integer}
+    indexes: [{fields: [number, customer], unique: true}]
 endpoints:
+  reviews:
+    parameters: {customer: {type: string, required: true}}
+    from: reviews
+    where: doc.customer == params.customer
+  scan_reviews:
+    from: reviews
+    where: doc.customer == 'ada'
+    fallback: {scan: {maxDocuments: 1000}}
+  review:
+    parameters: {customer: {type: string, required: true}}
+    write: [{insert: reviews, set: {customer: params.customer, number: 1}}]
   by_email:
     parameters: {email: {type: string, required: true}}
     from: customers
@@ -51,24 +69,24 @@ const STOCK: usize = 40;
 
 struct Shop {
     nodes: [Node; 3],
-    _cluster: TestCluster,
+    cluster: TestCluster,
 }
 
 impl Shop {
     fn open(cluster: TestCluster, shards: u16) -> Self {
-        let nodes = cluster.three();
+        Self::on(cluster.three(), cluster, shards, SCHEMA)
+    }
+
+    fn on(nodes: [Node; 3], cluster: TestCluster, shards: u16, schema: &str) -> Self {
         text(&nodes[0], &["switch", "quorum"]);
         until(&nodes[0], is_settled);
         ok(nodes[0].put("/v1/shop", &json!({"shards": shards}).to_string()));
-        ok(apply(&nodes[0], "shop", SCHEMA));
+        ok(apply(&nodes[0], "shop", schema));
         wait_for(&nodes[0], "shop", "Ready");
         until(&nodes[0], is_settled);
         ok(nodes[0].put("/v1/shop/products/tea", &json!({"stock": STOCK}).to_string()));
         ok(nodes[0].put("/v1/shop/customers/ada", r#"{"email": "ada"}"#));
-        Self {
-            nodes,
-            _cluster: cluster,
-        }
+        Self { nodes, cluster }
     }
 
     fn node(&self, number: usize) -> &Node {
@@ -92,6 +110,13 @@ impl Shop {
         let before: usize = self.nodes.iter().map(value).sum();
         work();
         self.nodes.iter().map(value).sum::<usize>() - before
+    }
+
+    fn reviews(&self, customer: usize) -> Vec<Value> {
+        let page = ok(self
+            .node(customer)
+            .get(&format!("/api/shop/reviews?customer=c{customer}")));
+        page["items"].as_array().unwrap().clone()
     }
 
     /// The stock and the number of orders, from one response.
@@ -156,7 +181,7 @@ fn reads_cost_what_they_touch(shards: u16) {
             );
         }
         assert_eq!(
-            shop.cost("shard_reads", || assert_eq!(look_up(0, "nobody"), json!([]))),
+            shop.cost("shard_reads", || assert_eq!(look_up(0, "unknown"), json!([]))),
             1
         );
     });
@@ -174,6 +199,23 @@ fn reads_cost_what_they_touch(shards: u16) {
     });
     let reservations = usize::from(shards) * (2 + started.elapsed().as_millis() as usize / 500);
     assert!(entries <= CUSTOMERS + reservations, "{entries} entries");
+
+    // With shardBy, a review shares its shard with its customer and its unique key.
+    for number in 0..8 {
+        let customer = json!({"customer": format!("c{number}")});
+        for path in ["/api/shop/review", "/v1/shop/reviews"] {
+            assert_eq!(
+                shop.cost("cluster_log_entries", || drop(ok(
+                    shop.post(number, path, &customer)
+                ))),
+                1
+            );
+        }
+        assert_eq!(
+            shop.cost("shard_reads", || assert_eq!(shop.reviews(number).len(), 2)),
+            1
+        );
+    }
 
     // The generated id falls into the shard of the email's owner record.
     let sign_up = |number| {
@@ -207,7 +249,7 @@ fn sell_out(shop: &Shop) {
         let response = shop.post(
             number,
             "/api/shop/buy",
-            &json!({"customer": if is_known { "ada" } else { "nobody" }}),
+            &json!({"customer": if is_known { "ada" } else { "unknown" }}),
         );
         assert!(
             matches!((is_known, response.status), (true, 200) | (false, 422) | (_, 409)),
@@ -232,7 +274,22 @@ fn contended_calls_get_their_own_results() {
 
 #[test]
 fn held_back_cluster_serves_contended_calls_from_snapshots() {
-    let shop = Shop::open(TestCluster::with_env(&[("PLIANT_MAX_APPLY_VERSION", "5")]), 4);
+    let cluster = TestCluster::with_env(&[("PLIANT_MAX_APPLY_VERSION", "5")]);
+    let shop = Shop::on(
+        cluster.three(),
+        cluster,
+        4,
+        &SCHEMA.replace("shardBy: customer", ""),
+    );
+    assert!(
+        apply(shop.node(0), "shop", SCHEMA)
+            .body
+            .contains("shardBy needs apply version 7")
+    );
+    assert!(
+        refused(shop.node(0), &["shards", "maximum", "shop", "8"], 1)
+            .contains("maxShards needs apply version 7")
+    );
     assert_eq!(shop.cost("shard_reads", || sell_out(&shop)), 0);
 }
 
@@ -319,4 +376,141 @@ fn contention_does_not_use_up_the_attempts_of_tasks() {
         assert_eq!(task["state"], "succeeded", "{task}");
     }
     assert_eq!(shop.product(0), (STOCK + TASKS, 0));
+}
+
+/// No node has run an endpoint, so none has a copy of the schema to route by.
+#[test]
+fn routers_learn_shard_by_from_plain_requests() {
+    let shop = Shop::open(TestCluster::new(), 8);
+    let insert = |_| ok(shop.post(0, "/v1/shop/reviews", &json!({"customer": "ada"})))["id"].take();
+    let ids: Vec<_> = (0..6).map(insert).collect();
+    for id in &ids {
+        assert_eq!(
+            ok(shop
+                .node(1)
+                .get(&format!("/v1/shop/reviews/{}", id.as_str().unwrap())))["customer"],
+            "ada"
+        );
+    }
+    let shard = |key: &str| SlotCount::default().slot_of(key.as_bytes()).get() / 2;
+    let ids: Vec<_> = (0..)
+        .map(|number| format!("ada:{number}"))
+        .filter(|id| shard(id) != shard("ada"))
+        .take(3)
+        .collect();
+    for id in &ids {
+        ok(shop
+            .node(0)
+            .put(&format!("/v1/shop/reviews/{id}"), r#"{"customer": "ada"}"#));
+    }
+    let found = ok(shop.post(2, "/v1/shop/reviews/_get", &json!(ids)));
+    assert_eq!(found["documents"].as_array().unwrap().len(), ids.len(), "{found}");
+}
+
+#[test]
+fn shard_by_holds_under_writes_while_a_database_is_split_and_merged_to_its_maximum() {
+    const CUSTOMERS: usize = 8;
+    let shop = Shop::open(TestCluster::new(), 1);
+    let node = shop.node(0);
+    let count = || ok(node.get("/v1/shop"))["shards"].take();
+    for number in 0..CUSTOMERS {
+        ok(node.put(&format!("/v1/shop/customers/c{number}"), "{}"));
+    }
+    let reshard = || {
+        text(node, &["rebalance", "configure", "--approval", "manual"]);
+        text(node, &["shards", "minimum", "shop", "2"]);
+        until(node, |_| {
+            text(node, &["rebalance", "show"]).contains("will call every shard: product.")
+        });
+        assert!(refused(node, &["shards", "maximum", "shop", "1"], 1).contains("lower the minimum"));
+        text(node, &["rebalance", "configure", "--approval", "automatic"]);
+        until(node, |_| count() == 2);
+        text(node, &["shards", "minimum", "shop", "1"]);
+        text(node, &["shards", "maximum", "shop", "1"]);
+        until(node, |_| count() == 1);
+        assert!(refused(node, &["shards", "split", "shop"], 1).contains("maxShards"));
+        assert!(text(node, &["shards", "maximum", "shop", "--remove"]).contains("not set"));
+    };
+    std::thread::scope(|scope| {
+        let resharding = scope.spawn(reshard);
+        for number in (0..).take_while(|_| !resharding.is_finished()) {
+            let customer = number % CUSTOMERS;
+            let review = ok(shop.post(
+                number,
+                "/v1/shop/reviews",
+                &json!({"customer": format!("c{customer}"), "number": 1}),
+            ));
+            assert_eq!(shop.reviews(customer)[0]["id"], review["id"]);
+            let path = format!("/v1/shop/reviews/{}", review["id"].as_str().unwrap());
+            assert_eq!(shop.node(number + 1).send("DELETE", &path, &[], "").status, 204);
+        }
+    });
+}
+
+/// A transaction is acknowledged before its other shards have applied it.
+#[test]
+fn snapshot_of_one_shard_sees_a_write_whose_home_is_another() {
+    const WRITES: usize = 20;
+    let shop = Shop::open(TestCluster::new(), 4);
+    let snapshots = shop.cost("shard_snapshots", || {
+        for number in 1..=WRITES {
+            let insert =
+                |collection| json!({"insert": {"collection": collection, "body": {"customer": "ada"}}});
+            ok(shop.post(
+                number,
+                "/v1/shop/_transaction",
+                &json!(["notes", "reviews"].map(insert)),
+            ));
+            let page = ok(shop.node(number).get("/api/shop/scan_reviews"));
+            assert_eq!(page["items"].as_array().unwrap().len(), number);
+        }
+    });
+    assert_eq!(snapshots, WRITES);
+}
+
+#[test]
+fn shard_by_survives_a_restore_and_max_shards_a_restart() {
+    let cluster = TestCluster::new();
+    let (backups, data) = (cluster.path("backups"), cluster.path("restored"));
+    let (backups, data) = (backups.to_str().unwrap(), data.to_str().unwrap());
+    let shop = Shop::on(
+        cluster.three_with(&["--backup-places", backups]),
+        cluster,
+        4,
+        SCHEMA,
+    );
+    let review = r#"{"customer": "ada", "number": 1}"#;
+    ok(shop.node(0).put("/v1/shop/reviews/ada:1", review));
+    for arguments in [
+        &["backup", "--to", backups, "--server", &shop.node(0).quic_url()][..],
+        &["restore", "--from", backups, "--data", data],
+        &["check", "--data", data],
+    ] {
+        let output = run(arguments);
+        assert!(output.status.success(), "{output:?}");
+    }
+    let address = reserved_address().to_string();
+    let held_back = serve(
+        data.as_ref(),
+        &["--nodes-listen", &address, "--max-apply-version", "6"],
+    )
+    .output()
+    .unwrap();
+    assert!(
+        format!("{held_back:?}").contains("shop uses shardBy"),
+        "{held_back:?}"
+    );
+
+    let restored = shop.cluster.start("restored", &[]);
+    until(&restored, is_settled);
+    text(&restored, &["shards", "maximum", "shop", "3"]);
+    drop(restored);
+    let restored = shop.cluster.start("restored", &[]);
+    restored.wait_until_ready();
+    assert!(text(&restored, &["shards", "maximum", "shop"]).contains("is 3"));
+    assert_eq!(
+        ok(restored.get("/api/shop/reviews?customer=ada"))["items"][0]["id"],
+        "ada:1"
+    );
+    assert_eq!(restored.put("/v1/shop/reviews/ada:2", review).status, 409);
 }

@@ -5,6 +5,7 @@ mod cursors;
 mod migration_constraints;
 mod migrations;
 mod references;
+mod shard_by;
 
 use std::time::{Duration, Instant};
 

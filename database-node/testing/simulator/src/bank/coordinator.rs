@@ -9,6 +9,7 @@ use pliantdb_cluster::meta::ShardMap;
 use pliantdb_cluster::node::{Freshness, NodeRequest, NodeResponse};
 use pliantdb_cluster::routing::{Access, Failure};
 use pliantdb_core::{GroupId, Operation, Outcome, Rejection, RequestId, ViewId};
+use pliantdb_storage::DatabaseState;
 use pliantdb_storage::shard::{
     Decision, Plan, SHARED_LOCKS_VERSION, ShardOperation, ShardOutcome, StoredKeys, TransactionId,
     needs_coordination, operation_slot, unique_lookups,
@@ -32,7 +33,7 @@ impl Context {
         };
         let home = |map: &ShardMap| {
             Some(
-                operation_slot(map.entry, &operation)
+                operation_slot(&DatabaseState::from(map.entry), &operation)
                     .map_or(map.group_at(fallback_slot), |slot| map.group_of(slot)),
             )
         };
@@ -43,36 +44,31 @@ impl Context {
     }
 
     async fn execute(self, group: GroupId, operation: Operation) -> Result<Outcome, Failure> {
-        let (shard, metadata, monitor) = self.replica(group, |state| {
-            (
-                state.shard().clone(),
-                state.metadata(),
-                Arc::clone(state.monitor()),
-            )
+        let (shard, state, monitor) = self.replica(group, |state| {
+            (state.shard().clone(), state.state(), Arc::clone(state.monitor()))
         })?;
         if shard.is_whole() {
             // The intents that a merge has left.
             self.wait_for_status(&monitor, |status| status.locks.transactions().next().is_none())
                 .await?;
         }
-        let result =
-            if !shard.is_whole() && needs_coordination(&operation, shard.entry, &shard.slots(), &metadata) {
-                let deadline = self.now() + CONFLICT_TIMEOUT;
-                coordinate(
-                    &Host {
-                        node: &self,
-                        home: group,
-                        deadline,
-                    },
-                    &operation,
-                )
-                .await?
-            } else {
-                match self.submit(NodeRequest::Write { group, operation }).await? {
-                    NodeResponse::Written { result, .. } => result,
-                    _ => return Err(super::router::unexpected()),
-                }
-            };
+        let result = if !shard.is_whole() && needs_coordination(&operation, &state, &shard.slots()) {
+            let deadline = self.now() + CONFLICT_TIMEOUT;
+            coordinate(
+                &Host {
+                    node: &self,
+                    home: group,
+                    deadline,
+                },
+                &operation,
+            )
+            .await?
+        } else {
+            match self.submit(NodeRequest::Write { group, operation }).await? {
+                NodeResponse::Written { result, .. } => result,
+                _ => return Err(super::router::unexpected()),
+            }
+        };
         result.map_err(|rejection| match rejection {
             Rejection::WrongShard { .. } => moved(),
             rejection => Failure::Rejected(rejection.into()),
@@ -81,14 +77,14 @@ impl Context {
 
     async fn plan(&self, group: GroupId, operation: &Operation) -> Result<Plan, Failure> {
         let map = self.map()?;
-        let (shard, metadata) = self.replica(group, |state| (state.shard().clone(), state.metadata()))?;
+        let (shard, state) = self.replica(group, |state| (state.shard().clone(), state.state()))?;
         let is_home =
-            operation_slot(shard.entry, operation).is_none_or(|slot| shard.slots().contains(&slot.get()));
+            operation_slot(&state, operation).is_none_or(|slot| shard.slots().contains(&slot.get()));
         if !is_home || !map.ranges().contains(&(shard.slots(), group)) {
             return Err(moved());
         }
         let mut stored = BTreeMap::new();
-        for (collection, id) in unique_lookups(operation, &metadata) {
+        for (collection, id) in unique_lookups(operation, &state.makeup) {
             if let Some(record) = self.clone().get(collection.clone(), id.clone()).await? {
                 let Record { revision, value, .. } = record;
                 let keys = vec![(ViewId::FIRST, vec![unique_key(value)])];
@@ -101,7 +97,7 @@ impl Context {
                 );
             }
         }
-        Ok(Plan::new(operation, &shard, &metadata, stored, &map.ranges()))
+        Ok(Plan::new(operation, &shard, &state, stored, &map.ranges()))
     }
 
     /// Appends a prepare or a commit to the log of a group that the local node leads.

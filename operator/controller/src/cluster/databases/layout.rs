@@ -3,6 +3,7 @@
 use pliant_crds::{Mode, PliantDatabaseSpec};
 use pliantdb_core::SlotCount;
 use pliantdb_core::admin::placement::Explanation;
+use pliantdb_core::admin::shards::ShardLimits;
 use pliantdb_core::admin::{self, ClusterStatus};
 
 use super::status::Outcome;
@@ -10,6 +11,7 @@ use crate::nodes::Layout;
 
 /// The apply version that introduced shards.
 const APPLY_VERSION: u16 = 3;
+pub(super) const MAX_SHARDS_VERSION: u16 = 7;
 
 /// The nodes' default number of slots for a database with more than 16 shards.
 const MANY_SLOTS: i32 = 64;
@@ -29,9 +31,29 @@ pub(super) fn requested(spec: &PliantDatabaseSpec, desired_mode: Mode) -> Layout
 }
 
 /// The minimum number of shards to set, if the database has another than the spec.
-pub(super) fn changed_minimum(spec: &PliantDatabaseSpec, existing: &Explanation) -> Option<u16> {
+fn changed_minimum(spec: &PliantDatabaseSpec, existing: &Explanation) -> Option<u16> {
     let desired = u16::try_from(spec.shards?).ok()?;
     (desired != existing.minimum_shards.unwrap_or(1)).then_some(desired)
+}
+
+/// The limits to change, given the database's `maxShards`. A minimum that the spec leaves open yields to the maximum.
+pub(super) fn changed_limits(
+    spec: &PliantDatabaseSpec,
+    existing: &Explanation,
+    maximum: Option<u16>,
+) -> Option<ShardLimits> {
+    let desired = spec.max_shards.and_then(|count| u16::try_from(count).ok());
+    let limits = ShardLimits {
+        minimum: changed_minimum(spec, existing).or(desired.filter(|_| desired < existing.minimum_shards)),
+        max_shards: (desired != maximum).then_some(desired),
+    };
+    (limits != ShardLimits::default()).then_some(limits)
+}
+
+/// The outcome if the nodes cannot enforce the spec's `maxShards`.
+pub(super) fn unsupported_maximum(spec: &PliantDatabaseSpec, status: &ClusterStatus) -> Option<Outcome> {
+    (spec.max_shards.is_some() && status.apply_version < MAX_SHARDS_VERSION)
+        .then(|| upgrade_required(spec, "spec.maxShards needs", MAX_SHARDS_VERSION))
 }
 
 fn default_slots() -> i32 {
@@ -52,15 +74,21 @@ pub(super) fn mismatch(spec: &PliantDatabaseSpec, existing: &Explanation) -> Opt
             "spec.slots is {desired}, but the database {name} has {slots}, which is fixed at creation; recreate this resource \
              without spec.slots"
         ),
-        (Some(2..), _) if existing.minimum_shards.is_none() => return Some(upgrade_required(spec)),
+        (Some(2..), _) if existing.minimum_shards.is_none() => {
+            return Some(upgrade_required(
+                spec,
+                "spec.shards and spec.slots need",
+                APPLY_VERSION,
+            ));
+        }
         _ => return None,
     };
     Some(Outcome::LayoutMismatch { shards, message })
 }
 
-fn upgrade_required(spec: &PliantDatabaseSpec) -> Outcome {
+fn upgrade_required(spec: &PliantDatabaseSpec, subject: &str, version: u16) -> Outcome {
     let message = format!(
-        "PliantCluster {}: spec.shards and spec.slots need apply version {APPLY_VERSION}: upgrade all nodes, and remove \
+        "PliantCluster {}: {subject} apply version {version}: upgrade all nodes, and remove \
          PLIANT_MAX_APPLY_VERSION from spec.podTemplate.env if it is set",
         spec.cluster
     );
@@ -75,7 +103,11 @@ pub(super) fn creation_obstacle(
 ) -> Option<Outcome> {
     let cluster = &spec.cluster;
     if requested(spec, Mode::Quorum) != Layout::default() && status.apply_version < APPLY_VERSION {
-        return Some(upgrade_required(spec));
+        return Some(upgrade_required(
+            spec,
+            "spec.shards and spec.slots need",
+            APPLY_VERSION,
+        ));
     }
     requested(spec, desired_mode)
         .shards

@@ -169,8 +169,21 @@ async fn apply(context: &Context, database: &PliantDatabase, target: &Target) ->
             let note = format!("created the empty database {name}");
             resource_events::normal(context, database, "DatabaseCreated", &note).await;
         }
-        if let Some(minimum) = layout::changed_minimum(spec, &explanation) {
-            client.set_minimum_shards(node, name, minimum).await?;
+        let mut maximum = None;
+        let was_set = database
+            .status
+            .as_ref()
+            .is_some_and(|status| status.max_shards.is_some());
+        if (was_set || spec.max_shards.is_some())
+            && connection.status.apply_version >= layout::MAX_SHARDS_VERSION
+        {
+            maximum = client
+                .shard_limits(node, name)
+                .await?
+                .and_then(|limits| limits.max_shards?);
+        }
+        if let Some(limits) = layout::changed_limits(spec, &explanation, maximum) {
+            client.set_shard_limits(node, name, limits).await?;
         }
         Ok(explanation)
     };
@@ -222,7 +235,7 @@ async fn check(
         Some(current) => layout::mismatch(spec, current),
         None => layout::creation_obstacle(spec, desired_mode, status),
     };
-    if let Some(obstacle) = obstacle {
+    if let Some(obstacle) = obstacle.or_else(|| layout::unsupported_maximum(spec, status)) {
         return Ok(Checked::Blocked(obstacle));
     }
     let layout = match current {

@@ -129,6 +129,10 @@ pub(super) fn status(
     PliantDatabaseStatus {
         observed_generation: database.metadata.generation,
         conditions,
+        max_shards: match outcome {
+            Outcome::Applied(_) => database.spec.max_shards,
+            _ => database.status.as_ref().and_then(|status| status.max_shards),
+        },
         cluster_id: database
             .status
             .as_ref()

@@ -23,7 +23,9 @@ use std::time::Duration;
 use jiff::Timestamp;
 use kube::ResourceExt;
 use pliant_crds::{OperationKind, PendingOperation, PliantCluster, RebalanceSummary};
-use pliantdb_core::admin::rebalance::{Move, MoveState, Phase, Plan, PlannerState, RebalanceStatus};
+use pliantdb_core::admin::rebalance::{
+    Move, MoveState, Phase, Plan, PlannerState, RebalanceReport, RebalanceStatus,
+};
 use pliantdb_core::admin::{ClusterStatus, Mode};
 
 use super::context::Context;
@@ -104,7 +106,7 @@ impl Digest {
         cluster: &ClusterStatus,
     ) -> Result<Self, NodeError> {
         let status = match cluster.mode {
-            Mode::Quorum => read(client, node, cluster).await?,
+            Mode::Quorum => read(client, node, cluster).await?.map(|report| report.status),
             Mode::OneLeader => None,
         };
         Ok(Self::of(cluster, status.as_ref()))
@@ -137,7 +139,10 @@ pub async fn reconcile(
     let status = read(client, node, members).await;
     let status = status
         .inspect_err(|error| tracing::warn!(cluster = name, %error, "Cannot read the rebalancing status"));
-    let status = status.ok()?;
+    let (status, warnings) = status
+        .ok()?
+        .map(|report| (report.status, report.warnings))
+        .unzip();
     let mut report = Report {
         summary: (members.mode == Mode::Quorum).then(|| report::summary(cluster, status.as_ref())),
         digest: Some(Digest::of(members, status.as_ref())),
@@ -158,7 +163,15 @@ pub async fn reconcile(
     });
     let scheduling = scheduled.as_ref().map(|(_, scheduling)| scheduling);
     // Recorded first, so that a plan is visible before it can start.
-    if let Err(error) = records::sync(context, cluster, &status, scheduling).await {
+    if let Err(error) = records::sync(
+        context,
+        cluster,
+        &status,
+        &warnings.unwrap_or_default(),
+        scheduling,
+    )
+    .await
+    {
         tracing::warn!(cluster = name, %error, "Cannot record the rebalancing plans");
         report.digest = None;
     }
@@ -218,12 +231,12 @@ async fn read(
     client: &NodeClient,
     node: &Address,
     cluster: &ClusterStatus,
-) -> Result<Option<RebalanceStatus>, NodeError> {
+) -> Result<Option<RebalanceReport>, NodeError> {
     if !is_supported(cluster) {
         return Ok(None);
     }
     let status = client.rebalance_status(node).await?;
-    Ok(status.filter(|status| status.state != PlannerState::Unavailable))
+    Ok(status.filter(|report| report.status.state != PlannerState::Unavailable))
 }
 
 /// The settings go first, so that no plan starts with the previous bandwidth.

@@ -30,6 +30,7 @@ pub(super) async fn sync(
     context: &Context,
     cluster: &PliantCluster,
     status: &RebalanceStatus,
+    warnings: &[String],
     scheduling: Option<&Scheduling>,
 ) -> Result<(), Error> {
     let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
@@ -62,8 +63,14 @@ pub(super) async fn sync(
             status.history.iter().find(has_id),
             &record.status,
         ) {
-            (Some(plan), _, _) => report::record(plan, scheduling, status.bytes_per_second),
-            (None, Some(plan), _) => report::record(plan, None, 0),
+            (Some(plan), _, _) => PliantRebalanceStatus {
+                warnings: warnings.to_vec(),
+                ..report::record(plan, scheduling, status.bytes_per_second)
+            },
+            (None, Some(plan), stored) => PliantRebalanceStatus {
+                warnings: stored.iter().flat_map(|stored| stored.warnings.clone()).collect(),
+                ..report::record(plan, None, 0)
+            },
             (None, None, Some(stored)) if *id < report::signed(newest.id) => forgotten(stored),
             (None, None, _) => continue,
         };
@@ -267,7 +274,7 @@ mod tests {
         let api = Api::default();
         let (context, cluster) = (samples::context(&api), samples::cluster());
         for id in 1..=12 {
-            sync(&context, &cluster, &status(Some(plan(id, &[1]))), None)
+            sync(&context, &cluster, &status(Some(plan(id, &[1]))), &[], None)
                 .await
                 .expect("recorded");
         }
@@ -284,7 +291,7 @@ mod tests {
             [None, Some(json!("Superseded")), Some(json!("Proposed"))]
         );
         let writes = api.objects().writes;
-        sync(&context, &cluster, &status(Some(plan(12, &[1]))), None)
+        sync(&context, &cluster, &status(Some(plan(12, &[1]))), &[], None)
             .await
             .expect("recorded");
         assert_eq!(api.objects().writes, writes);
@@ -295,7 +302,7 @@ mod tests {
         let api = Api::default();
         api.objects().unknown = Some(RECORDS);
         let status = status(Some(plan(1, &[1])));
-        let synced = sync(&samples::context(&api), &samples::cluster(), &status, None).await;
+        let synced = sync(&samples::context(&api), &samples::cluster(), &status, &[], None).await;
         assert!(synced.is_ok() && api.objects().writes == 0, "{synced:?}");
     }
 }

@@ -125,6 +125,7 @@ pub(super) fn record(
     PliantRebalanceStatus {
         phase: phase(plan),
         reason: plan.reason.clone(),
+        warnings: Vec::new(),
         message: explanation.or_else(|| plan.message.clone()),
         started: started.map(Time),
         not_before: period.not_before.map(Time),

@@ -30,17 +30,17 @@ impl Meta {
                 self.resharding.shard_size = Some(*bytes);
             }
             ReshardCommand::SetMinimum { database, shards } => {
-                let most = self.max_shards(database)?;
-                if !(1..=most).contains(shards) {
-                    return invalid(format!(
-                        "shards is {shards}; choose 1 to {most} for database {database}"
-                    ));
-                }
-                if self.minimum_shards(database) != *shards {
-                    self.end_plan(PlanEnd::Superseded);
-                }
-                self.set_minimum(database, *shards);
+                self.set_limits(database, *shards, self.maximum_shards(database))?;
             }
+            ReshardCommand::SetLimits {
+                database,
+                minimum,
+                maximum,
+            } => self.set_limits(
+                database,
+                minimum.unwrap_or(self.minimum_shards(database)),
+                *maximum,
+            )?,
             ReshardCommand::Split { database, at } => self.split_by_hand(database, *at, index)?,
             ReshardCommand::Propose {
                 as_of,
@@ -106,6 +106,29 @@ impl Meta {
         })
     }
 
+    fn set_limits(&mut self, database: &DatabaseName, minimum: u16, maximum: Option<u16>) -> Applied {
+        let most = self.max_shards(database)?;
+        if !(1..=most).contains(&minimum) {
+            return invalid(format!(
+                "shards is {minimum}; choose 1 to {most} for database {database}"
+            ));
+        }
+        if let Some(maximum) = maximum.filter(|maximum| *maximum < minimum) {
+            return invalid(format!(
+                "maxShards is {maximum}, but the minimum number of shards of database {database} is {minimum}; raise maxShards, or lower the minimum"
+            ));
+        }
+        if (self.minimum_shards(database), self.maximum_shards(database)) != (minimum, maximum) {
+            self.end_plan(PlanEnd::Superseded);
+        }
+        self.set_minimum(database, minimum);
+        self.resharding.maximums.remove(database);
+        self.resharding
+            .maximums
+            .extend(maximum.map(|maximum| (database.clone(), maximum)));
+        Ok(())
+    }
+
     pub(in crate::meta) fn set_minimum(&mut self, database: &DatabaseName, shards: u16) {
         self.resharding.minimums.insert(database.clone(), shards);
     }
@@ -122,6 +145,14 @@ impl Meta {
             return invalid(
                 "only quorum mode supports several shards; finish a switch to quorum mode first".to_owned(),
             );
+        }
+        if let Some(maximum) = self
+            .maximum_shards(database)
+            .filter(|maximum| self.group_count(database) >= *maximum)
+        {
+            return invalid(format!(
+                "maxShards of database {database} is {maximum}; raise it before the split"
+            ));
         }
         if self.group_count(database) >= most {
             return invalid(format!(
@@ -369,6 +400,7 @@ impl Meta {
             self.end_transfer(id, MoveState::Skipped);
         }
         self.resharding.minimums.remove(database);
+        self.resharding.maximums.remove(database);
         self.resharding.sharded.remove(database);
     }
 }

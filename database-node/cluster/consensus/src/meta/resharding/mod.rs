@@ -27,6 +27,8 @@ use crate::ids::{Epoch, NodeId};
 
 pub const DEFAULT_SHARD_SIZE: u64 = 1 << 30;
 pub const MIN_SHARD_SIZE: u64 = 64 << 10;
+/// The apply version that added `maxShards`.
+pub const MAX_SHARDS_VERSION: u16 = 7;
 
 /// Its field order is the storage format.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,6 +45,9 @@ pub struct Resharding {
     pub transfers: BTreeMap<u64, Transfer>,
     /// The shard of each step of the current plan and of those in the history, by plan id.
     plans: BTreeMap<u64, Vec<StepShard>>,
+    /// The `maxShards` of the databases that have one. A checkpoint encodes it separately.
+    #[serde(skip)]
+    pub(crate) maximums: BTreeMap<DatabaseName, u16>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -109,6 +114,12 @@ pub enum ReshardCommand {
     Cancel {
         id: u64,
     },
+    /// Sets or removes `maxShards`, and sets the minimum if it is given.
+    SetLimits {
+        database: DatabaseName,
+        minimum: Option<u16>,
+        maximum: Option<u16>,
+    },
 }
 
 impl ReshardCommand {
@@ -116,7 +127,7 @@ impl ReshardCommand {
     pub(crate) fn is_internal(&self) -> bool {
         !matches!(
             self,
-            Self::SetShardSize(_) | Self::SetMinimum { .. } | Self::Split { .. }
+            Self::SetShardSize(_) | Self::SetMinimum { .. } | Self::SetLimits { .. } | Self::Split { .. }
         )
     }
 }
@@ -169,6 +180,12 @@ impl Meta {
     #[must_use]
     pub fn minimum_shards(&self, database: &DatabaseName) -> u16 {
         self.resharding.minimums.get(database).copied().unwrap_or(1)
+    }
+
+    /// The database's `maxShards`.
+    #[must_use]
+    pub fn maximum_shards(&self, database: &DatabaseName) -> Option<u16> {
+        self.resharding.maximums.get(database).copied()
     }
 
     /// The transfer that a group takes part in.

@@ -179,3 +179,16 @@ fn stored_checkpoint_version_follows_the_apply_version() {
         );
     }
 }
+
+#[test]
+fn checkpoint_keeps_max_shards() {
+    let mut cluster = Cluster::quiescent_at(2, 1, 1, false);
+    upgrade(&mut cluster, 0, crate::meta::MAX_SHARDS_VERSION);
+    let mut checkpoint = cluster.node(0).meta.clone().unwrap();
+    let mut resharding = checkpoint.meta.resharding().clone();
+    resharding.maximums.insert("shop".parse().unwrap(), 3);
+    std::sync::Arc::make_mut(&mut checkpoint.meta).restore_resharding(resharding);
+    let encoded = postcard::to_stdvec(&checkpoint).unwrap();
+    assert_eq!(checkpoint.record_version(), 5);
+    assert_eq!(postcard::from_bytes(&encoded), Ok(checkpoint));
+}

@@ -280,7 +280,7 @@ fn reason(moves: &[admin::Move]) -> String {
         (MoveReason::ShardSize, "limit the size of shards"),
         (MoveReason::ShardLoad, "spread writes"),
         (MoveReason::ShardCount, "reach the minimum number of shards"),
-        (MoveReason::SmallShards, "combine small shards"),
+        (MoveReason::SmallShards, "reduce the number of shards"),
         (MoveReason::Placement, "meet placement rules"),
         (MoveReason::ByteBalance, "even out data"),
         (MoveReason::LeaderBalance, "even out leaders"),
@@ -338,7 +338,7 @@ mod tests {
         });
         assert_eq!(
             reason(&moves),
-            "1 split to limit the size of shards, 1 merge to combine small shards, 2 splits and 1 move to even out data"
+            "1 split to limit the size of shards, 1 merge to reduce the number of shards, 2 splits and 1 move to even out data"
         );
     }
 }

@@ -10,14 +10,15 @@ use pliantdb_cluster::meta::ShardMap;
 use pliantdb_cluster::routing::Failure;
 use pliantdb_core::sync::Mutex;
 use pliantdb_core::{Consistency, Error, GroupId, Operation, Outcome, Rejection, RequestId};
+use pliantdb_storage::DatabaseState;
 use pliantdb_storage::shard::{
-    DocumentKey, Plan, ShardOperation, ShardOutcome, StoredKeys, TransactionId, changes_schema,
+    DocumentKey, Partitioner, Plan, ShardOperation, ShardOutcome, StoredKeys, TransactionId, changes_schema,
     operation_slot, unique_lookups,
 };
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::target::{moved, slot_of};
+use super::target::moved;
 use super::work::{shard_of, unexpected};
 use super::{ShardOutput, ShardWork};
 use crate::cluster::router::{Replica, Router};
@@ -110,12 +111,13 @@ impl Replica<'_> {
             .zip(catalog.map_of(self.group.id))
             .ok_or_else(moved)?;
         let replica = shard_of(database.blocking())?;
-        let is_home =
-            operation_slot(shard.entry, operation).is_none_or(|slot| shard.slots().contains(&slot.get()));
-        let metadata = replica
-            .metadata()
+        let is_home = |state: &DatabaseState| {
+            operation_slot(state, operation).is_none_or(|slot| shard.slots().contains(&slot.get()))
+        };
+        let state = replica
+            .state()
             .ok()
-            .filter(|_| is_home && replica.slots() == shard.slots())
+            .filter(|state| is_home(state) && replica.slots() == shard.slots())
             .ok_or_else(moved)?;
         if let Operation::BuildView {
             view, is_last: true, ..
@@ -131,9 +133,9 @@ impl Replica<'_> {
         }
         let stored = self
             .router
-            .stored_keys(map, unique_lookups(operation, &metadata))
+            .stored_keys(map, &state, unique_lookups(operation, &state.makeup))
             .await?;
-        Ok(Plan::new(operation, shard, &metadata, stored, &map.ranges()))
+        Ok(Plan::new(operation, shard, &state, stored, &map.ranges()))
     }
 }
 
@@ -241,12 +243,13 @@ impl Router {
     async fn stored_keys(
         self: &Arc<Self>,
         map: &ShardMap,
+        state: &DatabaseState,
         documents: Vec<DocumentKey>,
     ) -> Result<BTreeMap<DocumentKey, StoredKeys>, Failure> {
         let mut by_group = BTreeMap::<_, Vec<_>>::new();
         for document in documents {
             by_group
-                .entry(map.group_of(slot_of(map.entry, &document.1)))
+                .entry(map.group_of(state.slot_of(&document.0, &document.1)))
                 .or_default()
                 .push(document);
         }

@@ -6,13 +6,12 @@ use std::sync::Arc;
 use pliantdb_cluster::routing::Failure;
 use pliantdb_core::{Consistency, DocumentId, Error, GroupId, Position, Response, ViewId};
 use pliantdb_query::{Call, Location, Partial, Read, Replay, Schema};
-use pliantdb_storage::shard::{INLINE_BYTES, ShardRead, ShardResponse, owner_slot};
+use pliantdb_storage::shard::{INLINE_BYTES, Partitioner, ShardRead, ShardResponse, owner_slot};
 use tokio::task::spawn_blocking;
 
-use super::declared::Declared;
+use super::declared::{CachedPartitioner, Declared};
 use super::ordering::position;
 use super::session::Session;
-use super::target::slot_of;
 use super::work::unexpected;
 use crate::cluster::router::Router;
 use crate::execution::work::{DeclaredWork, Output, Served};
@@ -98,25 +97,34 @@ impl Session<'_> {
         }
     }
 
-    async fn select(&mut self, declared: &Declared, mut read: Read) -> Result<Vec<Partial>, Failure> {
+    async fn select(&mut self, declared: &Arc<Declared>, mut read: Read) -> Result<Vec<Partial>, Failure> {
         let map = Arc::clone(self.map());
-        let groups_of = |ids: Vec<DocumentId>| {
+        let partitioner = CachedPartitioner {
+            entry: map.entry,
+            declared: Some(Arc::clone(declared)),
+        };
+        let groups_of = |collection, ids: Vec<DocumentId>| {
             ids.iter()
-                .map(|id| map.group_of(slot_of(map.entry, id)))
+                .map(|id| map.group_of(partitioner.slot_of(&collection, id)))
                 .collect()
         };
         let groups: Option<BTreeSet<_>> = match declared.schema.locate(&read)? {
             // One shard must confirm the schema that the call was authorized by.
-            Location::Documents(ids) if ids.is_empty() => Some([map.first].into()),
-            Location::Documents(ids) => Some(groups_of(ids)),
+            location if location.is_empty() => Some([map.first].into()),
+            Location::Documents(collection, ids) => Some(groups_of(collection, ids)),
+            Location::ShardKeys(keys) => Some(
+                keys.iter()
+                    .map(|key| map.group_of(map.entry.slots.slot_of(key)))
+                    .collect(),
+            ),
             Location::UniqueKeys(collection, view, keys) => match declared
                 .unique_views
                 .as_ref()
-                .and_then(|views| views.get(&(collection, view)))
+                .and_then(|views| views.get(&(collection.clone(), view)))
             {
                 Some(view) => self.owners(&declared.schema, *view, keys).await?.map(|owners| {
                     read = read.clone().with_owners(owners.clone());
-                    groups_of(owners)
+                    groups_of(collection, owners)
                 }),
                 None => None,
             },

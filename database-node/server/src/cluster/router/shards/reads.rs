@@ -12,12 +12,14 @@ use pliantdb_core::{
     CollectionName, Consistency, Document, DocumentId, Error, FeedCursor, FeedStart, GroupId, Position,
     Request, Response, Timestamp,
 };
-use pliantdb_storage::shard::{Merged, ShardRead, ShardResponse, first_slot, merge, share};
+use pliantdb_query::id_prefix;
+use pliantdb_storage::DatabaseState;
+use pliantdb_storage::shard::{Merged, Partitioner, ShardRead, ShardResponse, first_slot, merge, share};
 use tokio::time::{Instant, sleep};
 
 use super::ordering::position;
 use super::session::Session;
-use super::target::{moved, slot_of};
+use super::target::moved;
 use super::work::unexpected;
 use super::{ClusterSnapshot, Purpose, ShardOutput, ShardWork};
 use crate::cluster::router::Router;
@@ -29,11 +31,12 @@ const INITIAL_BACKOFF: Duration = Duration::from_millis(5);
 /// How long other nodes hold the parts of a declared call's snapshot if this node fails to release them.
 const QUERY_LIFETIME: Duration = Duration::from_secs(60);
 
-/// The groups that have a share of a request's result.
+/// The groups that may have a share of a request's result, whether or not its collection has `shardBy`.
 fn groups_for(map: &ShardMap, request: &Request) -> Vec<GroupId> {
-    match (request, first_slot(map.entry, request)) {
+    match (request, first_slot(&DatabaseState::from(map.entry), request)) {
         (Request::Get { ids, .. }, _) => {
-            let groups = ids.iter().map(|id| map.group_of(slot_of(map.entry, id)));
+            let shard_keys = ids.iter().flat_map(|id| [id.as_str(), id_prefix(id.as_str())]);
+            let groups = shard_keys.map(|key| map.group_of(map.entry.slots.slot_of(key.as_bytes())));
             groups.collect::<BTreeSet<_>>().into_iter().collect()
         }
         (_, Some(slot)) => vec![map.group_of(slot)],
@@ -49,9 +52,41 @@ impl ClusterSnapshot {
 
 impl Session<'_> {
     async fn request(&mut self, request: Request) -> Result<Response, Failure> {
+        let (map, router) = (Arc::clone(self.map()), Arc::clone(self.router()));
+        let groups = groups_for(&map, &request);
+        let Request::Get { collection, ids } = &request else {
+            return self.merge(request, &groups).await;
+        };
+        // A document that is found needs no proof that the copy of the schema is current.
+        let partitioner = router.partitioner(&map);
+        let likely: BTreeSet<_> = ids
+            .iter()
+            .map(|id| map.group_of(partitioner.slot_of(collection, id)))
+            .collect();
+        let likely = Vec::from_iter(likely);
+        let count = |response: &Response| match response {
+            Response::Documents(found) => found.len(),
+            _ => 0,
+        };
+        let first = self.merge(request.clone(), &likely).await?;
+        if likely == groups || count(&first) == ids.len() {
+            return Ok(first);
+        }
+        let second = self.merge(request, &groups).await?;
+        if count(&second) > count(&first) {
+            // The response is complete without it.
+            tokio::spawn(async move {
+                router
+                    .refresh_partitioner(map.first, &partitioner, Consistency::default())
+                    .await
+            });
+        }
+        Ok(second)
+    }
+
+    async fn merge(&mut self, request: Request, groups: &[GroupId]) -> Result<Response, Failure> {
         let (mut request, database) = (bounded(request), self.map().entry.id);
         self.bounds().align(database, &mut request);
-        let groups = groups_for(self.map(), &request);
         let mut shares = groups.len();
         loop {
             let read = ShardRead::Request(share(&request, shares));

@@ -33,6 +33,13 @@ impl Session<'_> {
         Ok(Self::Observing(shards, ReadSet::default()))
     }
 
+    pub(super) fn router(&self) -> &Arc<Router> {
+        match self {
+            Self::Observing(shards, _) => &shards.router,
+            Self::Snapshot(snapshot) => &snapshot.router,
+        }
+    }
+
     pub(super) fn map(&self) -> &Arc<ShardMap> {
         match self {
             Self::Observing(shards, _) => &shards.map,

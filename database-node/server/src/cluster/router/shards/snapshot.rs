@@ -10,7 +10,7 @@ use pliantdb_cluster::node::Freshness;
 use pliantdb_cluster::routing::Failure;
 use pliantdb_core::{Consistency, Error, GroupId, Query, Timestamp};
 use pliantdb_storage::shard::{
-    Bounds, Monitor, ShardOperation, ShardOutcome, ShardRead, ShardResponse, ShardSnapshot,
+    Bounds, Monitor, Partitioner, ShardOperation, ShardOutcome, ShardRead, ShardResponse, ShardSnapshot,
 };
 use pliantdb_storage::{AsyncDatabase, StateStore};
 use tokio::task::spawn_blocking;
@@ -123,6 +123,19 @@ impl Replica<'_> {
             None
         };
         Self::wait_for_locks(database, documents).await?;
+        let shard = shard_of(database.blocking())?;
+        // With `shardBy`, an id stands for all documents with its prefix.
+        if documents
+            .is_some_and(|(collection, _)| shard.state().is_ok_and(|state| state.has_shard_by(collection)))
+        {
+            let earlier = shard.monitor().status().locks;
+            wait_for_status(shard.monitor(), |status| {
+                !earlier
+                    .transactions()
+                    .any(|(transaction, _)| status.locks.contains(transaction))
+            })
+            .await?;
+        }
         let open = |query: Option<Query>| {
             database.run(move |database| shard_of(database)?.open_snapshot(query.as_ref()))
         };
@@ -186,7 +199,7 @@ enum Part {
 }
 
 pub(crate) struct ClusterSnapshot {
-    router: Arc<Router>,
+    pub(super) router: Arc<Router>,
     pub(super) map: Arc<ShardMap>,
     parts: Vec<(GroupId, Part)>,
     pub(super) bounds: Bounds,

@@ -1,11 +1,15 @@
 //! Which shard a request belongs to.
 
+use std::sync::Arc;
+
 use pliantdb_cluster::meta::ShardMap;
 use pliantdb_cluster::routing::Failure;
-use pliantdb_core::{ChangeAction, DocumentId, GroupId, Request, RequestId, Slot};
-use pliantdb_storage::DatabaseEntry;
-use pliantdb_storage::shard::{ShardReplica, first_slot};
+use pliantdb_core::{Change, ChangeAction, Consistency, DocumentId, Error, GroupId, Request, RequestId};
+use pliantdb_query::id_prefix;
+use pliantdb_storage::shard::{Partitioner, ShardReplica, first_slot};
 
+use super::declared::CachedPartitioner;
+use crate::cluster::router::Router;
 use crate::execution::work::{DeclaredWork, Work};
 
 /// The failure of a request that was routed by an outdated shard map.
@@ -13,8 +17,43 @@ pub(in crate::cluster::router) fn moved() -> Failure {
     Failure::Retryable("the database's shards are being split or merged".to_owned())
 }
 
-pub(in crate::cluster::router) fn slot_of(database: DatabaseEntry, id: &DocumentId) -> Slot {
-    database.slots.slot_of(id.as_str().as_bytes())
+/// Whether `shardBy` can affect the shard or the ids of work.
+pub(in crate::cluster::router) fn depends_on_shard_by(work: &Work) -> bool {
+    let has_prefix = |id: &DocumentId| id_prefix(id.as_str()) != id.as_str();
+    match work {
+        Work::Request(Request::Get { ids, .. }) => ids.iter().any(has_prefix),
+        Work::Patch(patch) => has_prefix(&patch.id),
+        Work::Request(Request::Transact(changes)) => changes.iter().any(|change| match &change.action {
+            ChangeAction::Insert { id, .. } => id.as_ref().is_none_or(has_prefix),
+            ChangeAction::Put { id, .. }
+            | ChangeAction::Delete { id, .. }
+            | ChangeAction::Check { id, .. } => has_prefix(id),
+        }),
+        _ => false,
+    }
+}
+
+impl Router {
+    /// Updates an outdated copy of the schema that may have caused a failure. Returns the failure to continue with.
+    pub(in crate::cluster::router) async fn correct_partitioner(
+        self: &Arc<Self>,
+        first: GroupId,
+        used: &CachedPartitioner,
+        consistency: Consistency,
+        failure: Failure,
+    ) -> Failure {
+        let is_refused = failure == moved()
+            || matches!(&failure, Failure::Rejected(Error::OtherType { reason, .. }) if reason.contains("shardBy"));
+        match self.adopt_local_schema(first, used) {
+            _ if !is_refused => failure,
+            true => moved(),
+            false => match self.refresh_partitioner(first, used, consistency).await {
+                Ok(true) => moved(),
+                Ok(false) => failure,
+                Err(unavailable) => Failure::Retryable(unavailable.to_string()),
+            },
+        }
+    }
 }
 
 /// Whether work reads from all shards, or may read from several.
@@ -42,16 +81,25 @@ pub(in crate::cluster::router) fn reads_several(work: &Work) -> bool {
 /// The group of the work's first document or key, or else the first group.
 pub(in crate::cluster::router) fn group_for(
     map: &ShardMap,
+    partitioner: &CachedPartitioner,
     work: &Work,
     request_id: impl FnOnce() -> RequestId,
 ) -> GroupId {
     let slot = match work {
         _ if !map.is_sharded() => None,
-        Work::Patch(patch) => Some(slot_of(map.entry, &patch.id)),
-        Work::Request(request @ Request::Transact(changes)) if !changes.is_empty() => {
-            first_slot(map.entry, request).or_else(|| Some(slot_of(map.entry, &request_id().document_id(0))))
+        Work::Patch(patch) => Some(partitioner.slot_of(&patch.collection, &patch.id)),
+        Work::Request(Request::Transact(changes))
+            if let Some(Change {
+                collection,
+                action: ChangeAction::Insert { id: None, body },
+            }) = changes.first() =>
+        {
+            Some(partitioner.slot_of(
+                collection,
+                &partitioner.complete_id(collection, request_id().document_id(0), body),
+            ))
         }
-        Work::Request(request) => first_slot(map.entry, request),
+        Work::Request(request) => first_slot(partitioner, request),
         _ => None,
     };
     slot.map_or(map.first, |slot| map.group_of(slot))
@@ -59,13 +107,17 @@ pub(in crate::cluster::router) fn group_for(
 
 /// A document's id decides its shard, so the router generates ids. They are those that a leader derives from the request id,
 /// in case an earlier attempt was made before the database was split.
-pub(in crate::cluster::router) fn assign_ids(work: &mut Work, request_id: impl Fn() -> RequestId) {
+pub(in crate::cluster::router) fn assign_ids(
+    work: &mut Work,
+    partitioner: &CachedPartitioner,
+    request_id: impl Fn() -> RequestId,
+) {
     let Work::Request(Request::Transact(changes)) = work else {
         return;
     };
     for (number, change) in (0..).zip(changes) {
-        if let ChangeAction::Insert { id: id @ None, .. } = &mut change.action {
-            *id = Some(request_id().document_id(number));
+        if let ChangeAction::Insert { id: id @ None, body } = &mut change.action {
+            *id = Some(partitioner.complete_id(&change.collection, request_id().document_id(number), body));
         }
     }
 }
@@ -73,9 +125,9 @@ pub(in crate::cluster::router) fn assign_ids(work: &mut Work, request_id: impl F
 /// Checks that a replica has all slots that a read needs.
 pub(in crate::cluster::router) fn check_read(shard: ShardReplica<'_>, work: &Work) -> Result<(), Failure> {
     let has_slot = || match work {
-        Work::Request(request) => {
-            first_slot(shard.entry(), request).is_none_or(|slot| shard.slots().contains(&slot.get()))
-        }
+        Work::Request(request) => shard.state().is_ok_and(|state| {
+            first_slot(&state, request).is_none_or(|slot| shard.slots().contains(&slot.get()))
+        }),
         _ => true,
     };
     if shard.is_whole() || (!reads_several(work) && has_slot()) {

@@ -10,10 +10,9 @@ use pliantdb_cluster::routing::Failure;
 use pliantdb_core::sync::Mutex;
 use pliantdb_core::{Change, Consistency, DocumentId, Error, GroupId, Position, Request, Slot};
 use pliantdb_query::{Call, CombinedWrites, Location, Replay, Schema};
-use pliantdb_storage::shard::owner_slot;
+use pliantdb_storage::shard::{Partitioner, owner_slot};
 use pliantdb_storage::{AsyncDatabase, DatabaseEntry, generate_document_id};
 
-use super::target::slot_of;
 use super::work::{shard_of, unexpected};
 use crate::cluster::router::{Replica, Router};
 use crate::execution::work::{RequestOptions, Served, Work};
@@ -34,21 +33,19 @@ impl Router {
             let declared = self
                 .declared(first, call.generation(), Consistency::default())
                 .await?;
-            if let Some(key) = declared.schema.contention_key(call) {
-                return Ok(Some(map.entry.slots.slot_of(&key)));
-            }
-            let inserted = declared
-                .schema
-                .first_insert(call)
-                .and_then(|location| match location {
-                    Location::Documents(ids) => Some(slot_of(map.entry, ids.first()?)),
-                    Location::UniqueKeys(collection, view, keys) => {
-                        let view = declared.unique_views.as_ref()?.get(&(collection, view))?;
-                        Some(owner_slot(map.entry, *view, keys.first()?))
-                    }
-                    Location::Anywhere => None,
-                });
-            Ok(inserted.or_else(|| Some(slot_of(map.entry, &generate_document_id()))))
+            let slots = map.entry.slots;
+            let home = declared.schema.home(call).and_then(|location| match location {
+                Location::Documents(collection, ids) => {
+                    Some(self.partitioner(&map).slot_of(&collection, ids.first()?))
+                }
+                Location::ShardKeys(keys) => Some(slots.slot_of(keys.first()?)),
+                Location::UniqueKeys(collection, view, keys) => {
+                    let view = declared.unique_views.as_ref()?.get(&(collection, view))?;
+                    Some(owner_slot(map.entry, *view, keys.first()?))
+                }
+                Location::Anywhere => None,
+            });
+            Ok(home.or_else(|| Some(slots.slot_of(generate_document_id().as_str().as_bytes()))))
         })
     }
 
@@ -83,7 +80,9 @@ impl Router {
 fn generate_id(database: DatabaseEntry, slots: Option<&Range<u16>>) -> DocumentId {
     loop {
         let id = generate_document_id();
-        if slots.is_none_or(|slots| slots.is_empty() || slots.contains(&slot_of(database, &id).get())) {
+        if slots.is_none_or(|slots| {
+            slots.is_empty() || slots.contains(&database.slots.slot_of(id.as_str().as_bytes()).get())
+        }) {
             return id;
         }
     }

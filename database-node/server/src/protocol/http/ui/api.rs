@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use crate::VERSION;
 use crate::backend::Databases;
 use crate::protocol::app::App;
+use crate::protocol::http::split_warnings::with_warnings;
 use crate::protocol::http::{Problem, health};
 
 /// Lets the dashboard tell the counters of two processes apart, after a restart or behind a load balancer.
@@ -33,15 +34,15 @@ async fn topology(State(app): State<Arc<App>>) -> Result<Json<Value>, Problem> {
         };
         return Ok(Json(json!({"kind": kind, "version": VERSION})));
     };
-    let (status, shards, rebalance) =
-        tokio::join!(cluster.status(), cluster.shards(None), cluster.rebalance_status());
+    let rebalance = async { Some(with_warnings(&app, cluster.rebalance_status().await.ok()?).await) };
+    let (status, shards, rebalance) = tokio::join!(cluster.status(), cluster.shards(None), rebalance);
     Ok(Json(json!({
         "kind": "Cluster",
         "version": VERSION,
         "status": status?,
         "shards": shards?.shards,
         // This fails without a meta leader, which `status` reports.
-        "rebalance": rebalance.ok(),
+        "rebalance": rebalance,
     })))
 }
 

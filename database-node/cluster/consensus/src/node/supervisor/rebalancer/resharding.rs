@@ -51,7 +51,10 @@ impl View<'_> {
                 .into_iter()
                 .map(|(slots, group)| Some((*indexes.get(&group)?, slots)));
             let max_shards = if self.meta.apply_version() >= SHARDING_VERSION {
-                self.meta.max_shards(&name).ok()?
+                self.meta
+                    .max_shards(&name)
+                    .ok()?
+                    .min(self.meta.maximum_shards(&name).unwrap_or(u16::MAX))
             } else {
                 1
             };
@@ -110,7 +113,12 @@ impl View<'_> {
                 );
                 let bytes = model.cluster.shards.get(*index).map_or(0, |shard| shard.bytes);
                 let is_final = slots.len() == 1 || database.shards.len() >= database.max_shards;
-                if bytes > size && is_final && self.meta.apply_version() >= SHARDING_VERSION {
+                // With maxShards, the owner has chosen large shards.
+                let is_chosen = self
+                    .meta
+                    .maximum_shards(name)
+                    .is_some_and(|maximum| database.shards.len() >= maximum.into());
+                if bytes > size && is_final && !is_chosen && self.meta.apply_version() >= SHARDING_VERSION {
                     let message = format!(
                         "the shard with slots {} has {}, which exceeds shardSize ({}), but cannot be split further; raise shardSize, or \
                          import the data into a database with more slots",
