@@ -373,7 +373,11 @@ fn run_workload(
             1 => None,
             // Only runtime threads are in the clients' network namespace.
             count => {
-                Some(tokio::spawn(start_sharded(Arc::clone(shared), count, task.plan_config.seed)).await??)
+                let seed = task.plan_config.seed;
+                // A second binary may hold the cluster below the apply version of `shardBy`.
+                let shard_by =
+                    seed % 2 == 1 && task.arguments.other_binary.is_none() && !task.arguments.rolling;
+                Some(tokio::spawn(start_sharded(Arc::clone(shared), count, seed, shard_by)).await??)
             }
         };
         let mut nemesis = Nemesis {
@@ -423,9 +427,17 @@ fn run_workload(
 }
 
 /// Gives the database `count` shards, and starts the workloads that span them.
-async fn start_sharded(shared: Arc<Shared>, count: u16, seed: u64) -> Result<(Bank, Shop), Failure> {
+async fn start_sharded(
+    shared: Arc<Shared>,
+    count: u16,
+    seed: u64,
+    shard_by: bool,
+) -> Result<(Bank, Shop), Failure> {
     shards::recreate(&shared, count).await?;
-    let shop = Shop::start(Arc::clone(&shared), seed).await?;
+    if shard_by {
+        progress("the shop's orders have shardBy: customer");
+    }
+    let shop = Shop::start(Arc::clone(&shared), seed, shard_by).await?;
     Ok((Bank::start(shared, seed).await?, shop))
 }
 

@@ -42,6 +42,16 @@ impl AdminApi {
         self.call(pod, "admin/v1/cluster", &[]).json()
     }
 
+    /// Reads a route below `/admin/v1/cluster/` from one node; `null` if the request fails.
+    pub fn get(&self, pod: &str, path: &str) -> Value {
+        let response = self.call(pod, &format!("admin/v1/cluster/{path}"), &[]);
+        if response.success {
+            response.json()
+        } else {
+            Value::Null
+        }
+    }
+
     /// The current rebalancing plan, from the first node that responds; `null` if there is none.
     pub fn plan(&self) -> Value {
         let mut responses = self

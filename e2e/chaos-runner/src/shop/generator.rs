@@ -52,11 +52,16 @@ impl Generation {
     }
 
     /// A random write, and a read that shows its effect. `step` is unique in the run.
-    pub fn step(self, step: u64, rng: &mut Rng) -> [Action; 2] {
+    pub fn step(self, step: u64, shard_by: bool, rng: &mut Rng) -> [Action; 2] {
         let product = self.id("product", if rng.percent(60) { 0 } else { rng.below(PRODUCTS) });
         let regular = self.id("regular", rng.below(REGULARS));
         let guest = self.id("guest", rng.below(GUESTS));
-        let gift = self.id("gift", rng.below(GIFTS));
+        let (gift, purchase) = if shard_by {
+            // A gift cannot move to another guest. With several gifts each, guests could rarely be deleted.
+            (format!("{guest}:gift"), format!("{regular}:order{step}"))
+        } else {
+            (self.id("gift", rng.below(GIFTS)), self.id("order", step))
+        };
         let email = self.id("email", rng.below(EMAILS));
         let order = |id, customer: &str| Order {
             id,
@@ -64,7 +69,7 @@ impl Generation {
             product: product.clone(),
             placed: step,
         };
-        let purchase = order(self.id("order", step), &regular);
+        let purchase = order(purchase, &regular);
         let email_read = if rng.percent(70) {
             Action::ByEmail { email: email.clone() }
         } else {

@@ -6,6 +6,7 @@ use super::INITIAL_STOCK;
 use super::generator::Generation;
 use super::history::{Action, Call};
 use super::verify::{check, check_progress, successes};
+use super::workload::schema;
 use crate::history::Outcome;
 use crate::rng::Rng;
 
@@ -177,9 +178,20 @@ fn history_has_exactly_the_newest_orders() {
 }
 
 #[test]
+fn shard_by_applies_to_the_orders_and_their_ids() {
+    assert!(schema(true).contains("  orders:\n    shardBy: customer\n"));
+    let mut rng = Rng::new(1, 1);
+    for action in (0..100).flat_map(|step| Generation(0).step(step, true, &mut rng)) {
+        if let Action::Buy(order) | Action::PutOrder(order) = action {
+            assert_eq!(order.id.split_once(':').unwrap().0, order.customer);
+        }
+    }
+}
+
+#[test]
 fn detects_lack_of_progress() {
     let mut rng = Rng::new(1, 1);
-    let actions = (0..100).flat_map(|step| Generation(0).step(step, &mut rng));
+    let actions = (0..100).flat_map(|step| Generation(0).step(step, false, &mut rng));
     let mut calls: Vec<_> = actions
         .map(|action| call(20, &json!(action), Outcome::Ok))
         .collect();

@@ -41,21 +41,21 @@ struct Progress {
 }
 
 impl Shop {
-    /// Applies the schema and starts the clients.
+    /// Applies the schema and starts the clients. With `shard_by`, the orders have `shardBy: customer`.
     ///
     /// # Errors
     /// If the schema cannot be applied.
-    pub async fn start(shared: Arc<Shared>, seed: u64) -> Result<Self, Failure> {
+    pub async fn start(shared: Arc<Shared>, seed: u64, shard_by: bool) -> Result<Self, Failure> {
         let client = |node| Client {
             shared: Arc::clone(&shared),
             node,
         };
-        apply_schema(&client(0)).await?;
+        apply_schema(&client(0), shard_by).await?;
         let progress = Arc::new(Progress::default());
         progress.set_up(&mut client(0), Generation(0)).await?;
         let spawn = |number| {
             let rng = Rng::new(seed, RNG_STREAM + number as u64);
-            tokio::spawn(run(client(number), Arc::clone(&progress), rng))
+            tokio::spawn(run(client(number), Arc::clone(&progress), shard_by, rng))
         };
         Ok(Self {
             client: client(0),
@@ -108,13 +108,23 @@ impl Progress {
     }
 }
 
-async fn apply_schema(client: &Client) -> Result<(), Failure> {
+pub(super) fn schema(shard_by: bool) -> String {
+    const PLAIN: &str = include_str!("schema.yaml");
+    const ORDERS: &str = "    fields:\n      customer: {";
+    if shard_by {
+        PLAIN.replace(
+            ORDERS,
+            &format!("    shardBy: customer\n{ORDERS}required: true, "),
+        )
+    } else {
+        PLAIN.to_owned()
+    }
+}
+
+async fn apply_schema(client: &Client, shard_by: bool) -> Result<(), Failure> {
     let request = Request {
         content_type: Some("application/yaml"),
-        ..Request::post(
-            format!("/v1/{DATABASE}/_schema/apply"),
-            include_str!("schema.yaml").to_owned(),
-        )
+        ..Request::post(format!("/v1/{DATABASE}/_schema/apply"), schema(shard_by))
     };
     let start = Instant::now();
     while let Err((_, reason)) = client.send(&request).await {
@@ -126,12 +136,17 @@ async fn apply_schema(client: &Client) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn run(mut client: Client, progress: Arc<Progress>, mut rng: Rng) -> Result<(), Failure> {
+async fn run(
+    mut client: Client,
+    progress: Arc<Progress>,
+    shard_by: bool,
+    mut rng: Rng,
+) -> Result<(), Failure> {
     while !client.shared.is_ending() {
         let step = progress.steps.fetch_add(1, Ordering::Relaxed);
         let generation = Generation::of(step);
         progress.set_up(&mut client, generation).await?;
-        let [write, read] = generation.step(step, &mut rng);
+        let [write, read] = generation.step(step, shard_by, &mut rng);
         client.call(generation, &write).await;
         // Another node is more likely to miss the write.
         client.node += 1;

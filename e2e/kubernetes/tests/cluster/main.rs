@@ -38,6 +38,7 @@ mod schemas;
 mod secrets;
 mod security;
 mod shards;
+mod shop;
 mod snapshots;
 mod spec_changes;
 mod startup_failures;

@@ -3,6 +3,8 @@
 use e2e::{Database, Namespace, TESTBED_LOCK};
 use serde_json::{Value, json};
 
+use crate::rebalancing::apply;
+
 #[test]
 fn every_rule_rejects_with_its_message() {
     let _shared = TESTBED_LOCK.read();
@@ -164,6 +166,16 @@ fn every_rule_rejects_with_its_message() {
         );
     }
     assert_eq!(namespace.names("pliantclusters"), Vec::<String>::new());
+}
+
+#[test]
+fn shards_must_not_exceed_max_shards() {
+    let _shared = TESTBED_LOCK.read();
+    let namespace = Namespace::new("max-shards");
+    let spec = |shards: u32| json!({"cluster": "db", "shards": shards, "maxShards": 2});
+    let error = apply(&namespace, "shop", &spec(3)).refused();
+    assert!(error.contains("shards must not exceed maxShards"), "{error}");
+    apply(&namespace, "shop", &spec(2)).ok();
 }
 
 #[test]
