@@ -12,6 +12,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::DatabaseName;
 
+/// The [`Settings::bandwidth`] that means "automatic": only the nodes' own pacing limits transfers.
+pub const AUTOMATIC_BANDWIDTH: u64 = 1 << 40;
+/// The [`Settings::max_concurrent_moves`] that means "automatic".
+pub const AUTOMATIC_MOVES: u32 = 64;
+/// The apply version from which nodes pace transfers themselves, and an interrupted move resumes under the next permit.
+pub const PACING_VERSION: u16 = 8;
+
 /// The status, and what its plan will change for applications.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RebalanceReport {
