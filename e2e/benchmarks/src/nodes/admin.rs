@@ -7,6 +7,7 @@ use load::Failure;
 use load::http::Connection;
 use pliantdb_core::admin::rebalance::{MoveKind, Plan, PlannerState, RebalanceStatus};
 use pliantdb_core::admin::shards::{ShardStatus, Shards};
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
@@ -37,14 +38,21 @@ impl Admin {
     }
 
     async fn status(&self) -> Result<RebalanceStatus, Failure> {
+        self.status_as().await
+    }
+
+    pub async fn status_as<T: DeserializeOwned>(&self) -> Result<T, Failure> {
         Ok(serde_json::from_slice(
             &self.request("GET", "/rebalance", None).await?,
         )?)
     }
 
-    /// Sets manual approval and the bandwidth in bytes per second.
-    pub async fn require_permits(&self, bandwidth: u64) -> Result<(), Failure> {
-        let settings = json!({"approval": "Manual", "bandwidth": bandwidth});
+    /// Sets manual approval and, if given, the bandwidth in bytes per second.
+    pub async fn require_permits(&self, bandwidth: Option<u64>) -> Result<(), Failure> {
+        let mut settings = json!({"approval": "Manual"});
+        if let Some(bandwidth) = bandwidth {
+            settings["bandwidth"] = bandwidth.into();
+        }
         self.request("PATCH", "/rebalance/settings", Some(settings))
             .await
             .map(drop)
@@ -58,11 +66,13 @@ impl Admin {
             .map(drop)
     }
 
-    /// Waits until the planner has nothing to move and at least `nodes` nodes hold data. Returns the bytes of each node.
+    /// Waits until the planner has nothing to move and at least `nodes` nodes hold data. Returns the bytes of each node,
+    /// ordered by name.
     pub async fn wait_until_balanced(&self, nodes: usize) -> Result<Vec<u64>, Failure> {
         let start = Instant::now();
         loop {
-            let status = self.status().await?;
+            let mut status = self.status().await?;
+            status.nodes.sort_by(|a, b| a.name.cmp(&b.name));
             let sizes: Vec<u64> = status.nodes.iter().map(|node| node.bytes).collect();
             if status.state == PlannerState::Balanced
                 && sizes.iter().filter(|bytes| **bytes > 0).count() >= nodes

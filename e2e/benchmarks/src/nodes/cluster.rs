@@ -6,8 +6,11 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use load::Failure;
-use pliantdb_testkit::NodeProcess;
+use load::process::Process;
+use pliantdb_testkit::{NodeProcess, serve_command};
 use serde_json::Value;
+
+use super::cgroup::MemoryCgroup;
 
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -32,22 +35,36 @@ struct Member {
     /// The address for node-to-node traffic.
     listen: SocketAddr,
     node: Option<NodeProcess>,
+    /// Dropped after `node`, because only an empty cgroup can be removed.
+    cgroup: Option<MemoryCgroup>,
 }
 
 /// Three or more nodes. Dropping the cluster kills them.
 pub struct Cluster {
     program: PathBuf,
     directory: PathBuf,
+    memory_limit: Option<u64>,
     members: Vec<Member>,
 }
 
 impl Cluster {
     /// Bootstraps a three-node cluster in a new directory, and waits until it has settled.
     pub fn bootstrap(program: &Path, directory: &Path, mode: Mode) -> Result<Self, Failure> {
+        Self::with_memory_limit(program, directory, mode, None)
+    }
+
+    /// Like [`Self::bootstrap`], with a limit in bytes for each node.
+    pub fn with_memory_limit(
+        program: &Path,
+        directory: &Path,
+        mode: Mode,
+        memory_limit: Option<u64>,
+    ) -> Result<Self, Failure> {
         std::fs::create_dir_all(directory)?;
         let mut cluster = Self {
             program: program.to_owned(),
             directory: directory.to_owned(),
+            memory_limit,
             members: Vec::new(),
         };
         for _ in 0..3 {
@@ -78,7 +95,9 @@ impl Cluster {
             join_arguments = vec!["--join".to_owned(), seed];
             join_arguments.extend(["--join-token-file".to_owned(), token_file.display().to_string()]);
         }
+        let cgroup = self.memory_limit.map(|bytes| MemoryCgroup::create(&name, bytes));
         let mut member = Member {
+            cgroup: cgroup.transpose()?,
             data: self.directory.join(&name),
             name,
             // Pick a free port up front, because other nodes need the address.
@@ -184,6 +203,23 @@ impl Cluster {
         Ok(node.ok_or("the leader is not running")?.1.address)
     }
 
+    pub fn data_directories(&self) -> Vec<PathBuf> {
+        self.members.iter().map(|member| member.data.clone()).collect()
+    }
+
+    /// Fails if a node has exited unexpectedly, for example at its memory limit.
+    pub fn check_alive(&self) -> Result<(), Failure> {
+        for (index, node) in self.nodes() {
+            // A zombie has no resident set.
+            if Process::with_pid(node.pid()).resident().is_err() {
+                let log = node.log();
+                let last = log.lines().next_back().unwrap_or_default();
+                return Err(format!("db-{} has died; its last log line is {last}", index + 1).into());
+            }
+        }
+        Ok(())
+    }
+
     pub fn kill(&mut self, index: usize) {
         if let Some(member) = self.members.get_mut(index) {
             member.node = None;
@@ -202,7 +238,14 @@ impl Member {
         let listen = self.listen.to_string();
         let mut arguments = vec!["--nodes-listen", &listen, "--node-name", &self.name];
         arguments.extend(join_arguments.iter().map(String::as_str));
-        self.node = Some(NodeProcess::start(program, &self.data, &arguments)?);
+        let command = match &self.cgroup {
+            Some(cgroup) => cgroup.command(program),
+            None => Command::new(program),
+        };
+        let any_port = || ([127, 0, 0, 1], 0).into();
+        let mut node = NodeProcess::launch(serve_command(command, &self.data, &arguments, any_port))?;
+        node.wait_for_listeners()?;
+        self.node = Some(node);
         Ok(())
     }
 }

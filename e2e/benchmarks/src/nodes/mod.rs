@@ -8,6 +8,7 @@
 
 mod admin;
 mod backup;
+mod cgroup;
 mod clients;
 mod cluster;
 mod documents;
@@ -35,6 +36,8 @@ const USAGE: &str = "usage: benchmarks nodes quorum PLIANT-NODE GO-PROGRAMS POST
      benchmarks nodes documents|scale-out PLIANT-NODE GO-PROGRAMS MONGOD, \
      benchmarks nodes application PLIANT-NODE GO-PROGRAMS [MONGOD], \
      benchmarks nodes backup|sharded-backup PLIANT-NODE GO-PROGRAMS MONGOD MONGO-TOOLS, \
+     benchmarks nodes spread PLIANT-NODE [BASELINE-NODE], \
+     benchmarks nodes load PLIANT-NODE GO-PROGRAMS MONGOD MONGO-TOOLS, \
      or benchmarks nodes one-leader|failover|switch|rebalance|shards|stalls PLIANT-NODE";
 
 pub fn run(arguments: &[&str]) -> Result<(), Failure> {
@@ -50,6 +53,11 @@ pub fn run(arguments: &[&str]) -> Result<(), Failure> {
         ("failover", [node]) => failover::run(&runtime, node, directory),
         ("switch", [node]) => switch::run(&runtime, node, directory),
         ("rebalance", [node]) => rebalance::run(&runtime, node, directory),
+        ("spread", [node]) => rebalance::spread::run(&runtime, node, None, directory),
+        ("spread", &[node, baseline]) => rebalance::spread::run(&runtime, node, Some(baseline), directory),
+        ("load", [node, go, mongod, tools]) => {
+            rebalance::import::run(&runtime, node, go, mongod, tools, directory)
+        }
         ("shards", [node]) => shards::run(&runtime, node, directory),
         ("application", [node, go]) => shards::application::run(&runtime, node, go, None, directory),
         ("application", &[node, go, mongod]) => {

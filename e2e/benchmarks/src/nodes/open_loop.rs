@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use load::http::Connection;
 use load::{Failure, next_random, text};
+use pliantdb_core::sync::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -50,9 +51,13 @@ pub async fn fill(
     loaders.join_all().await.into_iter().collect()
 }
 
+/// Makes the path and the body of a `PUT` from a random number.
+type Request = dyn Fn(u64) -> (String, String) + Send + Sync;
+
 /// Clients that write on a fixed schedule, spread over all nodes. They do not retry.
 pub struct Writers {
-    clients: JoinSet<Writes>,
+    clients: JoinSet<()>,
+    writes: Arc<Mutex<Writes>>,
     is_stopped: Arc<AtomicBool>,
 }
 
@@ -65,7 +70,20 @@ pub struct Writes {
 }
 
 impl Writers {
+    /// Overwrites random keys of the key-value store.
     pub fn start(nodes: &[SocketAddr], database: &'static str, per_second: u64) -> Self {
+        Self::with_request(
+            nodes,
+            per_second,
+            Arc::new(move |random| {
+                let path = format!("/v1/{database}/_kv/bench/k{}", random % KEYS);
+                (path, format!("\"{}\"", text(random, VALUE_BYTES - 2)))
+            }),
+        )
+    }
+
+    pub fn with_request(nodes: &[SocketAddr], per_second: u64, request: Arc<Request>) -> Self {
+        let writes = Arc::default();
         let is_stopped = Arc::new(AtomicBool::new(false));
         let count = per_second.div_ceil(CLIENT_RATE);
         let spacing = Duration::from_secs(1).div_f64(per_second as f64);
@@ -73,7 +91,8 @@ impl Writers {
         for (number, node) in (0..count).zip(nodes.iter().copied().cycle()) {
             let client = Client {
                 node,
-                database,
+                request: Arc::clone(&request),
+                writes: Arc::clone(&writes),
                 seed: number,
                 connection: None,
             };
@@ -83,17 +102,24 @@ impl Writers {
             );
             clients.spawn(client.run(first, period, Arc::clone(&is_stopped)));
         }
-        Self { clients, is_stopped }
+        Self {
+            clients,
+            writes,
+            is_stopped,
+        }
+    }
+
+    /// The 99th percentile of the writes that have completed since `start`.
+    pub fn recent_p99_ms(&self, start: Instant) -> Option<f64> {
+        let writes = self.writes.lock();
+        let newest_first = writes.latencies.iter().rev();
+        p99_ms(newest_first.take_while(|(due, latency)| *due + *latency >= start))
     }
 
     pub async fn stop(mut self) -> Result<Writes, Failure> {
         self.is_stopped.store(true, Ordering::Relaxed);
-        let mut all = Writes::default();
-        while let Some(writes) = self.clients.join_next().await.transpose()? {
-            all.latencies.extend(writes.latencies);
-            all.failed += writes.failed;
-        }
-        Ok(all)
+        while self.clients.join_next().await.transpose()?.is_some() {}
+        Ok(std::mem::take(&mut *self.writes.lock()))
     }
 }
 
@@ -106,50 +132,53 @@ impl Writes {
 
     /// The 99th percentile of the writes that were due in a period.
     pub fn p99_ms(&self, period: &Range<Instant>) -> Option<f64> {
-        let within = self.latencies.iter().filter(|(due, _)| period.contains(due));
-        let mut latencies: Vec<_> = within.map(|(_, latency)| *latency).collect();
-        latencies.sort();
-        Some(latencies.get(latencies.len() * 99 / 100)?.as_secs_f64() * 1000.0)
+        p99_ms(self.latencies.iter().filter(|(due, _)| period.contains(due)))
     }
+}
+
+fn p99_ms<'w>(writes: impl Iterator<Item = &'w (Instant, Duration)>) -> Option<f64> {
+    let mut latencies: Vec<_> = writes.map(|(_, latency)| *latency).collect();
+    latencies.sort();
+    Some(latencies.get(latencies.len() * 99 / 100)?.as_secs_f64() * 1000.0)
 }
 
 struct Client {
     node: SocketAddr,
-    database: &'static str,
+    request: Arc<Request>,
+    writes: Arc<Mutex<Writes>>,
     seed: u64,
     connection: Option<Connection>,
 }
 
 impl Client {
-    async fn run(mut self, mut due: Instant, period: Duration, is_stopped: Arc<AtomicBool>) -> Writes {
-        let body = format!("\"{}\"", text(self.seed, VALUE_BYTES - 2));
-        let mut writes = Writes::default();
+    async fn run(mut self, mut due: Instant, period: Duration, is_stopped: Arc<AtomicBool>) {
+        let mut has_failed = false;
         while !is_stopped.load(Ordering::Relaxed) {
+            let (path, body) = (self.request)(next_random(&mut self.seed));
             sleep_until(due).await;
-            let written = timeout(WRITE_TIMEOUT, self.write(&body)).await;
+            let written = timeout(WRITE_TIMEOUT, self.write(&path, &body)).await;
+            let mut writes = self.writes.lock();
             match written.unwrap_or_else(|elapsed| Err(elapsed.into())) {
                 Ok(()) => writes.latencies.push((due, due.elapsed())),
                 Err(error) => {
-                    if writes.failed == 0 {
-                        eprintln!("a write to {} failed: {error}", self.database);
+                    if !has_failed {
+                        eprintln!("a write to {path} failed: {error}");
                     }
+                    has_failed = true;
                     writes.failed += 1;
                 }
             }
             due += period;
         }
-        writes
     }
 
     /// After a failure the next write reconnects.
-    async fn write(&mut self, body: &str) -> Result<(), Failure> {
+    async fn write(&mut self, path: &str, body: &str) -> Result<(), Failure> {
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
             None => Connection::open(self.node).await?,
         };
-        let key = next_random(&mut self.seed) % KEYS;
-        let path = format!("/v1/{}/_kv/bench/k{key}", self.database);
-        connection.send("PUT", &path, body).await?;
+        connection.send("PUT", path, body).await?;
         self.connection = Some(connection);
         Ok(())
     }

@@ -10,6 +10,7 @@ use load::metric::{Goal, json_line};
 use load::process::{Process, ThreadCpu};
 use pliantdb_testkit::NodeProcess;
 
+use super::cluster::Cluster;
 use super::metrics::Metrics;
 
 /// The row of a whole process.
@@ -27,6 +28,8 @@ pub enum Role {
     Leader,
     Followers,
     Standalone,
+    Sources,
+    Targets,
 }
 
 impl Role {
@@ -35,12 +38,15 @@ impl Role {
             Self::Leader => "leader",
             Self::Followers => "followers",
             Self::Standalone => "standalone",
+            Self::Sources => "sources",
+            Self::Targets => "targets",
         }
     }
 }
 
 /// A node's cumulative usage at one point in time.
 pub struct Usage {
+    pub disk_bytes: u64,
     cpu: f64,
     threads: BTreeMap<u32, ThreadCpu>,
     metrics: Metrics,
@@ -53,7 +59,12 @@ impl Usage {
             metrics: Metrics::scrape(node).await?,
             threads: process.cpu_by_thread()?,
             cpu: process.cpu()?,
+            disk_bytes: process.disk_bytes()?,
         })
+    }
+
+    pub async fn read_all(cluster: &Cluster) -> Result<Vec<Self>, Failure> {
+        futures::future::try_join_all(cluster.nodes().map(|(_, node)| Self::read(node))).await
     }
 }
 
@@ -64,8 +75,13 @@ pub struct Profile(BTreeMap<(String, Role), f64>);
 impl Profile {
     /// Adds what one node used for `operations` operations.
     pub fn add(&mut self, role: Role, before: &Usage, after: &Usage, operations: u64) {
+        self.add_weighted(role, before, after, 1.0 / operations as f64);
+    }
+
+    /// Adds a multiple of what one node used. A negative weight subtracts background usage.
+    pub fn add_weighted(&mut self, role: Role, before: &Usage, after: &Usage, weight: f64) {
         let mut add = |row: &str, amount: f64| {
-            *self.0.entry((row.to_owned(), role)).or_default() += amount / operations as f64;
+            *self.0.entry((row.to_owned(), role)).or_default() += amount * weight;
         };
         let mut remainder = after.cpu - before.cpu;
         add(CPU_TOTAL, remainder * 1e6);
@@ -86,6 +102,19 @@ impl Profile {
     /// The CPU microseconds per operation of all threads of a role.
     pub fn cpu(&self, role: Role) -> f64 {
         self.value(CPU_TOTAL, role)
+    }
+
+    /// Prints the CPU seconds by thread name to stderr.
+    pub fn print_cpu_seconds(&self, title: &str, roles: [Role; 2]) {
+        eprintln!("{title:<44}{:>12}{:>12}", roles[0].name(), roles[1].name());
+        let rows: BTreeSet<_> = self.0.keys().map(|(row, _)| row).collect();
+        for row in rows {
+            let [first, second] = roles.map(|role| self.value(row, role) / 1e6);
+            if row.starts_with(CPU_TOTAL) && first.abs() + second.abs() >= 0.01 {
+                let thread = row.split_once('.').map_or("total", |(_, thread)| thread);
+                eprintln!("  {thread:<42}{first:>12.2}{second:>12.2}");
+            }
+        }
     }
 
     fn value(&self, row: &str, role: Role) -> f64 {

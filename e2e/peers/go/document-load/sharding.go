@@ -73,12 +73,13 @@ func addShardAndBalance(url, shard string) error {
 	}
 }
 
-// shardSizes returns the bytes of each shard that owns documents.
+// shardSizes returns the bytes of each shard that owns documents, ordered by name.
 func shardSizes(ctx context.Context, admin *mongo.Database) ([]int64, error) {
 	cursor, err := admin.Aggregate(ctx, []bson.M{
 		{"$shardedDataDistribution": bson.M{}},
 		{"$match": bson.M{"ns": namespace}},
 		{"$unwind": "$shards"},
+		{"$sort": bson.M{"shards.shardName": 1}},
 		{"$project": bson.M{"bytes": "$shards.ownedSizeBytes"}},
 		{"$match": bson.M{"bytes": bson.M{"$gt": 0}}},
 	})

@@ -3,6 +3,12 @@
 //! The database `moving` starts on nodes 1 to 3. Its neighbour has replicas on nodes 1, 3 and 4, so it shares a node with both
 //! the removed replica and the new one.
 
+mod dataset;
+mod host;
+pub mod import;
+mod progress;
+pub mod spread;
+
 use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
@@ -17,6 +23,7 @@ use crate::nodes::admin::Admin;
 use crate::nodes::cluster::{Cluster, Mode};
 use crate::nodes::open_loop::{self, Writers, Writes};
 
+const BENCH: &str = "rebalance";
 const MOVING: &str = "moving";
 const NEIGHBOUR: &str = "neighbour";
 const MIB: u64 = 1 << 20;
@@ -36,10 +43,6 @@ struct Config {
 
 impl Config {
     fn from_environment() -> Result<Self, Failure> {
-        let positive = |variable, default| match env_number(variable, default)? {
-            0 => Err(Failure::from(format!("{variable} is 0; set it to 1 or more"))),
-            value => Ok(value),
-        };
         let config = Self {
             bytes: positive("REBALANCE_MIB", 1024)? * MIB,
             document_bytes: positive("REBALANCE_DOCUMENT_BYTES", 1024)?,
@@ -63,6 +66,17 @@ impl Config {
     }
 }
 
+fn positive(variable: &str, default: u64) -> Result<u64, Failure> {
+    match env_number(variable, default)? {
+        0 => Err(format!("{variable} is 0; set it to 1 or more").into()),
+        value => Ok(value),
+    }
+}
+
+fn error_percent(value: f64, reference: f64) -> f64 {
+    100.0 * (value / reference - 1.0).abs()
+}
+
 /// Runs the benchmark and returns its JSON lines.
 ///
 /// # Errors
@@ -71,7 +85,7 @@ pub fn run(runtime: &Runtime, node: &Path, directory: &Path) -> Result<Vec<Strin
     let config = Config::from_environment()?;
     let mut cluster = Cluster::bootstrap(node, &directory.join("pliantdb"), Mode::Quorum)?;
     let admin = Admin::new(cluster.admin()?);
-    runtime.block_on(admin.require_permits(config.bandwidth))?;
+    runtime.block_on(admin.require_permits(Some(config.bandwidth)))?;
     cluster.add_node()?;
     cluster.wait_until_settled()?;
     runtime.block_on(measure(&config, &cluster, &admin))
@@ -152,7 +166,8 @@ async fn complete_move(config: &Config, admin: &Admin) -> Result<Moved, Failure>
 async fn interrupted_move(config: &Config, admin: &Admin) -> Result<Duration, Failure> {
     let id = admin.propose_move(MOVING, "db-4").await?.id;
     let deadline = Instant::now() + config.move_timeout();
-    // A move that cannot finish before the close does not start, so the close is set once it runs.
+    // The close is set once data moves, so that it interrupts the transfer. The move is then Pending and keeps its
+    // `bytes_moved`, so only an increase counts as activity.
     admin.permit(id, None).await?;
     while poll(admin, id, deadline).await?.bytes_moved == 0 {}
     let closes = Instant::now() + CLOSE_NOTICE;
@@ -190,7 +205,6 @@ impl Moved {
         let (rate, bandwidth) = (self.bytes_per_second, config.bandwidth as f64);
         let announced = self.announced.expected_seconds as f64;
         let real = (self.period.end - self.period.start).as_secs_f64();
-        let error_percent = |value: f64, reference: f64| 100.0 * (value / reference - 1.0).abs();
         vec![
             figure("moved_mib", mib(self.announced.bytes_total as f64)),
             figure("bandwidth_mib_per_s", mib(bandwidth)),
@@ -236,7 +250,7 @@ fn at_most(metric: &str, value: f64, goal: f64) -> String {
 
 fn line(metric: &str, value: f64, goal: Option<f64>) -> String {
     let line = serde_json::json!({
-        "bench": "rebalance", "metric": metric, "pliantdb": round(value), "peer": null, "peer_name": null,
+        "bench": BENCH, "metric": metric, "pliantdb": round(value), "peer": null, "peer_name": null,
         "ratio": null, "spread": null, "goal": goal, "met": goal.map(|goal| value <= goal),
     });
     line.to_string()

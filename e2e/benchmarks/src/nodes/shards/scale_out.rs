@@ -16,10 +16,11 @@
 //! | Traffic between servers | TLS | Unencrypted |
 //!
 //! The two stop at different degrees of balance, so the fullest server's size relative to the mean is reported too.
+//! So is the rate: the uncompressed bytes of all copies on the new servers, divided by the time.
 
 use std::path::Path;
 
-use load::comparison::cost_line;
+use load::comparison::{cost_line, rate_line};
 use load::{Failure, env_number};
 use tokio::runtime::Runtime;
 
@@ -36,7 +37,7 @@ const MIN_MIB: u64 = 512;
 const BANDWIDTH: u64 = 16 << 30;
 const ADDED_NODES: usize = 3;
 
-/// The result is the bytes of each node or shard afterwards.
+/// The result is the bytes of each server afterwards, with the added servers last.
 type Outcome = Measured<Vec<u64>>;
 
 /// A metric's name, its accessor, and the goal for MongoDB's value divided by PliantDB's.
@@ -85,7 +86,12 @@ pub fn run(
             .collect();
         cost_line(BENCH, &format!("scale_out.{name}"), MONGODB, &pairs, *goal)
     };
-    Ok(METRICS.iter().filter_map(line).collect())
+    let rates: Vec<_> = rounds
+        .iter()
+        .map(|(ours, theirs)| (moved_mib_per_s(ours), moved_mib_per_s(theirs)))
+        .collect();
+    let rate = rate_line(BENCH, "scale_out.moved_mib_per_s", MONGODB, &rates, Some(2.0));
+    Ok(METRICS.iter().filter_map(line).chain(rate).collect())
 }
 
 fn pliantdb(
@@ -133,8 +139,14 @@ fn mongodb(workload: &Workload<'_>, mongod: &Path, directory: &Path) -> Result<O
     let second = replica_set("second", 3, &["--shardsvr"])?;
     workload.measure(&mongos.url(), WARM_UP_AFTER_FILL, || {
         let sizes = client.run("add-shard", &["-shard", &second.seed_list()])?;
-        Ok(serde_json::from_str(&sizes)?)
+        let shards: [u64; 2] = serde_json::from_str(&sizes)?;
+        Ok(shards.map(|bytes| [bytes; ADDED_NODES]).concat())
     })
+}
+
+fn moved_mib_per_s(outcome: &Outcome) -> f64 {
+    let bytes: u64 = outcome.result.iter().rev().take(ADDED_NODES).sum();
+    bytes as f64 / f64::from(1 << 20) / outcome.seconds
 }
 
 fn fullest_over_mean(outcome: &Outcome) -> f64 {

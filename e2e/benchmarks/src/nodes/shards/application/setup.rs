@@ -19,7 +19,7 @@ const DEFAULT_BANDWIDTH: u64 = 32 << 20;
 pub fn cluster(runtime: &Runtime, node: &Path, directory: &Path, nodes: usize) -> Result<Cluster, Failure> {
     let mut cluster = Cluster::bootstrap(node, directory, Mode::Quorum)?;
     // Without a permit, the planner neither splits nor moves a shard during the runs.
-    runtime.block_on(Admin::new(cluster.admin()?).require_permits(DEFAULT_BANDWIDTH))?;
+    runtime.block_on(Admin::new(cluster.admin()?).require_permits(Some(DEFAULT_BANDWIDTH)))?;
     for _ in cluster.nodes().count()..nodes {
         cluster.add_node()?;
     }

@@ -1,0 +1,72 @@
+//! The host's disk and loopback device.
+
+use std::io::{BufReader, Write};
+use std::net::{TcpListener, TcpStream};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Instant;
+
+use load::{Failure, text};
+
+use super::MIB;
+
+/// Runs a command to completion and returns its output.
+pub fn output(command: &mut Command) -> Result<String, Failure> {
+    let output = command
+        .output()
+        .map_err(|error| format!("cannot start {command:?}: {error}"))?;
+    if !output.status.success() {
+        return Err(format!("{command:?} failed: {}", String::from_utf8_lossy(&output.stderr)).into());
+    }
+    Ok(String::from_utf8(output.stdout)?)
+}
+
+/// Requires space for `copies` times the data, and for the logs.
+pub fn check_free_space(directory: &Path, bytes: u64, copies: u64) -> Result<(), Failure> {
+    let table = output(Command::new("df").args(["-m", "--output=avail"]).arg(directory))?;
+    let free: u64 = table
+        .trim_end()
+        .rsplit([' ', '\n'])
+        .next()
+        .unwrap_or_default()
+        .parse()?;
+    let needed = copies * bytes / MIB + 2048;
+    if free < needed {
+        let fix = "lower REBALANCE_MIB or set NODES_DIRECTORY";
+        return Err(format!("the disk has {free} MiB free, and the run needs {needed} MiB; {fix}").into());
+    }
+    Ok(())
+}
+
+/// The allocated MiB of each directory.
+pub fn disk_use(directories: &[PathBuf]) -> Result<Vec<u64>, Failure> {
+    // The exit status is ignored: `du` fails if a compaction deletes a file during the scan.
+    let table = String::from_utf8(Command::new("du").arg("-sm").args(directories).output()?.stdout)?;
+    let rows = table.lines().filter_map(|line| line.split_once('\t'));
+    rows.map(|(mib, _)| Ok(mib.parse()?)).collect()
+}
+
+/// The seconds to send `bytes` from memory over loopback TCP, write them to a file and sync it.
+pub fn plain_copy(directory: &Path, bytes: u64) -> Result<f64, Failure> {
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    let mut sender = TcpStream::connect(listener.local_addr()?)?;
+    let mut receiver = BufReader::with_capacity(MIB as usize, listener.accept()?.0);
+    let mut file = tempfile::tempfile_in(directory)?;
+    let (chunk, start) = (text(0, MIB as usize), Instant::now());
+    let sending = std::thread::spawn(move || {
+        (0..bytes.div_ceil(MIB)).try_for_each(|_| sender.write_all(chunk.as_bytes()))
+    });
+    std::io::copy(&mut receiver, &mut file)?;
+    file.sync_all()?;
+    sending.join().map_err(|_| "the sender panicked")??;
+    Ok(start.elapsed().as_secs_f64())
+}
+
+/// Sets the delay of the netem qdisc that `e2e/bench rebalance` creates in its network namespace. It fails elsewhere.
+pub fn set_round_trip(milliseconds: u64) -> Result<(), Failure> {
+    let one_way = milliseconds * 500;
+    let arguments = format!("qdisc change dev lo parent 1:1 handle 10: netem limit 100000 delay {one_way}us");
+    output(Command::new("tc").args(arguments.split(' ')))
+        .map(drop)
+        .map_err(|error| format!("REBALANCE_DELAY_MS works only through e2e/bench rebalance: {error}").into())
+}
