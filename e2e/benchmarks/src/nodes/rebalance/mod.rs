@@ -166,8 +166,8 @@ async fn complete_move(config: &Config, admin: &Admin) -> Result<Moved, Failure>
 async fn interrupted_move(config: &Config, admin: &Admin) -> Result<Duration, Failure> {
     let id = admin.propose_move(MOVING, "db-4").await?.id;
     let deadline = Instant::now() + config.move_timeout();
-    // The close is set once data moves, so that it interrupts the transfer. The move is then Pending and keeps its
-    // `bytes_moved`, so only an increase counts as activity.
+    // The close is set once data moves, so that it interrupts the transfer.
+    // Only an increase of `bytes_moved` counts as activity.
     admin.permit(id, None).await?;
     while poll(admin, id, deadline).await?.bytes_moved == 0 {}
     let closes = Instant::now() + CLOSE_NOTICE;
