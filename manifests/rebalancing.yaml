@@ -9,7 +9,7 @@ spec:
   storage: {size: 50Gi}
   rebalance:
     approval: Automatic
-    # Per second, for the whole cluster.
+    # Per second, for the whole cluster. Omit both limits for automatic pacing.
     bandwidth: 64Mi
     maxConcurrentMoves: 2
     repairDelay: 10m

@@ -148,8 +148,7 @@ pub struct PliantClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub maintenance: Option<Maintenance>,
 
-    /// How data moves between the nodes. Defaults to automatic approval, 32Mi per second, two moves at once and a repair
-    /// delay of 10m.
+    /// How data moves between the nodes. Defaults to automatic approval, automatic pacing and a repair delay of 10m.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rebalance: Option<Rebalance>,
 

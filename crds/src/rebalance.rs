@@ -16,18 +16,20 @@ pub struct Rebalance {
     #[serde(default)]
     pub approval: Approval,
 
-    /// Bytes per second, shared by all moves in the cluster, including repair and scale-in. At least 1Ki.
-    #[serde(default = "default_bandwidth")]
+    /// Bytes per second, shared by all moves in the cluster, including repair and scale-in. At least 1Ki. If unset, the
+    /// nodes pace moves automatically; before apply version 8, the limit is then 32Mi.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[x_kube(
         validation = Rule::new("!quantity(self).isLessThan(quantity('1Ki'))")
             .message("bandwidth must be at least 1Ki (bytes per second); to stop rebalancing, set approval to Manual")
     )]
-    pub bandwidth: Quantity,
+    pub bandwidth: Option<Quantity>,
 
-    /// The maximum number of moves that run at once, from 1 to 64.
-    #[serde(default = "default_max_concurrent_moves")]
+    /// The maximum number of moves that run at once, from 1 to 64. If unset, it is automatic; before apply version 8, it is
+    /// then 2.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 64))]
-    pub max_concurrent_moves: i32,
+    pub max_concurrent_moves: Option<i32>,
 
     /// How long a node may be unreachable before its replicas are rebuilt on other nodes. At least 10s.
     #[serde(default = "default_repair_delay")]
@@ -45,24 +47,16 @@ impl Default for Rebalance {
     fn default() -> Self {
         Self {
             approval: Approval::default(),
-            bandwidth: default_bandwidth(),
-            max_concurrent_moves: default_max_concurrent_moves(),
+            bandwidth: None,
+            max_concurrent_moves: None,
             repair_delay: default_repair_delay(),
             shard_size: default_shard_size(),
         }
     }
 }
 
-fn default_bandwidth() -> Quantity {
-    Quantity("32Mi".into())
-}
-
 fn default_shard_size() -> Quantity {
     Quantity("1Gi".into())
-}
-
-fn default_max_concurrent_moves() -> i32 {
-    2
 }
 
 fn default_repair_delay() -> Duration {
@@ -87,6 +81,9 @@ pub struct RebalanceSummary {
     pub state: String,
     /// Explains the state.
     pub message: String,
+    /// The bandwidth and the number of concurrent moves that are in effect.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limits: Option<String>,
     /// The name of the PliantRebalance of the current plan.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub plan: Option<String>,

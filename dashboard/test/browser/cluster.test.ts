@@ -101,6 +101,8 @@ test("a plan shows its progress, and ends with the placement that it predicted",
   asAdministrator("rebalance", async (page) => {
     const predicted = await page.getByRole("img", { name: "shop-3 after" }).getAttribute("aria-label");
     assert.doesNotMatch(`${predicted}`, /: 0 replicas/);
+    await node.admin("PATCH", "/rebalance/settings", { bandwidth: 2 ** 40 });
+    await seeText(page, "Limit automatic");
     await node.admin("PATCH", "/rebalance/settings", { bandwidth: 128 << 10 });
     await node.admin("PUT", `/rebalance/plans/${(await node.rebalance()).plan?.id}/permit`, {});
     await seeText(card(page, "Steps"), "Copying");

@@ -5,10 +5,14 @@ import { Notice } from "../../components/notice";
 import { bytes, dateTime, duration } from "../../lib/format";
 import { badgeOf } from "./tones";
 
+const AUTOMATIC_BANDWIDTH = 2 ** 40;
+
 export function Summary({ plan, rebalance }: { plan: Plan; rebalance: Rebalance }) {
   const done = plan.moves.filter((move) => move.state === "Done").length;
   // Splits, merges and leader transfers copy nothing.
   const progress = plan.bytesTotal ? plan.bytesMoved / plan.bytesTotal : done / Math.max(plan.moves.length, 1);
+  const { bandwidth } = rebalance.settings;
+  const limit = bandwidth >= AUTOMATIC_BANDWIDTH ? "automatic" : `${bytes(bandwidth)}/s`;
   return (
     <Card
       title={`Plan ${plan.id}`}
@@ -36,7 +40,7 @@ export function Summary({ plan, rebalance }: { plan: Plan; rebalance: Rebalance 
         items={[
           ["Copied", bytes(plan.bytesMoved), `of ${bytes(plan.bytesTotal)}`],
           ["Steps done", `${done}`, `of ${plan.moves.length}`],
-          ["Transfer rate", `${bytes(rebalance.bytesPerSecond)}/s`, `Limit ${bytes(rebalance.settings.bandwidth)}/s`],
+          ["Transfer rate", `${bytes(rebalance.bytesPerSecond)}/s`, `Limit ${limit}`],
           ["Remaining", duration(plan.remainingSeconds), "Expected running time"],
         ]}
       />

@@ -1,13 +1,14 @@
 //! `pliant-node cluster rebalance`.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Subcommand;
 use jiff::Timestamp;
 use pliantdb_core::admin::display;
 use pliantdb_core::admin::rebalance::{
-    Approval, Move, MoveKind, Permit, Phase, Plan, PlannerState, RebalanceReport, RebalanceStatus, Settings,
-    SettingsPatch,
+    AUTOMATIC_BANDWIDTH, AUTOMATIC_MOVES, Approval, Move, MoveKind, Permit, Phase, Plan, PlannerState,
+    RebalanceReport, RebalanceStatus, Settings, SettingsPatch,
 };
 use pliantdb_core::{shorten, units};
 use serde_json::json;
@@ -51,7 +52,7 @@ pub(crate) enum RebalanceCommand {
         #[arg(long, value_name = "TIME")]
         start_cutoff: Option<Timestamp>,
 
-        /// Close the window this long after it opens; unfinished transfers are rolled back [default: never]
+        /// Close the window this long after it opens; unfinished transfers stop then [default: never]
         #[arg(long = "for", value_name = "DURATION", value_parser = parse_duration)]
         length: Option<Duration>,
     },
@@ -75,12 +76,12 @@ pub(crate) enum RebalanceCommand {
         #[arg(long)]
         approval: Option<ApprovalArg>,
 
-        /// Bytes per second for all moves together, such as 32Mi
-        #[arg(long, value_name = "SIZE", value_parser = parse_size)]
+        /// Bytes per second for all moves together, such as 32Mi, or `auto`
+        #[arg(long, value_name = "SIZE", value_parser = parse_bandwidth)]
         bandwidth: Option<u64>,
 
-        /// The maximum number of moves that run at once
-        #[arg(long, value_name = "COUNT")]
+        /// The maximum number of moves that run at once, or `auto`
+        #[arg(long, value_name = "COUNT", value_parser = parse_moves)]
         max_concurrent_moves: Option<u32>,
 
         /// How long a node may be unreachable before its replicas are rebuilt elsewhere, such as 10m
@@ -117,6 +118,22 @@ pub(crate) enum ApprovalArg {
 
 fn parse_size(value: &str) -> Result<u64, String> {
     units::parse_size(value).ok_or_else(|| units::size_error(&shorten(value)))
+}
+
+fn parse_bandwidth(value: &str) -> Result<u64, String> {
+    match value {
+        "auto" | "automatic" => Ok(AUTOMATIC_BANDWIDTH),
+        _ => parse_size(value).map_err(|error| format!("{error}; or write auto")),
+    }
+}
+
+fn parse_moves(value: &str) -> Result<u32, String> {
+    match value {
+        "auto" | "automatic" => Ok(AUTOMATIC_MOVES),
+        _ => value
+            .parse()
+            .map_err(|_| "write a number from 1 to 64, or auto".to_owned()),
+    }
 }
 
 pub(super) fn run(command: &RebalanceCommand, out: Output) -> Result<(), Failure> {
@@ -287,10 +304,9 @@ fn describe_settings(settings: &Settings) -> String {
         .shard_size
         .map(|bytes| format!(", shard size {}", display::bytes(bytes)));
     format!(
-        "Approval {:?}, bandwidth {}/s, at most {} moves at once, repair after {}{}",
+        "Approval {:?}, {}, repair after {}{}",
         settings.approval,
-        display::bytes(settings.bandwidth),
-        settings.max_concurrent_moves,
+        display::move_limits(settings),
         display::seconds(settings.repair_delay_seconds),
         shard_size.unwrap_or_default()
     )
@@ -306,7 +322,7 @@ fn summary(status: &RebalanceStatus) -> String {
     if !required.is_empty() {
         let moved: u64 = required.iter().map(|change| change.bytes_moved).sum();
         let total: u64 = required.iter().map(|change| change.bytes).sum();
-        let seconds = (total - moved).div_ceil(status.settings.bandwidth.max(1)).max(1);
+        let seconds = remaining_seconds(required, &status.settings);
         let progress = display::progress(moved, total, status.bytes_per_second, seconds);
         lines.push(format!("Required moves: {}; {progress}", required.len()));
     }
@@ -332,6 +348,24 @@ fn summary(status: &RebalanceStatus) -> String {
         ));
     }
     lines.join("\n")
+}
+
+/// Moves to different nodes overlap, unless they share a fixed bandwidth.
+fn remaining_seconds(moves: &[Move], settings: &Settings) -> u64 {
+    let mut by_target = BTreeMap::<_, u64>::new();
+    for change in moves {
+        let left = change.bytes.saturating_sub(change.bytes_moved);
+        *by_target.entry(&change.to).or_default() += change
+            .expected_seconds
+            .saturating_mul(left)
+            .div_ceil(change.bytes.max(1));
+    }
+    let parallel = match settings.bandwidth {
+        AUTOMATIC_BANDWIDTH.. => settings.max_concurrent_moves.max(1),
+        _ => 1,
+    };
+    let shared = by_target.values().sum::<u64>().div_ceil(parallel.into());
+    by_target.into_values().fold(shared.max(1), u64::max)
 }
 
 fn plan_lines(plan: &Plan, status: &RebalanceStatus) -> Vec<String> {
@@ -362,4 +396,42 @@ fn plan_lines(plan: &Plan, status: &RebalanceStatus) -> Vec<String> {
         ));
     }
     lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn settings(bandwidth: &str, moves: &str) -> Settings {
+        Settings {
+            approval: Approval::Manual,
+            bandwidth: parse_bandwidth(bandwidth).unwrap(),
+            max_concurrent_moves: parse_moves(moves).unwrap(),
+            repair_delay_seconds: 10,
+            shard_size: None,
+        }
+    }
+
+    #[test]
+    fn auto_is_accepted_and_shown_as_automatic() {
+        let shown = |bandwidth, moves| describe_settings(&settings(bandwidth, moves));
+        assert!(shown("auto", "2").contains("bandwidth automatic, at most 2 moves at once"));
+        assert!(shown("1Ki", "auto").contains("bandwidth 1.0 KiB/s, concurrent moves automatic"));
+        assert!(parse_bandwidth("fast").unwrap_err().contains("auto"));
+        assert!(parse_moves("-1").unwrap_err().contains("auto"));
+    }
+
+    #[test]
+    fn remaining_time_follows_the_estimates_of_the_moves() {
+        let moves = [("a", 50), ("a", 0), ("b", 0)].map(|(to, moved)| {
+            let change = json!({
+                "database": "shop", "kind": "AddReplica", "to": to, "reason": "Repair", "state": "Copying",
+                "bytes": 100, "bytesMoved": moved, "expectedSeconds": 60,
+            });
+            serde_json::from_value(change).unwrap()
+        });
+        assert_eq!(remaining_seconds(&moves, &settings("auto", "auto")), 90);
+        assert_eq!(remaining_seconds(&moves, &settings("auto", "1")), 150);
+        assert_eq!(remaining_seconds(&moves, &settings("1Mi", "auto")), 150);
+    }
 }

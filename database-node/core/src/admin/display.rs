@@ -2,6 +2,7 @@
 
 use std::fmt::Write;
 
+use super::rebalance::{AUTOMATIC_BANDWIDTH, AUTOMATIC_MOVES, Settings};
 use super::shards::ShardStatus;
 
 /// The width of the longest bar, in characters.
@@ -85,6 +86,19 @@ pub fn shard_row(shard: &ShardStatus) -> [String; 8] {
         if shard.settled { "settled" } else { "moving" }.to_owned(),
     ];
     cells.map(|cell| if cell.is_empty() { "-".to_owned() } else { cell })
+}
+
+/// Describes the limits on moves, such as `bandwidth automatic, at most 2 moves at once`.
+#[must_use]
+pub fn move_limits(settings: &Settings) -> String {
+    let bandwidth = match settings.bandwidth {
+        AUTOMATIC_BANDWIDTH.. => "automatic".to_owned(),
+        limit => format!("{}/s", bytes(limit)),
+    };
+    match settings.max_concurrent_moves {
+        AUTOMATIC_MOVES.. => format!("bandwidth {bandwidth}, concurrent moves automatic"),
+        limit => format!("bandwidth {bandwidth}, at most {limit} moves at once"),
+    }
 }
 
 /// Formats the progress of a plan. The rate is omitted while it is zero.

@@ -72,7 +72,7 @@ impl View {
             });
         }
         if let Some(plan) = &self.plan {
-            parts.extend([plan.summary(), plan.bars()]);
+            parts.extend([plan.summary(self.planner.as_ref()), plan.bars()]);
             let is_notable = |it: &&Move| {
                 all_moves
                     || it.message.is_some()
@@ -91,7 +91,7 @@ impl View {
 }
 
 impl Plan {
-    fn summary(&self) -> String {
+    fn summary(&self, planner: Option<&RebalanceSummary>) -> String {
         let status = &self.status;
         let [moved, total, rate, remaining] = [
             status.bytes_moved,
@@ -129,6 +129,7 @@ impl Plan {
                 Some(format!("{} of {} done", status.moves_done, status.moves_total)),
             ),
             ("progress", Some(progress)),
+            ("limits", planner.and_then(|planner| planner.limits.clone())),
         ];
         let lines = fields
             .into_iter()

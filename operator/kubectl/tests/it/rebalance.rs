@@ -13,7 +13,7 @@ fn cluster(state: &str, plan: Option<&str>) -> Api {
         &json!({"mode": "Quorum", "rebalance": {"approval": "Manual"}, "maintenance": {"windows": [window]}}),
         json!({
             "observedGeneration": 1, "mode": {"current": "Quorum", "desired": "Quorum"}, "pendingOperations": [pending],
-            "rebalance": {"state": state, "message": "a message", "plan": plan},
+            "rebalance": {"state": state, "message": "a message", "plan": plan, "limits": "bandwidth automatic"},
         }),
     )
 }
@@ -50,6 +50,7 @@ reason    shop-3 is empty
 window    Sat 2026-12-19 02:00 UTC to Sat 2026-12-19 03:00 UTC
 moves     0 of 3 done
 progress  1.0 KiB of 2.0 KiB, 512 B/s, about 2s left
+limits    bandwidth automatic
 
 shop-0  |####################----------|  6.0 KiB -> 4.0 KiB
 shop-3  |#####+++++                    |  1.0 KiB -> 2.0 KiB

@@ -188,7 +188,7 @@ pub async fn reconcile(
     if is_moving || action.is_some() {
         report.requeue = Some(intervals::REQUEUE_IN_PROGRESS);
     }
-    if let Err(error) = send(client, node, cluster, &status, action).await {
+    if let Err(error) = send(client, node, cluster, members.apply_version, &status, action).await {
         tracing::warn!(cluster = name, %error, "Cannot send the rebalancing settings or permit");
         if let Some(summary) = &mut report.summary {
             summary.message = format!("cannot send the settings or the permit; retrying: {error}");
@@ -244,10 +244,11 @@ async fn send(
     client: &NodeClient,
     node: &Address,
     cluster: &PliantCluster,
+    apply_version: u16,
     status: &RebalanceStatus,
     action: Option<(u64, Action)>,
 ) -> Result<(), NodeError> {
-    let desired = settings::read(&cluster.spec)
+    let desired = settings::read(&cluster.spec, apply_version)
         .ok()
         .filter(|_| !cluster.spec.paused);
     if let Some(patch) = desired.and_then(|desired| settings::patch(desired, status.settings)) {

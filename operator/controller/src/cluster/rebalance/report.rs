@@ -61,6 +61,7 @@ pub(super) fn summary(cluster: &PliantCluster, status: Option<&RebalanceStatus>)
     RebalanceSummary {
         state: format!("{:?}", status.state),
         message: status.message.clone(),
+        limits: Some(display::move_limits(&status.settings)),
         plan: status
             .plan
             .as_ref()
