@@ -202,7 +202,7 @@ pub struct PliantRebalanceStatus {
     /// The start of the current or next period in which the plan may run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub not_before: Option<Time>,
-    /// The end of that period. The nodes roll back transfers that are unfinished then.
+    /// The end of that period. Unfinished transfers resume in the next; before apply version 8, they are rolled back.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub closes: Option<Time>,
     /// The bytes that all moves copy, before compression.
@@ -217,6 +217,9 @@ pub struct PliantRebalanceStatus {
     pub expected_seconds: i64,
     /// The expected running time of the unfinished moves.
     pub remaining_seconds: i64,
+    /// The number of maintenance windows that the unfinished moves are expected to need, including an open one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub windows_needed: Option<i64>,
     /// The number of moves.
     pub moves_total: i64,
     /// The number of finished moves.

@@ -125,6 +125,10 @@ impl Plan {
             ("reason", Some(status.reason.clone())),
             ("window", window),
             (
+                "windows",
+                status.windows_needed.map(|count| format!("{count} needed")),
+            ),
+            (
                 "moves",
                 Some(format!("{} of {} done", status.moves_done, status.moves_total)),
             ),

@@ -26,7 +26,7 @@ fn put_plan(api: &Api, id: u64, phase: &str) {
     });
     let status = json!({
         "phase": phase, "reason": "shop-3 is empty", "bytesTotal": 2048, "bytesMoved": 1024, "bytesPerSecond": 512,
-        "remainingSeconds": 2, "movesTotal": 3, "moves": [planned],
+        "remainingSeconds": 2, "windowsNeeded": 2, "movesTotal": 3, "moves": [planned],
         "notBefore": "2026-12-19T02:00:00Z", "closes": "2026-12-19T03:00:00Z",
         "nodes": [
             {"name": "shop-0", "bytesBefore": 6144, "bytes": 6144, "bytesAfter": 4096},
@@ -48,6 +48,7 @@ plan      rebalance-10
 phase     Running
 reason    shop-3 is empty
 window    Sat 2026-12-19 02:00 UTC to Sat 2026-12-19 03:00 UTC
+windows   2 needed
 moves     0 of 3 done
 progress  1.0 KiB of 2.0 KiB, 512 B/s, about 2s left
 limits    bandwidth automatic

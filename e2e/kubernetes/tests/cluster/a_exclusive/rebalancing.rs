@@ -74,6 +74,7 @@ fn move_pauses_at_window_close_and_survives_crashes_of_every_party() {
     }));
     let reopen = || cluster.change(&json!({"maintenance": {"exclusions": null}}));
     await_copying(&admin);
+    cluster.await_plan("copied bytes", |plan| plan["bytesMoved"].as_u64() > Some(0));
     close_window_in(&cluster, &admin, 5);
     let paused = cluster.await_plan("a pause", |plan| {
         plan["phase"] == "Paused" && copying(plan).is_none()
@@ -82,6 +83,11 @@ fn move_pauses_at_window_close_and_survives_crashes_of_every_party() {
         paused["notBefore"].is_string(),
         "the next window is announced: {paused:#}"
     );
+    assert!(
+        paused["bytesMoved"].as_u64() > Some(0),
+        "the move keeps its progress: {paused:#}"
+    );
+    assert_eq!(paused["windowsNeeded"], 1, "{paused:#}");
     namespace.await_event("RebalancePaused");
     cluster.await_ready();
     reopen();
@@ -121,7 +127,7 @@ fn move_pauses_at_window_close_and_survives_crashes_of_every_party() {
         );
     }
     await_copying(&admin);
-    cluster.change(&json!({"rebalance": {"bandwidth": "32Mi"}}));
+    cluster.change(&json!({"rebalance": {"bandwidth": null}}));
     cluster.await_phase("Completed");
     cluster.await_ready();
     println!("a rebalance survived two closes and four kills: {:?}", load.end());

@@ -159,7 +159,10 @@ pub async fn reconcile(
         .filter(|plan| !report::phase(plan).is_final());
     let scheduled = plan.map(|plan| {
         let hold = hold::reason(cluster, observed, members, result);
-        (plan, permit::schedule(cluster, plan, hold, now))
+        (
+            plan,
+            permit::schedule(cluster, plan, members.apply_version, hold, now),
+        )
     });
     let scheduling = scheduled.as_ref().map(|(_, scheduling)| scheduling);
     // Recorded first, so that a plan is visible before it can start.

@@ -7,7 +7,9 @@ use jiff::{SignedDuration, Timestamp};
 use pliant_crds::{Approval, OperationKind, PliantCluster};
 use pliant_maintenance::{Maintenance, Opening};
 use pliantdb_core::admin::display;
-use pliantdb_core::admin::rebalance::{Move, MoveKind, MoveReason, MoveState, Permit, Phase, Plan};
+use pliantdb_core::admin::rebalance::{
+    Move, MoveKind, MoveReason, MoveState, PACING_VERSION, Permit, Phase, Plan,
+};
 
 use super::{is_active, report, restored};
 use crate::cluster::intervals;
@@ -26,6 +28,8 @@ pub(super) struct Scheduling {
     pub(super) grant: Grant,
     /// Why some moves fit into no window, and the fix.
     pub(super) window_too_short: Option<String>,
+    /// The number of windows that the unfinished moves need; `None` if windows do not apply or cannot hold them.
+    pub(super) windows_needed: Option<usize>,
 }
 
 /// What the nodes may do with a plan.
@@ -113,6 +117,7 @@ impl Scheduling {
 pub(super) fn schedule(
     cluster: &PliantCluster,
     plan: &Plan,
+    apply_version: u16,
     hold: Option<&str>,
     now: Timestamp,
 ) -> Scheduling {
@@ -132,6 +137,7 @@ pub(super) fn schedule(
     let just = |grant| Scheduling {
         grant,
         window_too_short: None,
+        windows_needed: None,
     };
     if decision.is_some_and(|decision| decision.cancelled) {
         return just(Grant::Cancelled);
@@ -161,7 +167,7 @@ pub(super) fn schedule(
                 ..Period::default()
             }))
         }
-        Ok(maintenance) => in_windows(&maintenance, plan, deferred, now),
+        Ok(maintenance) => in_windows(&maintenance, plan, apply_version, deferred, now),
     };
     if is_manual && !in_window {
         scheduling.grant = Grant::Withheld("waiting for approval".into());
@@ -172,6 +178,7 @@ pub(super) fn schedule(
 fn in_windows(
     maintenance: &Maintenance,
     plan: &Plan,
+    apply_version: u16,
     deferred: Option<Timestamp>,
     now: Timestamp,
 ) -> Scheduling {
@@ -181,7 +188,10 @@ fn in_windows(
             .openings(Some(operation_kind(plan)), from)
             .take(MAX_OPENINGS)
     };
-    let shortest = pending(plan).map(duration).min().unwrap_or_default();
+    let shortest = pending(plan)
+        .map(|planned| required_time(planned, apply_version))
+        .min()
+        .unwrap_or_default();
     let sent_close = plan
         .permit
         .as_ref()
@@ -191,9 +201,11 @@ fn in_windows(
         let is_open = from == now && opening.opens.is_none_or(|opens| opens <= now);
         is_open && (is_active(plan) || (sent_close.is_some() && sent_close == opening.closes))
     };
-    let opening = openings(from).find(|opening| is_in_use(opening) || opening.fits(from, shortest));
-    let window_too_short = too_short(openings(now), plan, now);
-    let grant = match opening {
+    let mut usable = openings(from)
+        .filter(|opening| is_in_use(opening) || opening.fits(from, shortest))
+        .peekable();
+    let window_too_short = too_short(openings(now), plan, apply_version, now);
+    let grant = match usable.peek() {
         Some(opening) => Grant::Period(Period {
             not_before: opening.opens.max(deferred),
             start_cutoff: opening.starts_until,
@@ -207,8 +219,25 @@ fn in_windows(
     };
     Scheduling {
         grant,
+        windows_needed: windows_needed(usable, plan, from).filter(|_| window_too_short.is_none()),
         window_too_short,
     }
+}
+
+fn windows_needed(
+    mut openings: impl Iterator<Item = Opening>,
+    plan: &Plan,
+    from: Timestamp,
+) -> Option<usize> {
+    let mut left = report::signed(plan.remaining_seconds);
+    let last = openings.position(|opening| {
+        let Some(closes) = opening.closes else { return true };
+        left -= closes
+            .duration_since(opening.opens.unwrap_or(from).max(from))
+            .as_secs();
+        left <= 0
+    });
+    last.map(|index| index + 1)
 }
 
 /// What a window must allow for the whole plan to run in it.
@@ -222,7 +251,13 @@ fn operation_kind(plan: &Plan) -> OperationKind {
 }
 
 /// Names the databases whose moves fit into none of the openings.
-fn too_short(openings: impl Iterator<Item = Opening>, plan: &Plan, now: Timestamp) -> Option<String> {
+fn too_short(
+    openings: impl Iterator<Item = Opening>,
+    plan: &Plan,
+    apply_version: u16,
+    now: Timestamp,
+) -> Option<String> {
+    let duration = |planned: &Move| required_time(planned, apply_version);
     let slowest = pending(plan).map(duration).max()?;
     let mut longest = None;
     for opening in openings {
@@ -257,8 +292,12 @@ fn pending(plan: &Plan) -> impl Iterator<Item = &Move> {
         .filter(|planned| planned.state == MoveState::Pending)
 }
 
-/// The time that a move needs. The nodes start it only with a margin of 10 %.
-fn duration(planned: &Move) -> SignedDuration {
+/// The time that a window must have left for a move to start. Nodes that cannot resume a move require all of its expected
+/// time, with a margin of 10 %.
+fn required_time(planned: &Move, apply_version: u16) -> SignedDuration {
+    if apply_version >= PACING_VERSION {
+        return SignedDuration::ZERO;
+    }
     let expected = report::signed(planned.expected_seconds);
     SignedDuration::from_secs(expected.saturating_add(expected / 10))
 }
@@ -288,7 +327,7 @@ mod tests {
                 serde_json::from_value(json!("2026-12-18T02:50:00Z")).expect("a time");
             let mut plan = plan(1, &[60, 60]);
             (plan.moves[0].reason, plan.moves[0].state) = (reason, state);
-            schedule(&cluster, &plan, None, at(now)).grant
+            schedule(&cluster, &plan, 7, None, at(now)).grant
         };
         let (placement, pending) = (MoveReason::Placement, MoveState::Pending);
         assert_eq!(
@@ -333,7 +372,13 @@ mod tests {
     }
 
     fn scheduled(maintenance: Value, plan: &Plan, now: &str) -> Scheduling {
-        schedule(&cluster(json!({"maintenance": maintenance})), plan, None, at(now))
+        schedule(
+            &cluster(json!({"maintenance": maintenance})),
+            plan,
+            7,
+            None,
+            at(now),
+        )
     }
 
     #[test]
@@ -431,7 +476,7 @@ mod tests {
         let decided = |approval: &str, decision: Value| {
             let maintenance = json!({"windows": [nightly()], "decisions": [decision]});
             let cluster = cluster(json!({"rebalance": {"approval": approval}, "maintenance": maintenance}));
-            schedule(&cluster, &plan(7, &[60]), None, at("18T12:00")).grant
+            schedule(&cluster, &plan(7, &[60]), 7, None, at("18T12:00")).grant
         };
         let unapproved = Grant::Withheld("waiting for approval".into());
         let deferral = json!({"operation": "rebalance-7", "notBefore": at("20T12:00")});
@@ -459,7 +504,7 @@ mod tests {
     fn a_hold_revokes_the_permit_of_an_approved_plan() {
         let cluster = cluster(json!({"maintenance": {"decisions": [{"operation": "rebalance-1"}]}}));
         let mut plan = plan(1, &[60]);
-        let held = schedule(&cluster, &plan, Some("scaling"), at("18T12:00"));
+        let held = schedule(&cluster, &plan, 7, Some("scaling"), at("18T12:00"));
         assert_eq!(held.action(&plan), None);
         plan.permit = Some(Permit::default());
         assert_eq!(held.action(&plan), Some(Action::Revoke));
@@ -480,5 +525,30 @@ mod tests {
             scheduled(json!({}), &plan, "18T12:00").action(&plan),
             Some(Action::Permit(Permit::default()))
         );
+    }
+
+    #[test]
+    fn a_resumable_move_spans_windows_and_they_are_counted() {
+        let scheduled = |window: Value, version, now| {
+            let cluster = cluster(json!({"maintenance": {"windows": [window]}}));
+            schedule(&cluster, &plan(1, &[7_200]), version, None, at(now))
+        };
+        for (now, windows) in [("18T12:00", 2), ("19T02:30", 3)] {
+            let expected = Scheduling {
+                grant: night(19),
+                window_too_short: None,
+                windows_needed: Some(windows),
+            };
+            assert_eq!(scheduled(nightly(), PACING_VERSION, now), expected);
+        }
+        assert_eq!(scheduled(nightly(), PACING_VERSION, "19T02:55").grant, night(20));
+
+        let mut upgrades = nightly();
+        upgrades["allow"] = json!(["Upgrade"]);
+        for (window, version) in [(nightly(), 7), (upgrades, PACING_VERSION)] {
+            let blocked = scheduled(window, version, "18T12:00");
+            assert_eq!((blocked.period(), blocked.windows_needed), (None, None));
+            assert!(blocked.window_too_short.is_some());
+        }
     }
 }

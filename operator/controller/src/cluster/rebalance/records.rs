@@ -192,6 +192,7 @@ fn stopped(stored: &PliantRebalanceStatus, phase: RebalancePhase, message: &str)
         bytes_per_second: 0,
         not_before: None,
         closes: None,
+        windows_needed: None,
         ..stored.clone()
     }
 }
@@ -221,8 +222,13 @@ fn note(event: RebalanceEvent, spec: &PliantRebalanceSpec, status: &PliantRebala
     if matches!(event, RebalanceEvent::Proposed | RebalanceEvent::Started) {
         let bytes = display::bytes(status.bytes_total.unsigned_abs());
         let duration = display::seconds(status.expected_seconds.unsigned_abs());
+        let windows = match status.windows_needed {
+            None => String::new(),
+            Some(1) => " in 1 window".into(),
+            Some(count) => format!(" in {count} windows"),
+        };
         return format!(
-            "{operation}: {} moves, {bytes}, about {duration}: {}",
+            "{operation}: {} moves, {bytes}, about {duration}{windows}: {}",
             status.moves_total, status.reason
         );
     }
@@ -239,7 +245,8 @@ fn note(event: RebalanceEvent, spec: &PliantRebalanceSpec, status: &PliantRebala
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::rebalance::samples::{plan, status};
+    use crate::cluster::rebalance::permit::schedule;
+    use crate::cluster::rebalance::samples::{cluster, plan, status};
     use crate::cluster::samples::{self, api::Api};
 
     const RECORDS: &str = "/apis/pliantdb.dev/v1alpha1/namespaces/store/pliantrebalances";
@@ -304,5 +311,27 @@ mod tests {
         let status = status(Some(plan(1, &[1])));
         let synced = sync(&samples::context(&api), &samples::cluster(), &status, &[], None).await;
         assert!(synced.is_ok() && api.objects().writes == 0, "{synced:?}");
+    }
+
+    #[test]
+    fn a_proposal_announces_its_windows() {
+        let window = json!({"name": "nightly", "start": "0 2 * * *", "duration": "1h"});
+        let cluster =
+            cluster(json!({"rebalance": {"approval": "Manual"}, "maintenance": {"windows": [window]}}));
+        let plan = plan(1, &[9_000]);
+        let scheduling = schedule(
+            &cluster,
+            &plan,
+            8,
+            None,
+            "2026-12-18T12:00:00Z".parse().expect("a time"),
+        );
+        let record = report::record(&plan, Some(&scheduling), 0);
+        let note = note(
+            RebalanceEvent::Proposed,
+            &report::identity(&cluster, &plan),
+            &record,
+        );
+        assert!(note.contains("about 2h30m in 3 windows"), "{note}");
     }
 }

@@ -12,8 +12,8 @@ use pliantdb_core::admin::rebalance::{
     Move, MoveKind, MoveState, Phase, Plan, PlannedNode, PlannerState, RebalanceStatus,
 };
 
+use super::UNAVAILABLE;
 use super::permit::{Grant, Scheduling};
-use super::{UNAVAILABLE, is_in_flight};
 
 /// How many moves a `PliantRebalance` lists.
 const PLAN_MOVES: usize = 100;
@@ -145,6 +145,9 @@ pub(super) fn record(
         },
         expected_seconds: signed(plan.expected_seconds),
         remaining_seconds: signed(plan.remaining_seconds),
+        windows_needed: scheduling
+            .and_then(|scheduling| scheduling.windows_needed)
+            .map(signed),
         moves_total: signed(plan.moves.len()),
         moves_done: signed(done.count()),
         moves: bounded(&plan.moves),
@@ -189,7 +192,7 @@ fn node_bytes(plan: &Plan, node: &PlannedNode) -> NodeBytes {
         .filter(|planned| planned.kind != MoveKind::TransferLeader)
     {
         let is_done = planned.state == MoveState::Done;
-        if planned.to.as_ref() == Some(&node.name) && (is_done || is_in_flight(planned)) {
+        if planned.to.as_ref() == Some(&node.name) {
             gained += if is_done {
                 planned.bytes
             } else {
@@ -232,5 +235,12 @@ mod tests {
         assert_eq!(record.moves[0].database, "db250");
         let bytes: Vec<_> = record.nodes.iter().map(|node| node.bytes).collect();
         assert_eq!(bytes, [400 * 1024, 200 * 1024 + 512]);
+    }
+
+    #[test]
+    fn a_paused_move_keeps_its_bytes_on_the_target() {
+        let mut plan = plan(1, &[1]);
+        plan.moves[0].bytes_moved = 512;
+        assert_eq!(record(&plan, None, 0).nodes[1].bytes, 512);
     }
 }
