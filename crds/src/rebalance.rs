@@ -84,6 +84,9 @@ pub struct RebalanceSummary {
     /// The bandwidth and the number of concurrent moves that are in effect.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limits: Option<String>,
+    /// The first 20 warnings, such as a node that spreading over zones leaves with far more than its share.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
     /// The name of the PliantRebalance of the current plan.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub plan: Option<String>,
@@ -190,7 +193,8 @@ pub struct PliantRebalanceStatus {
     pub phase: RebalancePhase,
     /// Why the plan was made.
     pub reason: String,
-    /// For each database that the plan splits for the first time, the endpoints that will call every shard.
+    /// For each database that the plan splits for the first time, the endpoints that will call every shard. Also the
+    /// nodes that spreading over zones leaves with far more than their share.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
     /// Why the plan is in its phase.

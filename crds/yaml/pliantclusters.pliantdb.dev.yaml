@@ -1831,8 +1831,8 @@ spec:
                 type: object
               rebalance:
                 description: >-
-                  How data moves between the nodes. Defaults to automatic approval, 32Mi per
-                  second, two moves at once and a repair delay of 10m.
+                  How data moves between the nodes. Defaults to automatic approval, automatic
+                  pacing and a repair delay of 10m.
                 nullable: true
                 properties:
                   approval:
@@ -1843,11 +1843,12 @@ spec:
                     - Manual
                     type: string
                   bandwidth:
-                    default: 32Mi
                     description: >-
                       Bytes per second, shared by all moves in the cluster, including repair and
-                      scale-in. At least 1Ki.
+                      scale-in. At least 1Ki. If unset, the nodes pace moves automatically; before apply
+                      version 8, the limit is then 32Mi.
                     maxLength: 24
+                    nullable: true
                     pattern: ^[0-9]{1,15}(\.[0-9]{1,3})?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                     type: string
                     x-kubernetes-validations:
@@ -1856,11 +1857,13 @@ spec:
                         approval to Manual
                       rule: "!quantity(self).isLessThan(quantity('1Ki'))"
                   maxConcurrentMoves:
-                    default: 2
-                    description: The maximum number of moves that run at once, from 1 to 64.
+                    description: >-
+                      The maximum number of moves that run at once, from 1 to 64. If unset, it is
+                      automatic; before apply version 8, it is then 2.
                     format: int32
                     maximum: 64.0
                     minimum: 1.0
+                    nullable: true
                     type: integer
                   repairDelay:
                     default: 10m
@@ -2731,6 +2734,10 @@ spec:
                       too large and cannot be split.
                     format: int64
                     type: integer
+                  limits:
+                    description: The bandwidth and the number of concurrent moves that are in effect.
+                    nullable: true
+                    type: string
                   message:
                     description: Explains the state.
                     type: string
@@ -2802,6 +2809,13 @@ spec:
                       Unavailable (the nodes do not support rebalancing yet), Waiting, Planned,
                       Balanced or Blocked.
                     type: string
+                  warnings:
+                    description: >-
+                      The first 20 warnings, such as a node that spreading over zones leaves with far
+                      more than its share.
+                    items:
+                      type: string
+                    type: array
                 required:
                 - message
                 - state

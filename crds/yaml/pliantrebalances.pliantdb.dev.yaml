@@ -85,7 +85,9 @@ spec:
                 format: int64
                 type: integer
               closes:
-                description: The end of that period. The nodes roll back transfers that are unfinished then.
+                description: >-
+                  The end of that period. Unfinished transfers resume in the next; before apply
+                  version 8, they are rolled back.
                 format: date-time
                 nullable: true
                 type: string
@@ -228,10 +230,18 @@ spec:
               warnings:
                 description: >-
                   For each database that the plan splits for the first time, the endpoints that
-                  will call every shard.
+                  will call every shard. Also the nodes that spreading over zones leaves with far
+                  more than their share.
                 items:
                   type: string
                 type: array
+              windowsNeeded:
+                description: >-
+                  The number of maintenance windows that the unfinished moves are expected to
+                  need, including an open one.
+                format: int64
+                nullable: true
+                type: integer
             type: object
         required:
         - spec

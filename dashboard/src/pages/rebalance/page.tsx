@@ -42,6 +42,12 @@ function Rebalancing({ cluster: { rebalance, shards } }: { cluster: Cluster }) {
           <strong>{database}</strong> is blocked: {message}
         </Notice>
       ))}
+      {!plan &&
+        rebalance.warnings?.map((warning) => (
+          <Notice key={warning} tone="warning">
+            {warning}
+          </Notice>
+        ))}
       {plan ? (
         <>
           <Summary plan={plan} rebalance={rebalance} />

@@ -25,7 +25,8 @@ pub struct RebalanceReport {
     /// Its fields are at the top level of the JSON.
     #[serde(flatten)]
     pub status: RebalanceStatus,
-    /// For each database that the current plan splits for the first time, the endpoints that will call every shard.
+    /// For each database that the current plan splits for the first time, the endpoints that will call every shard. Also the
+    /// nodes that spreading over zones leaves with far more than their share.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }

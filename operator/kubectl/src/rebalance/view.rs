@@ -84,7 +84,14 @@ impl View {
                 if all_moves { plan.status.moves_total } else { 0 },
             ));
         }
-        parts.extend(self.planner.iter().flat_map(unplanned));
+        if let Some(mut planner) = self.planner.clone() {
+            planner.warnings.retain(|warning| {
+                self.plan
+                    .iter()
+                    .all(|plan| !plan.status.warnings.contains(warning))
+            });
+            parts.extend(unplanned(&planner));
+        }
         parts.retain(|part| !part.is_empty());
         parts.join("\n\n")
     }
@@ -160,9 +167,14 @@ impl Plan {
     }
 }
 
-/// The tables of required moves and blocked databases, where there are any.
+/// The warnings, and the tables of required moves and blocked databases, where there are any.
 pub(crate) fn unplanned(planner: &RebalanceSummary) -> Vec<String> {
-    let mut parts = Vec::new();
+    let mut parts = Vec::from_iter(
+        planner
+            .warnings
+            .iter()
+            .map(|warning| format!("warning   {warning}")),
+    );
     if !planner.required_moves.is_empty() {
         let listed = moves(
             &Vec::from_iter(&planner.required_moves),

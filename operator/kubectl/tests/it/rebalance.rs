@@ -155,3 +155,11 @@ shop-1  b     no       no: the filter is false
         "{missing:?}"
     );
 }
+
+#[test]
+fn warnings_are_shown_without_a_plan() {
+    let planner = json!({"state": "Balanced", "message": "", "warnings": ["use 6 nodes"]});
+    let api = Api::with(&json!({"mode": "Quorum"}), json!({"rebalance": planner}));
+    let output = api.run(&["rebalance", "show", "shop"]);
+    assert!(output.stdout.contains("warning   use 6 nodes"), "{output:?}");
+}

@@ -1,4 +1,4 @@
-//! Says what a plan's splits will change for applications.
+//! Says what a plan's splits will change for applications, and adds the warnings about spreading.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,12 @@ pub(super) async fn with_warnings(app: &Arc<App>, status: RebalanceStatus) -> Re
     let moves = status.plan.iter().flat_map(|plan| &plan.moves);
     let first_splits = moves.filter(|planned| planned.kind == MoveKind::Split && planned.slots.is_none());
     let warnings: Vec<_> = first_splits.map(|split| warning(app, &split.database)).collect();
-    let warnings = join_all(warnings).await.into_iter().flatten().collect();
+    let mut warnings: Vec<_> = join_all(warnings).await.into_iter().flatten().collect();
+    warnings.extend(
+        app.cluster
+            .iter()
+            .flat_map(|cluster| cluster.spreading_warnings(&status)),
+    );
     RebalanceReport { status, warnings }
 }
 

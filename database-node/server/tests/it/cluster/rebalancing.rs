@@ -270,3 +270,25 @@ fn a_held_back_cluster_refuses_rebalancing_until_it_is_released() {
         1 << 20
     );
 }
+
+#[test]
+fn a_balanced_cluster_warns_of_unequal_zones() {
+    let cluster = TestCluster::new();
+    let a = cluster.start("a", &["--node-attributes", "zone=x"]);
+    let _others = [("b", "zone=y"), ("c", "zone=z"), ("d", "zone=y"), ("e", "zone=z")]
+        .map(|(name, zone)| cluster.join(name, &token(&a), &["--node-attributes", zone]));
+    let document = json!({"text": "x".repeat(400_000)}).to_string();
+    for id in 0..4 {
+        assert_eq!(a.put(&format!("/v1/default/things/{id}"), &document).status, 201);
+    }
+    until(&a, |status| names(status).len() == 5 && is_settled(status));
+    text(&a, &["switch", "quorum"]);
+    let status = until_rebalance(&a, |status| {
+        status["state"] == "Balanced" && status["warnings"].is_array()
+    });
+    let warning = status["warnings"][0].as_str().unwrap();
+    assert!(
+        warning.contains("leaves a with") && warning.contains("Use 6 nodes"),
+        "{warning}"
+    );
+}

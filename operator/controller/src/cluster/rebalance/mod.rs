@@ -143,8 +143,9 @@ pub async fn reconcile(
         .ok()?
         .map(|report| (report.status, report.warnings))
         .unzip();
+    let warnings = warnings.unwrap_or_default();
     let mut report = Report {
-        summary: (members.mode == Mode::Quorum).then(|| report::summary(cluster, status.as_ref())),
+        summary: (members.mode == Mode::Quorum).then(|| report::summary(cluster, status.as_ref(), &warnings)),
         digest: Some(Digest::of(members, status.as_ref())),
         ..Report::default()
     };
@@ -166,15 +167,7 @@ pub async fn reconcile(
     });
     let scheduling = scheduled.as_ref().map(|(_, scheduling)| scheduling);
     // Recorded first, so that a plan is visible before it can start.
-    if let Err(error) = records::sync(
-        context,
-        cluster,
-        &status,
-        &warnings.unwrap_or_default(),
-        scheduling,
-    )
-    .await
-    {
+    if let Err(error) = records::sync(context, cluster, &status, &warnings, scheduling).await {
         tracing::warn!(cluster = name, %error, "Cannot record the rebalancing plans");
         report.digest = None;
     }

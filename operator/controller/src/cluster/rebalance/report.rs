@@ -17,7 +17,7 @@ use super::permit::{Grant, Scheduling};
 
 /// How many moves a `PliantRebalance` lists.
 const PLAN_MOVES: usize = 100;
-/// How many required moves and blocked databases the cluster's status lists.
+/// How many required moves, warnings and blocked databases the cluster's status lists.
 const SUMMARY_ITEMS: usize = 20;
 
 /// Kubernetes has no unsigned integers.
@@ -46,7 +46,11 @@ pub(super) fn phase(plan: &Plan) -> RebalancePhase {
 }
 
 /// `status.rebalance`. `status` is `None` if the nodes do not support rebalancing.
-pub(super) fn summary(cluster: &PliantCluster, status: Option<&RebalanceStatus>) -> RebalanceSummary {
+pub(super) fn summary(
+    cluster: &PliantCluster,
+    status: Option<&RebalanceStatus>,
+    warnings: &[String],
+) -> RebalanceSummary {
     let Some(status) = status else {
         return RebalanceSummary {
             state: format!("{:?}", PlannerState::Unavailable),
@@ -61,6 +65,7 @@ pub(super) fn summary(cluster: &PliantCluster, status: Option<&RebalanceStatus>)
     RebalanceSummary {
         state: format!("{:?}", status.state),
         message: status.message.clone(),
+        warnings: warnings.iter().take(SUMMARY_ITEMS).cloned().collect(),
         limits: Some(display::move_limits(&status.settings)),
         plan: status
             .plan

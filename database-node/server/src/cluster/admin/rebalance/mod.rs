@@ -1,5 +1,6 @@
 //! The admin operations on rebalancing.
 
+mod spreading;
 mod status;
 
 use std::time::Duration;
@@ -25,6 +26,12 @@ impl Cluster {
         let progress = progress.map_err(|error| AdminError::Unavailable(error.to_string()))?;
         self.wait_until_applied(progress.applied).await;
         Ok(status::status(&*self.meta()?, &progress))
+    }
+
+    pub(crate) fn spreading_warnings(&self, status: &admin::RebalanceStatus) -> Vec<String> {
+        self.meta()
+            .map(|meta| spreading::warnings(&meta, status))
+            .unwrap_or_default()
     }
 
     /// Changes the settings that the patch names.
