@@ -276,6 +276,8 @@ pub enum ConditionType {
     WindowTooShort,
     /// A shard cannot be split further, or fits no node. Present only while it is true.
     ShardsBlocked,
+    /// A disk is expected to fill before the next window that allows rebalancing. Present only while it is true.
+    DiskFillsBeforeWindow,
 }
 
 impl fmt::Display for ConditionType {

@@ -262,6 +262,17 @@ groups:
           description: The last backup of the schedule {{ $labels.schedule }} of ${cluster} failed or missed its deadline.
           runbook_url: failed-backup.md
 
+      - alert: PliantDBDiskFillsBeforeWindow
+        expr: max by (cluster_namespace, cluster_name) (pliant_operator_disk_full_timestamp_seconds{job="${operatorJob}"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: A disk will be full before the next maintenance window.
+          description: >-
+            A disk of ${cluster} will be full at about {{ $value | humanizeTimestamp }}. Add space, or run a pending plan now with
+            `kubectl pliant approve {{ $labels.cluster_name }} -n {{ $labels.cluster_namespace }}`.
+          runbook_url: full-disk.md
+
       - alert: PliantDBRebalanceBlocked
         expr: max by (cluster_namespace, cluster_name) (pliant_operator_rebalance_blocked{job="${operatorJob}"}) == 1
         for: 30m

@@ -23,6 +23,7 @@ pub struct Metrics {
     rebalance_running: Family<ClusterLabels, Gauge>,
     rebalance_remaining: Family<ClusterLabels, Gauge>,
     rebalance_blocked: Family<ClusterLabels, Gauge>,
+    disk_full: Family<ClusterLabels, Gauge>,
     ready: Family<ClusterLabels, Gauge>,
     hibernated: Family<ClusterLabels, Gauge>,
     backup_missed: Family<ScheduleLabels, Gauge>,
@@ -188,6 +189,11 @@ impl Metrics {
                 "rebalance_blocked",
                 "1 if a shard fits no node or the pending plan fits no window, else 0",
             ),
+            disk_full: gauges(
+                &mut registry,
+                "disk_full_timestamp_seconds",
+                "When a disk is expected to be full, if that is before the next window, else 0",
+            ),
             ready: gauges(
                 &mut registry,
                 "cluster_ready",
@@ -257,6 +263,13 @@ impl Metrics {
             .set(remaining_bytes);
     }
 
+    /// Records when a disk fills before the next window, in seconds since the Unix epoch.
+    pub fn record_disk_forecast(&self, namespace: &str, name: &str, full_at: Option<i64>) {
+        self.disk_full
+            .get_or_create(&ClusterLabels::new(namespace, name))
+            .set(full_at.unwrap_or(0));
+    }
+
     /// Removes the series of a deleted cluster.
     pub fn forget_cluster(&self, namespace: &str, name: &str) {
         let labels = ClusterLabels::new(namespace, name);
@@ -264,6 +277,7 @@ impl Metrics {
             &self.rebalance_running,
             &self.rebalance_remaining,
             &self.rebalance_blocked,
+            &self.disk_full,
             &self.ready,
             &self.hibernated,
         ] {
@@ -361,6 +375,7 @@ mod tests {
             is_rebalance_blocked: false,
         };
         metrics.record_cluster("default", "shop", health);
+        metrics.record_disk_forecast("default", "shop", Some(1));
         for name in ["nightly", "deleted"] {
             metrics.record_schedule("default", "shop", name, false, Some(1));
         }

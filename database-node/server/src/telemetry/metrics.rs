@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use pliantdb_core::protocol::ServerRequest;
 use pliantdb_core::sync::Mutex;
-use pliantdb_core::{Error, Request};
+use pliantdb_core::{ChangeOutcome, Error, KeyStatus, Outcome, Request};
 use pliantdb_storage::Commit;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{EncodeLabelSet, EncodeLabelValue, text};
@@ -199,11 +199,11 @@ impl Default for Metrics {
         let batch_size = Histogram::new(exponential_buckets(1.0, 2.0, 11));
         registry.register(
             "commit_batch_size",
-            "Commands committed per batch, with one disk sync",
+            "Commands committed per batch, with one disk sync; always 1 in a cluster",
             batch_size.clone(),
         );
         let commit_seconds = Histogram::new(exponential_buckets(1e-4, 4.0, 10));
-        let help = "Time to apply and sync a batch";
+        let help = "Time to apply and sync a batch; in a cluster, to replicate and apply a command";
         registry.register_with_unit("commit_duration", help, Unit::Seconds, commit_seconds.clone());
         registry.register(
             "build",
@@ -244,6 +244,23 @@ impl Metrics {
         self.documents_written.inc_by(commit.changes as u64);
         self.batch_size.observe(commit.commands as f64);
         self.commit_seconds.observe(commit.duration.as_secs_f64());
+    }
+
+    /// Counts a command that this node has committed as a leader. A rejected command has no outcome.
+    pub(crate) fn replicated_commit(&self, outcome: Option<&Outcome>, duration: Duration) {
+        let changes = match outcome {
+            Some(Outcome::Transacted(changes)) => changes
+                .iter()
+                .filter(|change| **change != ChangeOutcome::Checked)
+                .count(),
+            Some(Outcome::Key(key)) => usize::from(key.status != KeyStatus::Unchanged),
+            Some(Outcome::Done) | None => 0,
+        };
+        self.commit(Commit {
+            commands: 1,
+            changes,
+            duration,
+        });
     }
 
     /// Counts an HTTP request as in flight until the guard is dropped.

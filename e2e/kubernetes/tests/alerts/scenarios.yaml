@@ -196,6 +196,12 @@
       pliant_operator_backup_missed{schedule="nightly"}: 0 1x5 0 0
   firing: {5m: [], 6m: [PliantDBBackupFailed a/db schedule=nightly], 7m: []}
 
+- name: a disk fills before the next window
+  targets:
+    - {cluster: a/filling, pliant_operator_disk_full_timestamp_seconds: 7200x15 0}
+    - {cluster: a/steady, pliant_operator_disk_full_timestamp_seconds: "0x16"}
+  firing: {14m: [], 15m: [PliantDBDiskFillsBeforeWindow a/filling], 16m: []}
+
 - name: rebalancing is blocked, stalled, advancing, or waiting for a window
   targets:
     - {cluster: a/blocked, pliant_operator_rebalance_blocked: 1x30}

@@ -127,7 +127,9 @@ fn condition_event(condition: &Condition, before: &[Condition]) -> Option<Event>
             (Some(true), false) => EventType::Warning,
             (_, false) => return None,
         }
-    } else if condition.type_ == ConditionType::ShardsBlocked.to_string() {
+    } else if condition.type_ == ConditionType::ShardsBlocked.to_string()
+        || condition.type_ == ConditionType::DiskFillsBeforeWindow.to_string()
+    {
         EventType::Warning
     } else if condition.type_ == ConditionType::Degraded.to_string() {
         match (was_true, is_true) {

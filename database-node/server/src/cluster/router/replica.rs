@@ -1,6 +1,7 @@
 //! The local shard: executes requests on this node's replica, whether they come from a client or from another node.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use pliantdb_cluster::node::{Freshness, LogPosition, NodeRequest, NodeResponse, Refusal};
 use pliantdb_cluster::routing::{Access, Failure};
@@ -148,11 +149,16 @@ impl Replica<'_> {
         if is_coordinated && self.is_batched {
             return Err(batch::send_alone());
         }
+        let started = Instant::now();
         let result = if is_coordinated {
             self.coordinate(operation).await?
         } else {
             self.append(operation).await?
         };
+        self.router
+            .executor
+            .metrics
+            .replicated_commit(result.as_ref().ok(), started.elapsed());
         if !shard.is_whole() {
             Self::wait_for_clock(shard.monitor()).await;
         }

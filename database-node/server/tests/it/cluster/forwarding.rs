@@ -96,3 +96,27 @@ fn small_forwarded_write_returns_a_previous_value_that_is_too_large_for_a_batch(
     let replaced = b.put("/v1/default/_kv/n/k?return_previous=true", "1").json();
     assert!(replaced == json!({"status": "updated", "previous": large}));
 }
+
+#[test]
+fn the_leader_counts_local_and_forwarded_writes_in_its_metrics() {
+    let cluster = TestCluster::new();
+    let nodes = cluster.three();
+    for (id, node) in nodes.iter().enumerate() {
+        assert_eq!(node.put(&format!("/v1/default/things/{id}"), "{}").status, 201);
+    }
+    for name in [
+        "documents_written_total",
+        "commit_batch_size_sum",
+        "commit_duration_seconds_count",
+    ] {
+        let prefix = format!("pliantdb_{name} ");
+        let [leader, b, c] = nodes.each_ref().map(|node| {
+            let metrics = node.admin_get("/metrics", &[]).body;
+            metrics
+                .lines()
+                .find_map(|line| line.strip_prefix(&prefix)?.parse::<f64>().ok())
+                .unwrap()
+        });
+        assert!(leader >= 3.0 && b + c == 0.0, "{name}: {leader}, {b}, {c}");
+    }
+}

@@ -6,9 +6,11 @@
 //! - `restored`: placement filters in a cluster that was restored from a backup
 //! - `report`: the nodes' status in the terms of the custom resources
 //! - `blocked`: the message of the `ShardsBlocked` condition
+//! - `disk_forecast`: the `DiskFillsBeforeWindow` condition
 //! - `records`: the `PliantRebalance` objects and their events
 
 mod blocked;
+mod disk_forecast;
 mod hold;
 mod permit;
 mod records;
@@ -35,6 +37,7 @@ use super::steps::Nodes;
 use super::{intervals, planner};
 use crate::nodes::{Address, NodeClient, NodeError};
 pub use blocked::describe as describe_blocked;
+pub use disk_forecast::{DiskForecast, DiskHistory};
 use permit::Action;
 
 /// The apply version that introduced rebalancing and placement.
@@ -55,6 +58,7 @@ pub struct Report {
     pub is_running: bool,
     /// Why the windows cannot hold the plan, and the fix.
     pub window_too_short: Option<String>,
+    pub disk_forecast: Option<DiskForecast>,
     /// When to reconcile again.
     pub requeue: Option<Duration>,
     /// What the status poller compares with the nodes. `None` after a failed request, so that the poller retries.
@@ -181,6 +185,15 @@ pub async fn reconcile(
         .as_ref()
         .and_then(|(plan, scheduling)| Some((plan.id, scheduling.action(plan)?)));
     let is_moving = plan.is_some_and(is_active) || status.required_moves.iter().any(is_in_flight);
+    if members.mode == Mode::Quorum {
+        let mut histories = context.disk_histories.lock();
+        let history = histories
+            .entry((cluster.namespace().unwrap_or_default(), cluster.name_any()))
+            .or_default();
+        history.record(&status.nodes, is_moving, now);
+        report.disk_forecast = permit::next_opening(cluster, scheduling, now)
+            .and_then(|opens| history.forecast(cluster, plan, opens));
+    }
     if is_moving || action.is_some() {
         report.requeue = Some(intervals::REQUEUE_IN_PROGRESS);
     }

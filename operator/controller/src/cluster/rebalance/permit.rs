@@ -175,6 +175,25 @@ pub(super) fn schedule(
     scheduling
 }
 
+/// When data may move next; `None` if it may move now, or never.
+pub(super) fn next_opening(
+    cluster: &PliantCluster,
+    scheduling: Option<&Scheduling>,
+    now: Timestamp,
+) -> Option<Timestamp> {
+    let opens = match scheduling.and_then(Scheduling::period) {
+        Some(period) => period.not_before,
+        None => {
+            let maintenance = Maintenance::from_spec(cluster.spec.maintenance.as_ref()?).ok()?;
+            maintenance
+                .openings(Some(OperationKind::Rebalance), now)
+                .next()?
+                .opens
+        }
+    };
+    opens.filter(|opens| *opens > now)
+}
+
 fn in_windows(
     maintenance: &Maintenance,
     plan: &Plan,
@@ -550,5 +569,14 @@ mod tests {
             assert_eq!((blocked.period(), blocked.windows_needed), (None, None));
             assert!(blocked.window_too_short.is_some());
         }
+    }
+
+    #[test]
+    fn next_opening_follows_the_permit_or_else_the_windows() {
+        let cluster = cluster(json!({"maintenance": {"windows": [nightly()]}}));
+        assert_eq!(next_opening(&cluster, None, at("18T12:00")), Some(at("19T02:00")));
+        assert_eq!(next_opening(&cluster, None, at("19T02:10")), None);
+        let unlimited = scheduled(json!({}), &plan(1, &[60]), "18T12:00");
+        assert_eq!(next_opening(&cluster, Some(&unlimited), at("18T12:00")), None);
     }
 }

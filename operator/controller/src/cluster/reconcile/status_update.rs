@@ -26,6 +26,17 @@ impl Reconciliation<'_> {
             &cluster.name_any(),
             health(cluster, &now),
         );
+        if let Some(report) = &self.observed.rebalance {
+            let full_at = report
+                .disk_forecast
+                .as_ref()
+                .map(|forecast| forecast.full_at.as_second());
+            context.metrics.record_disk_forecast(
+                &cluster.namespace().unwrap_or_default(),
+                &cluster.name_any(),
+                full_at,
+            );
+        }
         if cluster.status.as_ref() == Some(&now) {
             return Ok(false);
         }

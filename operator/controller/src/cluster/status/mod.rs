@@ -63,6 +63,7 @@ pub fn status(
             reason: "ShardsBlocked",
             message,
         }),
+        disk_fills_before_window(observed, &before),
     ];
     let carried_over = before.conditions.iter().filter(|condition| {
         let planner_conditions = [ConditionType::ModeReached, ConditionType::WindowTooShort];
@@ -130,6 +131,22 @@ pub fn status(
         endpoint: Some(endpoint),
         selector: Some(names::cluster_selector(&cluster.name_any())),
     }
+}
+
+/// Keeps the last forecast while the nodes' status is unknown.
+fn disk_fills_before_window(observed: &Observed, before: &PliantClusterStatus) -> Option<ConditionUpdate> {
+    let type_ = ConditionType::DiskFillsBeforeWindow;
+    let mut conditions = before.conditions.iter();
+    let message = match &observed.rebalance {
+        Some(report) => &report.disk_forecast.as_ref()?.message,
+        None => &conditions.find(|it| it.type_ == type_.to_string())?.message,
+    };
+    Some(ConditionUpdate {
+        type_,
+        status: true,
+        reason: "DiskFillsBeforeWindow",
+        message: message.clone(),
+    })
 }
 
 /// Lists the current plan among the pending operations, and in the window that it runs in.

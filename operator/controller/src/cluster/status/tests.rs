@@ -471,3 +471,35 @@ fn held_update_is_reported() {
         found("False", "UpdateHeld")
     );
 }
+
+#[test]
+fn disk_forecast_is_a_condition_until_the_nodes_report_otherwise() {
+    use crate::cluster::rebalance::{DiskForecast, Report};
+    let filling = Report {
+        disk_forecast: Some(DiskForecast {
+            full_at: Timestamp::UNIX_EPOCH,
+            message: "soon".into(),
+        }),
+        ..Report::default()
+    };
+    let (mut cluster, mut observed) = (samples::cluster(), observed(true));
+    for (rebalance, expected) in [
+        (Some(filling), Some("soon")),
+        (None, Some("soon")),
+        (Some(Report::default()), None),
+    ] {
+        observed.rebalance = rebalance;
+        let status = report(
+            &cluster,
+            &observed,
+            &ReconcileResult::new(Activity::UpdateHeld),
+            1,
+        );
+        let condition = status
+            .conditions
+            .iter()
+            .find(|it| it.type_ == "DiskFillsBeforeWindow");
+        assert_eq!(condition.map(|it| it.message.as_str()), expected);
+        cluster.status = Some(status);
+    }
+}
