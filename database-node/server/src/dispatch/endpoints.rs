@@ -217,11 +217,19 @@ impl Dispatcher {
                 .map_err(refusal)?;
             (fetched, Some(report))
         } else {
+            // The task queue has its own limit.
+            let needs_admission = endpoint.is_write() && !is_queued && !request.is_on_worker;
+            let admitted = needs_admission
+                .then(|| self.admission.admit(&database.name))
+                .transpose()?;
             let _invalidation = (endpoint.is_write() && !is_queued).then(|| {
                 self.responses
                     .invalidate_after(&database.name, || Some(collections(false)))
             });
             let fetched = run(call).await.map_err(refusal)?;
+            if let Some(admitted) = admitted {
+                admitted.succeed();
+            }
             let report = max_age.map(|max_age| self.responses.bypassed(&fetched.body, max_age));
             (fetched, report)
         };

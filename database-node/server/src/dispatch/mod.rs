@@ -44,6 +44,7 @@ use crate::execution::keyed_locks::KeyedLocks;
 use crate::execution::schemas::{self, Schemas};
 use crate::execution::work::RequestOptions;
 use crate::limits::request_memory::Reserved;
+use crate::limits::write_admission::WriteAdmission;
 pub(crate) use endpoints::{Called, EndpointRequest, NotCalled, rate_limited};
 pub(crate) use tasks::QUEUE_FULL;
 pub(crate) use writes::Write;
@@ -55,6 +56,7 @@ pub(crate) struct Dispatcher {
     backup_places: Vec<String>,
     declared: declared::SchemaCache,
     rate_limits: rate_limit::RateLimits,
+    admission: WriteAdmission,
     /// A worker's tasks take turns at a document on which they have conflicted.
     contended: KeyedLocks<(DatabaseName, pliantdb_core::DocumentId)>,
     responses: ResponseCache,
@@ -94,6 +96,7 @@ impl Dispatcher {
             declared: declared::SchemaCache::default(),
             contended: KeyedLocks::new(),
             rate_limits: rate_limit::RateLimits::default(),
+            admission: WriteAdmission::default(),
             responses,
             max_task_wait: request_timeout * 9 / 10,
             task_wait_deadline: OnceLock::new(),
@@ -227,8 +230,15 @@ impl Dispatcher {
         };
         idempotency::check_namespace(&request)?;
         let is_long_poll = matches!(request, Request::Changes { .. });
+        let admitted = request
+            .is_write()
+            .then(|| self.admission.admit(&database.name))
+            .transpose()?;
         let _invalidation = self.invalidate_after(&database, &request);
         let (response, position) = self.databases.request(&database, request, options).await?;
+        if let Some(admitted) = admitted {
+            admitted.succeed();
+        }
         if is_long_poll {
             // The permission may have been revoked during the long poll.
             caller.check_need(&Need::Action(Action::Read, Resource::Database(&database.name)))?;

@@ -54,6 +54,7 @@ impl Dispatcher {
             let _memory = memory;
             // Before the key is bound, which is a write too.
             let write = authorize(&caller, &database, write)?;
+            let admitted = dispatcher.admission.admit(&database.name)?;
             let (write, id) = dispatcher.request_id(&caller, &database, write, key).await?;
             let options = RequestOptions {
                 id,
@@ -71,6 +72,7 @@ impl Dispatcher {
                     dispatcher.databases.patch(&database, patch, id).await?
                 }
             };
+            admitted.succeed();
             let reply = Reply::Response(response);
             Ok(Outcome { reply, position })
         })
