@@ -190,7 +190,10 @@ impl Catalog {
 
     /// Whether a view version is current, or still serves queries while its successor is built.
     pub(crate) fn has_view(&self, database: DatabaseId, view: ViewId) -> bool {
-        let of_database = self.databases.values().filter(|state| state.entry.id == database);
+        let mut of_database = self.databases.values().filter(|state| state.entry.id == database);
+        if view.get() == crate::counts::VIEW {
+            return of_database.next().is_some();
+        }
         let mut views = of_database.flat_map(|state| &state.makeup.views);
         views.any(|record| record.id == view || record.previous == Some(view))
     }

@@ -1,9 +1,11 @@
 //! The engine, which executes requests on any store.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 
 use pliantdb_core::protocol::SchemaOffer;
+use pliantdb_core::sync::Mutex;
 use pliantdb_core::{
     Body, Change, ChangeAction, ChangesPage, CollectionName, DatabaseName, Document, DocumentAction,
     DocumentChange, DocumentId, Emitted, Error, FeedStart, KeyName, Message, NamespaceName, Operation,
@@ -14,7 +16,7 @@ use pliantdb_core::{
 use pliantdb_query::{Additions, RawDocument};
 
 use crate::broker::Broker;
-use crate::catalog::{DatabaseEntry, DatabaseState, SharedCatalog, ViewState};
+use crate::catalog::{DatabaseEntry, DatabaseId, DatabaseState, SharedCatalog, ViewState};
 use crate::declared::{self, DeclaredSchemas};
 use crate::error::StorageError;
 use crate::extent::Extent;
@@ -40,7 +42,9 @@ pub(crate) struct Engine<S> {
     /// Which log the operations belong to.
     pub(crate) scope: Scope,
     proposer: Arc<dyn Proposer>,
-    local: Arc<dyn LocalWriter>,
+    pub(crate) local: Arc<dyn LocalWriter>,
+    /// The databases whose documents are known to have counters.
+    pub(crate) counted: Mutex<BTreeSet<DatabaseId>>,
     pub(crate) catalog: SharedCatalog,
     pub(crate) progress: Arc<Progress>,
     pub(crate) log_clock: Arc<LogClock>,
@@ -84,6 +88,7 @@ impl<S: OrderedStore> Engine<S> {
             progress,
             log_clock,
             monitor,
+            counted: Mutex::default(),
             broker: Broker::default(),
             views: ViewRuntimes::default(),
             schemas: Schemas::default(),

@@ -122,7 +122,8 @@ fn run<S: OrderedStore>(
             };
         if run_if_due(expired.elapsed() >= EXPIRY_INTERVAL, &|name, state| {
             engine.refresh_eager_views(state);
-            remove_expired(engine, name, state)
+            remove_expired(engine, name, state)?;
+            engine.complete_counts(state.entry, &keep_running)
         }) {
             expired = Instant::now();
         }

@@ -13,6 +13,7 @@
 //!   6 owners      view u32 | key                         the document that owns a key of a unique view
 //!   7 partials    view u32 | level u8 | first entry      reduced values of runs of entries; local, rebuildable
 //!   8 stale       view u32 | timestamp u64 | entry       entries that partials do not include yet; local
+//!                 0 u32 | kind u8 | collection 00        a counter of documents (`counts`); local
 //!   9 values      namespace 00 key                       the key-value store
 //!  10 expiries    milliseconds u64 | namespace 00 key    its expiry index
 //!  11 requests    request id (16 bytes)                  the outcome of a write, for deduplication
@@ -25,7 +26,7 @@
 //! 0 | 3 | group u64 | kind u8       a consensus group's record: 1 its shard, 2 its database metadata,
 //!                                   3 its applied log position, 4 the marker of a snapshot installation,
 //!                                   5 the snapshot being received, 6 | number u32 a chunk of that snapshot,
-//!                                   7 slots that another group has released to it
+//!                                   7 slots that another group has released to it, 8 the tables of the snapshot
 //! 0 | 4 | database id | key id u16  a wrapped data key; visible only to the encrypting store
 //! 0 | 5 | database id               database metadata
 //! 0 | 6                             the highest database id ever assigned
@@ -129,6 +130,7 @@ pub(crate) enum GroupRecord {
     Staged = 5,
     Chunk = 6,
     Released = 7,
+    Tables = 8,
 }
 
 /// The prefix of all records of a group.
@@ -232,6 +234,22 @@ pub(crate) fn collection(
     key.extend_from_slice(name);
     key.push(0);
     key
+}
+
+/// The [`collection`] prefix of a document's key. `None` for keys of other spaces.
+pub(crate) fn collection_of(key: &[u8]) -> Option<&[u8]> {
+    let name = key.get(6..)?.strip_prefix(&[Space::Documents as u8])?;
+    key.get(..8 + name.iter().position(|byte| *byte == 0)?)
+}
+
+/// The prefix that a key shares with similar records: those of its collection, view or space in the same slot.
+pub(crate) fn family(key: &[u8]) -> &[u8] {
+    let has_view = VIEW_SPACES
+        .iter()
+        .any(|space| key.get(6) == Some(&(*space as u8)));
+    collection_of(key)
+        .or(key.get(..if has_view { 11 } else { 7 }))
+        .unwrap_or(key)
 }
 
 pub(crate) fn document(database: &DatabaseState, in_collection: &CollectionName, id: &DocumentId) -> Vec<u8> {

@@ -197,7 +197,15 @@ pub(crate) fn count(
     let (extent, mut count) = (slots.into(), 0);
     for slot in extent.slots() {
         let base = keys::collection(extent.database.id, slot, collection, 0);
-        let mut cursor = snapshot.scan(range(&base, listing), listing.order)?;
+        let range = range(&base, listing);
+        if range == KeyRange::prefixed(&base)
+            && let Some(tally) = crate::counts::read(snapshot, &base)?
+        {
+            let documents = tally.documents.saturating_add(snapshot.uncounted_keys(&range)?);
+            count += u64::try_from(documents).map_err(|_| corrupt("counter", "it is negative"))?;
+            continue;
+        }
+        let mut cursor = snapshot.scan(range, listing.order)?;
         while cursor.entry().is_some() {
             count += 1;
             cursor.advance()?;

@@ -11,6 +11,7 @@ use pliantdb_cluster::{Applier, Node, Settings};
 use pliantdb_storage::store::OrderedStore;
 use tokio::sync::{Semaphore, watch};
 
+use crate::budget::Budget;
 use crate::clock::Clock;
 use crate::deferred::Deferred;
 use crate::event_loop::{self, EventLoop, PendingRequests};
@@ -85,6 +86,8 @@ impl<L: OrderedStore> Driver<L> {
             log: Arc::default(),
             lease_states: Arc::default(),
             clock,
+            budget: Arc::default(),
+            apply_nanos: Arc::default(),
         };
         let mut driver = Self {
             handle: handle.clone(),
@@ -92,11 +95,15 @@ impl<L: OrderedStore> Driver<L> {
         };
         let (writes, write_queue) = channel();
         let (task, task_queue) = channel();
+        let task = Arc::new(task);
+        let (sender, apply_nanos) = (Arc::downgrade(&task), Arc::clone(&handle.apply_nanos));
         let counters = Arc::clone(&handle.log);
         driver.spawn_thread("log", move |inbox| {
             log_writer::run(&log, &write_queue, inbox, &counters);
         })?;
-        driver.spawn_thread("applier", move |inbox| tasks::run(applier, &task_queue, inbox))?;
+        driver.spawn_thread("applier", move |inbox| {
+            tasks::run(applier, &task_queue, &sender, inbox, &apply_nanos);
+        })?;
         let event_loop = EventLoop {
             node,
             clock,
@@ -113,6 +120,8 @@ impl<L: OrderedStore> Driver<L> {
             pending: PendingRequests::default(),
             pending_bootstrap: None,
             written: 0,
+            budget: Budget::new(),
+            shared_budget: Arc::clone(&handle.budget),
 
             lease_states: Arc::clone(&handle.lease_states),
             meta_view: meta_sender,

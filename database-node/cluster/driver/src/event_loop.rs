@@ -9,11 +9,12 @@ use std::time::Duration;
 use pliantdb_cluster::applier::Task;
 use pliantdb_cluster::node::{BootstrapError, Event, NodeRequest};
 use pliantdb_cluster::{Input, Instant, Node, Output};
-use pliantdb_core::GroupId;
-use pliantdb_storage::shard::Entry;
+use pliantdb_core::{GroupId, Operation};
+use pliantdb_storage::shard::{Entry, ShardOperation};
 use pliantdb_storage::store::OrderedStore;
 use tokio::sync::{oneshot, watch};
 
+use crate::budget::{Budget, SharedBudget};
 use crate::clock::Clock;
 use crate::deferred::Deferred;
 use crate::failure::Failure;
@@ -21,6 +22,7 @@ use crate::handle::MetaView;
 use crate::inbox::{Inbox, Incoming, Requester, WakeOn};
 use crate::lease_states::LeaseStates;
 use crate::log_writer::Write;
+use crate::tasks::Work;
 use crate::transport::Transport;
 
 /// The maximum number of inputs per step.
@@ -75,7 +77,9 @@ pub(crate) struct EventLoop<L: OrderedStore, T> {
     pub(crate) last_tick: Instant,
     pub(crate) inbox: Arc<Inbox<L>>,
     pub(crate) writes: Sender<Write>,
-    pub(crate) tasks: Sender<Task>,
+    pub(crate) tasks: Arc<Sender<Work>>,
+    pub(crate) budget: Budget,
+    pub(crate) shared_budget: Arc<SharedBudget>,
     /// Writes that wait for their group's previous batch to commit.
     pub(crate) held_writes: Deferred<(NodeRequest, Requester)>,
     /// Committed entries that no request waits for.
@@ -96,14 +100,25 @@ pub(crate) struct EventLoop<L: OrderedStore, T> {
 /// Requests awaiting a response, by token.
 #[derive(Default)]
 pub(crate) struct PendingRequests {
-    by_token: HashMap<u64, Requester>,
+    /// Each with whether it is a client's write.
+    by_token: HashMap<u64, (Requester, bool)>,
     last_token: u64,
 }
 
 impl PendingRequests {
-    fn add(&mut self, requester: Requester) -> u64 {
+    fn add(&mut self, request: &NodeRequest, requester: Requester) -> u64 {
         self.last_token += 1;
-        self.by_token.insert(self.last_token, requester);
+        let is_foreground = match request {
+            NodeRequest::Write { operation, .. } => matches!(
+                operation,
+                Operation::Transact { .. } | Operation::ChangeKey { .. } | Operation::Once { .. }
+            ),
+            NodeRequest::ShardWrite { operation, .. } => {
+                matches!(operation, ShardOperation::Commit { request: Some(_), .. })
+            }
+            _ => false,
+        };
+        self.by_token.insert(self.last_token, (requester, is_foreground));
         self.last_token
     }
 }
@@ -143,6 +158,11 @@ impl<L: OrderedStore, T: Transport> EventLoop<L, T> {
                 for group in self.lease_states.take_read() {
                     self.node.record_lease_read(group);
                 }
+                let share = self
+                    .budget
+                    .tick(self.shared_budget.take_used() || self.node.is_data_moving());
+                self.shared_budget.set_share(share);
+                self.node.set_background_share(share);
                 self.feed(Input::Tick);
             }
             self.step();
@@ -150,7 +170,7 @@ impl<L: OrderedStore, T: Transport> EventLoop<L, T> {
     }
 
     fn submit(&mut self, request: NodeRequest, requester: Requester) {
-        let token = self.pending.add(requester);
+        let token = self.pending.add(&request, requester);
         self.feed(Input::Request { token, request });
     }
 
@@ -173,7 +193,7 @@ impl<L: OrderedStore, T: Transport> EventLoop<L, T> {
             .held_entries
             .release(now, |group| is_ready(&self.node, group))
         {
-            let _ = self.tasks.send(Task::Apply { group, entries });
+            let _ = self.tasks.send(Work::Run(Task::Apply { group, entries }));
         }
     }
 
@@ -261,14 +281,17 @@ impl<L: OrderedStore, T: Transport> EventLoop<L, T> {
                     self.release_entries(now.monotonic, |_, group| {
                         task.group().is_none_or(|own| own == group)
                     });
-                    let _ = self.tasks.send(task);
+                    let _ = self.tasks.send(Work::Run(task));
                 }
                 Output::Send { to, envelope } => {
                     self.counters.sent.fetch_add(1, Ordering::Relaxed);
                     self.transport.send(to, envelope);
                 }
                 Output::Reply { token, response } => {
-                    if let Some(requester) = self.pending.by_token.remove(&token) {
+                    if let Some((requester, is_foreground)) = self.pending.by_token.remove(&token) {
+                        if is_foreground {
+                            self.budget.record(requester.since.elapsed());
+                        }
                         requester.respond(response);
                     }
                 }

@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
+use std::time::Duration;
 
 use pliantdb_cluster::node::{
     BootstrapError, FreeSpaceLevel, LogPosition, NodeRequest, NodeResponse, RebalanceProgress, ShardUsage,
@@ -17,6 +19,7 @@ use pliantdb_core::GroupId;
 use pliantdb_storage::store::OrderedStore;
 use tokio::sync::{Semaphore, oneshot, watch};
 
+use crate::budget::{Pacer, SharedBudget};
 use crate::clock::Clock;
 use crate::event_loop::{self, EventLoopCounters};
 use crate::failure::{Failure, Stopped};
@@ -43,6 +46,8 @@ pub struct Handle<L: OrderedStore> {
     pub(crate) meta_view: watch::Receiver<MetaView>,
     pub(crate) lease_states: Arc<LeaseStates>,
     pub(crate) clock: Clock,
+    pub(crate) budget: Arc<SharedBudget>,
+    pub(crate) apply_nanos: Arc<AtomicU64>,
 }
 
 impl<L: OrderedStore> Clone for Handle<L> {
@@ -55,6 +60,8 @@ impl<L: OrderedStore> Clone for Handle<L> {
             meta_view: self.meta_view.clone(),
             lease_states: Arc::clone(&self.lease_states),
             clock: self.clock,
+            budget: Arc::clone(&self.budget),
+            apply_nanos: Arc::clone(&self.apply_nanos),
         }
     }
 }
@@ -164,6 +171,24 @@ impl<L: OrderedStore> Handle<L> {
     /// [`Stopped`].
     pub fn set_disk_space(&self, space: FreeSpaceLevel) -> Result<(), Stopped> {
         self.inbox.put(Incoming::Space(space))
+    }
+
+    /// Starts pacing a background job.
+    #[must_use]
+    pub fn pacer(&self) -> Pacer {
+        Pacer::new(Arc::clone(&self.budget))
+    }
+
+    /// The share of its full speed at which background work runs now.
+    #[must_use]
+    pub fn background_share(&self) -> f64 {
+        self.budget.share()
+    }
+
+    /// The time that the node has spent applying entries.
+    #[must_use]
+    pub fn apply_time(&self) -> Duration {
+        Duration::from_nanos(self.apply_nanos.load(Ordering::Relaxed))
     }
 
     /// Passes new measurements to the node.

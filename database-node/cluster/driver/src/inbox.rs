@@ -2,7 +2,7 @@
 
 use std::mem;
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use pliantdb_cluster::applier::TaskResult;
 use pliantdb_cluster::node::{BootstrapError, FreeSpaceLevel, NodeResponse};
@@ -35,11 +35,16 @@ pub(crate) struct Requester {
     /// Dropping it signals that the node has stopped.
     sender: oneshot::Sender<NodeResponse>,
     permit: OwnedSemaphorePermit,
+    pub(crate) since: Instant,
 }
 
 impl Requester {
     pub(crate) fn new(sender: oneshot::Sender<NodeResponse>, permit: OwnedSemaphorePermit) -> Self {
-        Self { sender, permit }
+        Self {
+            sender,
+            permit,
+            since: Instant::now(),
+        }
     }
 
     pub(crate) fn respond(self, response: NodeResponse) {

@@ -25,6 +25,7 @@
 
 #![cfg_attr(not(test), warn(clippy::indexing_slicing, clippy::string_slice))]
 
+mod budget;
 mod clock;
 mod deferred;
 mod driver;
@@ -37,6 +38,7 @@ mod log_writer;
 mod tasks;
 mod transport;
 
+pub use budget::Pacer;
 pub use driver::{Driver, Options};
 pub use event_loop::EventLoopCounters;
 pub use failure::{Failure, OpenError, Stopped};

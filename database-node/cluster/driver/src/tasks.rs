@@ -1,16 +1,20 @@
 //! The applier thread. It never syncs: syncs run on a second thread, one at a time, while other groups' tasks continue.
+//! Snapshot data is read and written on the `bulk` threads.
 
+mod bulk;
 mod scheduler;
 #[cfg(test)]
 mod tests;
 
-use std::sync::Arc;
-use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
+use std::sync::{Arc, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use pliantdb_cluster::Applier;
 use pliantdb_cluster::applier::{Task, TaskResult};
+use pliantdb_core::GroupId;
 use pliantdb_storage::StorageError;
 use pliantdb_storage::store::OrderedStore;
 
@@ -21,15 +25,28 @@ use scheduler::Scheduler;
 /// How often an otherwise idle applier checks on a running sync or a postponed snapshot write.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
+/// An input of the applier thread.
+pub(crate) enum Work {
+    Run(Task),
+    /// A bulk job has finished, and no longer blocks its group.
+    Finished(Option<GroupId>, Option<TaskResult>),
+    Panicked,
+}
+
 /// Runs tasks until the node's thread has ended. Unfinished tasks are dropped; the log recovers their effects.
+///
+/// `sender` leads to `tasks`. `busy_nanos` counts the time that tasks take on this thread.
 pub(crate) fn run<L: OrderedStore, S: OrderedStore>(
     applier: Applier<S>,
-    tasks: &Receiver<Task>,
+    tasks: &Receiver<Work>,
+    sender: &Weak<Sender<Work>>,
     inbox: &Inbox<L>,
+    busy_nanos: &AtomicU64,
 ) {
     let store = Arc::clone(applier.store());
     let mut scheduler = Scheduler::new(applier);
     thread::scope(|scope| {
+        let pool = bulk::start(scope, sender);
         let mut sync: Option<thread::ScopedJoinHandle<'_, _>> = None;
         loop {
             let received = if scheduler.is_idle() {
@@ -39,7 +56,9 @@ pub(crate) fn run<L: OrderedStore, S: OrderedStore>(
             };
             let now = Instant::now();
             match received {
-                Ok(task) => scheduler.submit(task, now),
+                Ok(Work::Run(task)) => scheduler.submit(task, now),
+                Ok(Work::Finished(group, done)) => scheduler.end_job(group, done),
+                Ok(Work::Panicked) => return inbox.fail(Failure::Panicked("bulk")),
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return,
             }
@@ -50,6 +69,10 @@ pub(crate) fn run<L: OrderedStore, S: OrderedStore>(
                 scheduler.end_sync(&synced);
             }
             scheduler.resume(now);
+            busy_nanos.fetch_add(now.elapsed().as_nanos() as u64, Ordering::Relaxed);
+            if scheduler.jobs().any(|job| pool.send(job).is_err()) {
+                return inbox.fail(Failure::Panicked("bulk"));
+            }
             if scheduler.begin_sync() {
                 sync = Some(scope.spawn(|| store.sync().map(drop)));
             }

@@ -12,6 +12,7 @@
 
 #![cfg_attr(not(test), warn(clippy::indexing_slicing, clippy::string_slice))]
 
+mod calibration;
 mod certificates;
 mod changes;
 mod directory;
@@ -27,7 +28,7 @@ mod options;
 mod renewal;
 mod rpc;
 mod services;
-mod size_estimate;
+
 mod start;
 mod start_error;
 mod status;

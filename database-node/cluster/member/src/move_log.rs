@@ -42,6 +42,8 @@ fn log_changes(before: &Meta, after: &Meta) {
             let slots = after.slot_range(*group);
             if has_started {
                 tracing::info!(database, slots, from, to, kind = ?change.kind, reason = ?change.reason, bytes = change.bytes, "Move started");
+            } else if new.suspended.contains_key(group) {
+                tracing::info!(database, slots, from, to, "Move suspended");
             } else {
                 let rolled_back = change
                     .copy_target()

@@ -180,6 +180,11 @@ pub(crate) fn encode_response(response: MemberResponse) -> Bytes {
             let done = encode(&MemberResponse::Done(outcome)).to_vec();
             postcard::to_extend(&index, done).unwrap_or_default().into()
         }
+        MemberResponse::RebalanceProgress(ref progress) => {
+            postcard::to_extend(&progress.rates, encode(&response).to_vec())
+                .unwrap_or_default()
+                .into()
+        }
         response => encode(&response),
     }
 }
@@ -188,6 +193,10 @@ pub(crate) fn decode_response(bytes: &[u8]) -> Result<MemberResponse, String> {
     let (response, rest) = decode_prefix(bytes)?;
     Ok(match (response, postcard::from_bytes(rest)) {
         (MemberResponse::Done(outcome), Ok(index)) => MemberResponse::Changed(outcome, index),
+        (MemberResponse::RebalanceProgress(mut progress), _) => {
+            progress.rates = postcard::from_bytes(rest).unwrap_or_default();
+            MemberResponse::RebalanceProgress(progress)
+        }
         (response, _) => response,
     })
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use pliantdb_cluster::Settings;
 use pliantdb_cluster::log::{Identity, read_identity};
+use pliantdb_cluster::meta::KERNEL;
 use pliantdb_cluster::node::{BootstrapNode, Event};
 use pliantdb_cluster::wire::{MESSAGE_LEVEL, MESSAGE_LEVEL_ATTRIBUTE};
 use pliantdb_cluster_driver::{Driver, Handle, Options as DriverOptions};
@@ -21,6 +22,7 @@ use tokio::sync::{Notify, watch};
 use tokio::task::spawn_blocking;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::calibration::kernel_id;
 use crate::certificates::{CertificateSetup, load_or_obtain};
 use crate::changes::{MetaClient, handle_encoded};
 use crate::directory::Directory;
@@ -35,7 +37,7 @@ use crate::options::{ADDRESS, Options, Startup};
 use crate::renewal::{renew, replicate_authority};
 use crate::services::Services;
 use crate::start_error::StartError;
-use crate::usage::measure_usage;
+use crate::usage::{measure_usage, reclaim_space};
 
 /// How often the certificate files are checked for changes.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
@@ -91,6 +93,7 @@ impl PendingMember {
         let address = advertise.unwrap_or_else(|| network.local_address().to_string());
         attributes.insert(ADDRESS.to_owned(), address);
         attributes.insert(MESSAGE_LEVEL_ATTRIBUTE.to_owned(), MESSAGE_LEVEL.to_string());
+        attributes.extend(kernel_id().map(|id| (KERNEL.to_owned(), id)));
         let settings = Settings {
             name,
             attributes: attributes.clone(),
@@ -142,6 +145,7 @@ impl PendingMember {
             tokio::spawn(publish_attributes(client.clone(), desired_attributes.subscribe())),
             tokio::spawn(watch_disk_space(client.handle.clone(), disk_space.clone())),
             tokio::spawn(log_moves(client.handle.meta_view())),
+            tokio::spawn(reclaim_space(Arc::downgrade(directory.state()))),
             tokio::spawn(measure_usage(
                 client.handle.clone(),
                 disk_space.clone(),

@@ -1,4 +1,4 @@
-//! Measures free space and the sizes of the databases that this node leads, for the planner.
+//! Measures free space, the sizes of the shards that this node leads and its send rate, and frees the space of removed shards.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -9,114 +9,100 @@ use pliantdb_cluster::node::Usage;
 use pliantdb_cluster_driver::Handle;
 use pliantdb_core::GroupId;
 use pliantdb_storage::StateStore;
-use pliantdb_storage::group::{Shard, SizeScan};
+use pliantdb_storage::group::{Shard, estimate_size};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
+use crate::calibration::{self, MIN_SHARD_BYTES};
 use crate::changes::inspect;
 use crate::disk_space::DiskSpaceMonitor;
-use crate::size_estimate::SizeEstimate;
 
 /// How often the measurements are passed to the node.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The bytes that one step of a scan reads.
-const STEP_BYTES: usize = 256 << 10;
-/// Scans pause this many times as long as they work, so they use at most a fifth of one core.
-const PAUSE_FACTOR: u32 = 4;
-/// After few writes, a database is measured again when this many times the last scan's work has passed. Deletes are small
-/// commands that can free a lot.
-const RESCAN_FACTOR: u32 = 200;
+/// The time per interval for sizes that are unknown, and for those that are only outdated.
+const FIRST_ESTIMATES: Duration = Duration::from_millis(500);
+const LATER_ESTIMATES: Duration = Duration::from_millis(10);
+/// The send rate is measured again after this long, or when the largest shard has doubled.
+const CALIBRATION_INTERVAL: Duration = Duration::from_secs(3600);
+/// The weight of each interval in the apply load.
+const LOAD_WEIGHT: f64 = 0.2;
 
 /// The size of one group.
-#[derive(Default)]
 struct Gauge {
-    /// The slots that are measured.
-    shard: Option<Shard>,
-    size: Option<SizeEstimate>,
-    scan: Option<SizeScan>,
-    /// The group's counter of applied bytes, and its value when the last scan started.
+    shard: Shard,
+    bytes: u64,
+    /// The group's counter of applied bytes when it was measured.
     applied_bytes: u64,
-    applied_at_start: u64,
-    started: Option<Instant>,
-    /// The time that the last scan spent working.
-    work: Duration,
+    measured: Instant,
 }
 
-impl Gauge {
-    fn is_due(&self) -> bool {
-        let (Some(size), Some(started)) = (self.size, self.started) else {
-            return true;
-        };
-        let is_written = self.applied_bytes != self.applied_at_start;
-        size.significant_writes(self.applied_bytes).is_some()
-            || (is_written && started.elapsed() > RESCAN_FACTOR * self.work)
-    }
+#[derive(Default)]
+struct Measurements {
+    gauges: BTreeMap<GroupId, Gauge>,
+    /// The time that estimates have taken beyond [`LATER_ESTIMATES`].
+    debt: Duration,
+    /// When the send rate was measured, and on a shard of which size.
+    calibrated: Option<(Instant, u64)>,
+    send_rate: Option<u64>,
+}
 
-    fn step(&mut self, store: &StateStore) {
-        let Some(scan) = &mut self.scan else { return };
+impl Measurements {
+    /// `led` has the counter of applied bytes of each group that this node leads.
+    fn update_sizes(&mut self, store: &StateStore, meta: &Meta, led: &BTreeMap<GroupId, u64>) {
+        let shard_of = |group: &GroupId| meta.group(*group)?.shard.as_ref();
+        self.gauges
+            .retain(|group, gauge| led.contains_key(group) && shard_of(group) == Some(&gauge.shard));
+        let due = led
+            .iter()
+            .filter_map(|(group, applied)| match self.gauges.get(group) {
+                Some(gauge) if gauge.applied_bytes == *applied => None,
+                gauge => Some((gauge.map(|gauge| gauge.measured), *group, *applied)),
+            });
+        let mut due: Vec<_> = due.collect();
+        due.sort_unstable();
+        self.debt = self.debt.saturating_sub(LATER_ESTIMATES);
         let start = Instant::now();
-        match scan.step(store, STEP_BYTES) {
-            Ok(None) => {}
-            Ok(Some(bytes)) => {
-                let size =
-                    SizeEstimate::measured(self.size, bytes, self.applied_at_start, self.applied_bytes);
-                (self.size, self.scan) = (Some(size), None);
+        for (before, group, applied_bytes) in due {
+            if start.elapsed() > FIRST_ESTIMATES || (before.is_some() && self.debt >= LATER_ESTIMATES) {
+                break;
             }
-            Err(error) => {
-                tracing::debug!(%error, "Measuring a database failed");
-                self.scan = None;
-            }
-        }
-        self.work += start.elapsed();
-    }
-}
-
-type Gauges = BTreeMap<GroupId, Gauge>;
-
-/// Starts the scans that are due, and forgets groups that this node no longer leads.
-fn schedule(gauges: &mut Gauges, meta: &Meta, led: &BTreeMap<GroupId, u64>) {
-    gauges.retain(|group, _| led.contains_key(group));
-    for (group, applied_bytes) in led {
-        let (gauge, shard) = (
-            gauges.entry(*group).or_default(),
-            meta.group(*group).and_then(|record| record.shard.as_ref()),
-        );
-        if gauge.shard.as_ref() != shard {
-            *gauge = Gauge::default();
-        }
-        gauge.applied_bytes = *applied_bytes;
-        if gauge.scan.is_none() && gauge.is_due() {
-            *gauge = Gauge {
-                shard: shard.cloned(),
-                size: gauge.size,
-                scan: shard.and_then(|shard| SizeScan::new(shard).ok()),
-                applied_bytes: *applied_bytes,
-                applied_at_start: *applied_bytes,
-                started: Some(Instant::now()),
-                work: Duration::ZERO,
+            let (Some(shard), measured) = (shard_of(&group).cloned(), Instant::now()) else {
+                continue;
             };
+            match estimate_size(store, &shard) {
+                Ok(bytes) => drop(self.gauges.insert(
+                    group,
+                    Gauge {
+                        shard,
+                        bytes,
+                        applied_bytes,
+                        measured,
+                    },
+                )),
+                Err(error) => tracing::debug!(%group, %error, "Measuring a shard failed"),
+            }
+            if before.is_some() {
+                self.debt += measured.elapsed();
+            }
         }
     }
-}
 
-/// Advances the running scans in turn until `deadline`. Returns `None` if the node has stopped.
-async fn scan_until(deadline: Instant, gauges: &mut Gauges, store: &Weak<StateStore>) -> Option<()> {
-    while Instant::now() < deadline {
-        let running = gauges.iter().filter(|(_, gauge)| gauge.scan.is_some());
-        let Some((&group, _)) = running.min_by_key(|(_, gauge)| gauge.work) else {
-            break;
-        };
-        let (mut gauge, store) = (gauges.remove(&group)?, store.upgrade()?);
-        let before = gauge.work;
-        let step = spawn_blocking(move || {
-            gauge.step(&store);
-            gauge
-        });
-        let gauge = step.await.ok()?;
-        sleep(PAUSE_FACTOR * (gauge.work - before)).await;
-        gauges.insert(group, gauge);
+    fn calibrate(&mut self, store: &Arc<StateStore>) {
+        let largest = self
+            .gauges
+            .iter()
+            .map(|(group, gauge)| (gauge.bytes, *group))
+            .max();
+        if let Some((bytes, group)) = largest
+            && bytes >= MIN_SHARD_BYTES
+            && self
+                .calibrated
+                .is_none_or(|(at, size)| at.elapsed() > CALIBRATION_INTERVAL || bytes > 2 * size)
+        {
+            self.calibrated = Some((Instant::now(), bytes));
+            self.send_rate = calibration::send_rate(store, group).or(self.send_rate);
+        }
     }
-    Some(())
 }
 
 /// Runs until the node stops.
@@ -125,37 +111,53 @@ pub(crate) async fn measure_usage(
     disk_space: DiskSpaceMonitor,
     store: Weak<StateStore>,
 ) {
-    let mut gauges = Gauges::new();
+    let (mut measurements, mut apply_load) = (Measurements::default(), 0.0);
     loop {
-        let deadline = Instant::now() + INTERVAL;
-        let meta: Option<Arc<Meta>> = handle.meta_view().borrow().meta.clone();
+        let (start, apply_time) = (Instant::now(), handle.apply_time());
+        let meta = handle.meta_view().borrow().meta.clone();
         let mut led = BTreeMap::new();
         if meta.as_ref().is_some_and(|meta| meta.is_planner_active()) {
             led = inspect(&handle, pliantdb_cluster::Node::led_groups)
                 .await
                 .unwrap_or_default();
         }
-        if let Some(meta) = meta {
-            schedule(&mut gauges, &meta, &led);
-        }
-        if scan_until(deadline, &mut gauges, &store).await.is_none() {
+        let (store, disk_space) = (store.clone(), disk_space.clone());
+        let measured = spawn_blocking(move || {
+            if let Some((meta, store)) = meta.zip(store.upgrade()) {
+                measurements.update_sizes(&store, &meta, &led);
+                measurements.calibrate(&store);
+            }
+            (measurements, disk_space.measure().ok())
+        });
+        let Ok((measured, space)) = measured.await else {
             return;
-        }
-        let disk_space = disk_space.clone();
-        let space = spawn_blocking(move || disk_space.measure().ok())
-            .await
-            .ok()
-            .flatten();
-        let sizes = gauges
-            .iter()
-            .filter_map(|(group, gauge)| Some((*group, gauge.size?.at(gauge.applied_bytes))));
+        };
+        measurements = measured;
         let usage = Usage {
             free_bytes: space.map(|(free, reserve)| free.saturating_sub(reserve)),
-            sizes: sizes.collect(),
+            sizes: measurements
+                .gauges
+                .iter()
+                .map(|(group, gauge)| (*group, gauge.bytes))
+                .collect(),
+            send_rate: measurements.send_rate,
+            apply_load,
         };
         if handle.set_usage(usage).is_err() {
             return;
         }
-        sleep(deadline.saturating_duration_since(Instant::now())).await;
+        sleep(INTERVAL.saturating_sub(start.elapsed())).await;
+        apply_load +=
+            LOAD_WEIGHT * ((handle.apply_time() - apply_time).div_duration_f64(start.elapsed()) - apply_load);
+    }
+}
+
+/// Runs until the store closes.
+pub(crate) async fn reclaim_space(store: Weak<StateStore>) {
+    while let Some(store) = store.upgrade() {
+        if let Ok(Err(error)) = spawn_blocking(move || store.inner().reclaim()).await {
+            tracing::warn!(%error, "Freeing the space of a removed replica failed; compaction will free it later");
+        }
+        sleep(INTERVAL).await;
     }
 }

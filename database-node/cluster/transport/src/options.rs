@@ -23,7 +23,7 @@ impl Default for Options {
         Self {
             max_queued_log: 32 << 20,
             max_queued_control: 4 << 20,
-            max_queued_bulk: 4 << 20,
+            max_queued_bulk: 32 << 20,
             max_connections: 4096,
             max_request_memory: 160 << 20,
         }

@@ -30,7 +30,10 @@ impl Class {
 
     fn of(message: &Message) -> Self {
         match message {
-            Message::Fetch(_) | Message::FetchUpTo { .. } | Message::Chunk(_) => Self::Bulk,
+            Message::Fetch(_)
+            | Message::FetchUpTo { .. }
+            | Message::FetchAhead { .. }
+            | Message::Chunk(_) => Self::Bulk,
             Message::Raft(message) => match message.body {
                 Body::Append { .. } | Body::Snapshot { .. } => Self::Log,
                 _ => Self::Control,
@@ -226,7 +229,9 @@ fn estimated_size(message: &Message) -> usize {
             Message::Chunk(chunk) => chunk.chunk.as_ref().map_or(0, |chunk| {
                 chunk.bytes.len() + chunk.next.as_ref().map_or(0, Vec::len)
             }),
-            Message::Fetch(fetch) | Message::FetchUpTo { fetch, .. } => fetch.after.len(),
+            Message::Fetch(fetch) | Message::FetchUpTo { fetch, .. } | Message::FetchAhead { fetch, .. } => {
+                fetch.after.len()
+            }
             Message::Usage(report) => {
                 (report.sizes.len() + report.transfers.len()) * 2 * std::mem::size_of::<u64>()
             }

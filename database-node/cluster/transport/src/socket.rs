@@ -7,6 +7,8 @@ use socket2::{Domain, Socket, Type};
 
 /// Connections that the kernel queues until they are accepted.
 const BACKLOG: i32 = 1024;
+/// With the default size, a burst of bulk data makes the kernel drop the packets of all connections.
+const UDP_BUFFER: usize = 4 << 20;
 
 /// Binds a UDP socket. `[::]` also serves IPv4, whatever the host's `net.ipv6.bindv6only` says.
 ///
@@ -14,6 +16,8 @@ const BACKLOG: i32 = 1024;
 /// The operating system's error.
 pub fn bind_udp(address: SocketAddr) -> io::Result<UdpSocket> {
     let socket = open(address, Type::DGRAM)?;
+    // The kernel may grant less.
+    let _ = socket.set_recv_buffer_size(UDP_BUFFER);
     socket.bind(&address.into())?;
     Ok(socket.into())
 }

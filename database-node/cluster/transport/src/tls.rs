@@ -33,8 +33,8 @@ const INITIAL_RTT: Duration = Duration::from_millis(100);
 pub(crate) const REQUEST_STREAMS: u32 = crate::pool::TOTAL + 1;
 /// Envelope streams per connection, one per traffic class.
 pub(crate) const ENVELOPE_STREAMS: u32 = 3;
-/// The flow control window per stream, in bytes.
-const STREAM_WINDOW: u32 = 1 << 20;
+/// The flow control window per stream, in bytes. It limits a move to this much per round trip.
+const STREAM_WINDOW: u32 = 4 << 20;
 /// The flow control window per connection. It covers all streams, so a stalled stream never blocks another.
 const CONNECTION_WINDOW: u32 = STREAM_WINDOW * (REQUEST_STREAMS + ENVELOPE_STREAMS + 1);
 

@@ -8,6 +8,8 @@
 //! checksum   u32     crc32c of all of the above
 //! ```
 //! Numbers outside the header are little-endian.
+//!
+//! A compressed chunk is the version 2, the length of the above as a u32, and the above as an LZ4 block.
 
 use pliantdb_core::GroupId;
 use serde::{Deserialize, Serialize};
@@ -19,6 +21,9 @@ use crate::store::StoreError;
 
 /// The version that this build writes.
 const VERSION: u8 = 1;
+const COMPRESSED: u8 = 2;
+/// LZ4 cannot compress better, so a larger stated length is corrupt.
+const MAX_RATIO: usize = 255;
 
 /// A piece of a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,6 +32,46 @@ pub struct Chunk {
     pub bytes: Vec<u8>,
     /// The cursor for requesting the next chunk. `None` in the last chunk.
     pub next: Option<Vec<u8>>,
+}
+
+impl Chunk {
+    /// Only a [`super::Receiver`] reads the result.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn compressed(self) -> Self {
+        match lz4::block::compress(&self.bytes, None, true) {
+            Ok(block) => Self {
+                bytes: [&[COMPRESSED], block.as_slice()].concat(),
+                ..self
+            },
+            Err(_) => self,
+        }
+    }
+
+    /// The length of `bytes` before compression.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn size(&self) -> usize {
+        match self.bytes[..] {
+            [COMPRESSED, a, b, c, d, ..] => {
+                (u32::from_le_bytes([a, b, c, d]) as usize).min(MAX_RATIO * self.bytes.len())
+            }
+            _ => self.bytes.len(),
+        }
+    }
+
+    /// Returns `None` if the chunk is not compressed.
+    pub(super) fn decompress(&self) -> Result<Option<Self>, String> {
+        let [COMPRESSED, _, _, _, _, block @ ..] = &self.bytes[..] else {
+            return Ok(None);
+        };
+        let bytes = lz4::block::decompress(block, Some(i32::try_from(self.size()).unwrap_or(0)))
+            .map_err(|error| format!("it cannot be decompressed: {error}"))?;
+        Ok(Some(Self {
+            bytes,
+            next: self.next.clone(),
+        }))
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -117,6 +117,12 @@ impl Database {
         }
     }
 
+    /// Counts the documents that have no counter yet. Call it on every node, every few seconds.
+    #[doc(hidden)]
+    pub fn complete_counts(&self, keep_running: &dyn Fn() -> bool) -> Result<(), StorageError> {
+        self.engine.complete_counts(self.entry()?, keep_running)
+    }
+
     /// Whether a view whose code this process has is waiting to be built. If so, call [`Database::run_maintenance`] on
     /// the group's leader soon.
     ///

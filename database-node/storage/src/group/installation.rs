@@ -8,20 +8,25 @@
 //!
 //! A crash keeps a prefix of the batches, so the steps need no sync between them. Recovery finds the old replica, the new
 //! one, or the marker together with all staged chunks. In the last case it restarts at step 2.
+//!
+//! A snapshot that is staged as tables is ingested in step 2. That is durable at once, so the marker and the wipe are synced
+//! first. The tables must stay until step 3 is synced; [`super::discard_staged`] then removes them.
 
 use std::sync::Arc;
 
 use pliantdb_core::GroupId;
 
 use super::local_data::delete_local_data;
+use super::receiver::StagedTables;
 use super::records::{self, Installing};
 use super::staging::{self, StagedRecord};
 use super::{GroupState, chunk};
+use crate::counts::Tallies;
 use crate::error::StorageError;
 use crate::extent::Extent;
 use crate::keys::{self, GroupRecord};
 use crate::records::corrupt;
-use crate::store::{Batch, BatchNumber, Durability, OrderedStore, StoreError};
+use crate::store::{Batch, BatchNumber, Cursor, Durability, OrderedStore, Snapshot, StoreError, TableId};
 
 /// Whether an installation has started but not finished. The group has no replica until [`install`] finishes it.
 ///
@@ -41,6 +46,9 @@ pub struct Installation {
     extent: Extent,
     /// The number of chunks written so far.
     written: u32,
+    /// Empty if the chunks are staged as records.
+    tables: Vec<TableId>,
+    tallies: Tallies,
 }
 
 impl Installation {
@@ -53,6 +61,7 @@ impl Installation {
         let staged = StagedRecord::read(&snapshot, group)?.filter(|staged| staged.next.is_none());
         let staged = staged.ok_or(StorageError::NothingStaged(group))?;
         let extent = staged.head.shard.extent()?;
+        let tables = StagedTables::read(&snapshot, group)?.unwrap_or_default();
         let mut shards = records::shards(&snapshot, group)?;
         if !is_installing(store, group)? {
             records::check_slots_free(&snapshot, group, extent)?;
@@ -78,7 +87,14 @@ impl Installation {
         }
         let mut batch = Batch::default();
         for shard in shards {
-            batch.delete_range(shard.extent()?.keys());
+            // A needless tombstone would force the tables into level 0, from where compaction rewrites them.
+            let keys = shard.extent()?.keys();
+            if !snapshot
+                .scan_bulk(keys.clone())
+                .is_ok_and(|cursor| cursor.entry().is_none())
+            {
+                batch.delete_range(keys);
+            }
             delete_local_data(&mut batch, shard.extent()?);
         }
         write(store, &batch)?;
@@ -87,6 +103,8 @@ impl Installation {
             staged,
             extent,
             written: 0,
+            tables: tables.ids(group),
+            tallies: tables.tallies,
         })
     }
 
@@ -104,13 +122,21 @@ impl Installation {
         if self.is_written() {
             return Ok(());
         }
+        if let Some(files) = store.tables().filter(|_| !self.tables.is_empty()) {
+            store.sync().map_err(StorageError::Commit)?;
+            files.ingest(&self.tables)?;
+            self.written = self.staged.chunks;
+            return Ok(());
+        }
         let (group, number) = (self.group, self.written);
+        let mut tallies = Tallies::default();
         let put = |bytes: &[u8]| {
             let (header, entries) = chunk::decode(bytes)?;
             chunk::check(&header, &entries, self.extent)?;
             let mut batch = Batch::default();
             for (key, value) in entries {
                 batch.put(key, value);
+                tallies.add_record(key, value);
             }
             Ok(batch)
         };
@@ -118,6 +144,7 @@ impl Installation {
         let batch = store.get(&keys::group_chunk(group, number), put)?;
         let batch = batch.unwrap_or_else(|| Err(format!("chunk {number} of group {group} is missing")));
         write(store, &batch.map_err(damaged)?)?;
+        self.tallies.merge(tallies);
         self.written += 1;
         Ok(())
     }
@@ -129,6 +156,7 @@ impl Installation {
     pub fn complete<S: OrderedStore>(self, store: &Arc<S>) -> Result<GroupState<S>, StorageError> {
         let state = self.complete_buffered(store)?;
         store.sync().map_err(StorageError::Commit)?;
+        staging::discard_staged(store.as_ref(), state.group())?;
         Ok(state)
     }
 
@@ -147,6 +175,7 @@ impl Installation {
         let group = self.group;
         let mut batch = Batch::default();
         self.staged.head.write(group, &mut batch)?;
+        self.tallies.write_totals(&mut batch)?;
         batch.delete(keys::group_record(group, GroupRecord::Installing));
         staging::delete(group, &mut batch);
         write(store.as_ref(), &batch)?;
@@ -188,7 +217,11 @@ pub fn install_unmarked<S: OrderedStore>(
     staged.head.write(group, &mut batch)?;
     batch.delete_range(extent.keys());
     write(store.as_ref(), &batch)?;
-    for number in 0..staged.chunks {
+    let tables = store.tables().zip(StagedTables::read(&store.snapshot(), group)?);
+    if let Some((files, tables)) = &tables {
+        files.ingest(&tables.ids(group))?;
+    }
+    for number in (0..staged.chunks).filter(|_| tables.is_none()) {
         let put = |bytes: &[u8]| {
             let (_, entries) = chunk::decode(bytes)?;
             let batches = entries.into_iter().map(|(key, value)| {

@@ -15,7 +15,9 @@
 //! - `handover`: passing slots to another group
 //! - `records`: a group's metadata
 //! - `snapshot`, `chunk`: sending a snapshot
-//! - `staging`, `installation`: receiving a snapshot
+//! - `receiver`, `staging`, `installation`: receiving a snapshot
+//! - `recovery`: clean-up after a restart
+//! - `size`: the bytes that a snapshot would transfer
 //! - `reader`: validates and decodes a snapshot's chunks for a backup
 
 mod chunk;
@@ -24,7 +26,9 @@ mod handover;
 mod installation;
 mod local_data;
 mod reader;
+mod receiver;
 mod records;
+mod recovery;
 mod requests;
 mod size;
 mod snapshot;
@@ -57,6 +61,12 @@ pub use snapshot::GroupSnapshot;
 pub(crate) use snapshot::backup_chunk;
 pub use staging::{Staged, discard_staged, stage, staged};
 pub use state::GroupState;
+#[doc(hidden)]
+pub use {
+    receiver::Receiver,
+    recovery::recover,
+    size::{estimate_size, rehearse_transfer},
+};
 
 /// The range of a database's slots that a group owns.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

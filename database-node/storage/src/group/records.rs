@@ -130,7 +130,7 @@ pub(super) fn decode_shard(value: &[u8]) -> Result<Shard, StoreError> {
 }
 
 pub(super) fn encode_position(position: &Position) -> Result<Vec<u8>, StoreError> {
-    records::encode("group position", position)
+    records::encode("group position", position).map(crate::counts::mark_maintained)
 }
 
 pub(super) fn decode_position(value: &[u8]) -> Result<Position, StoreError> {

@@ -1,14 +1,94 @@
 //! Measures the logical size of a shard: the bytes that a snapshot of it transfers.
 //!
-//! RocksDB's own estimates are compressed, omit blob files and lag behind range deletions, so they cannot predict the
-//! duration of a throttled transfer.
+//! Documents have exact counters. The store's own figures for the other records are compressed and include garbage, so a sample
+//! of each range calibrates them.
 
-use pliantdb_core::Order;
+use pliantdb_core::GroupId;
 
-use super::Shard;
+use super::{Chunk, GroupSnapshot, Shard, chunk};
 use crate::error::StorageError;
-use crate::keys;
-use crate::store::{Cursor, KeyRange, OrderedStore, Snapshot};
+use crate::store::{Batch, Cursor, KeyRange, OrderedStore, Snapshot, StoreError, TableId};
+use crate::{counts, keys};
+
+/// The disk space that a sample covers. The store measures in blocks of 16 KiB.
+const SAMPLE_BYTES: u64 = 64 << 10;
+
+/// Estimates a shard's size, in a time that does not depend on it.
+pub fn estimate_size(store: &impl OrderedStore, shard: &Shard) -> Result<u64, StorageError> {
+    let (snapshot, mut rest, mut bytes) = (store.snapshot(), shard.extent()?.keys(), 0);
+    loop {
+        let cursor = snapshot.scan_bulk(rest.clone())?;
+        let Some((key, _)) = cursor.entry() else {
+            return Ok(bytes);
+        };
+        let range = KeyRange {
+            start: key.to_vec(),
+            ..KeyRange::prefixed(keys::family(key))
+        };
+        let tally = keys::collection_of(key).map(|prefix| counts::read(&snapshot, prefix));
+        bytes += match tally.transpose()?.flatten() {
+            Some(tally) => tally.bytes.unsigned_abs(),
+            None if keys::is_replicated(key) => sample(store, &snapshot, &range)?,
+            None => 0,
+        };
+        let Some(end) = range.end else { return Ok(bytes) };
+        rest.start = end;
+    }
+}
+
+fn sample(store: &impl OrderedStore, snapshot: &impl Snapshot, range: &KeyRange) -> Result<u64, StoreError> {
+    let stored = |range: &KeyRange| store.tables().map_or(0, |tables| tables.stored_bytes(range));
+    let (mut cursor, mut bytes, mut checked) = (snapshot.scan_bulk(range.clone())?, 0, 0);
+    while let Some((key, value)) = cursor.entry() {
+        if bytes >= checked + SAMPLE_BYTES {
+            checked = bytes;
+            let sampled = stored(&KeyRange {
+                start: range.start.clone(),
+                end: Some(key.to_vec()),
+            });
+            if sampled >= SAMPLE_BYTES {
+                return Ok(bytes.max((bytes as f64 * stored(range) as f64 / sampled as f64) as u64));
+            }
+        }
+        bytes += (key.len() + value.len()) as u64;
+        cursor.advance()?;
+    }
+    Ok(bytes)
+}
+
+/// Does the work of both ends of a transfer for the first chunks of a snapshot that is not empty, so that the caller can time it.
+/// Returns their size. Only one call may run at a time.
+pub fn rehearse_transfer<S: OrderedStore>(
+    store: &S,
+    snapshot: &GroupSnapshot<S>,
+    chunks: usize,
+    chunk_bytes: usize,
+) -> Result<usize, StorageError> {
+    let Some(files) = store.tables() else { return Ok(0) };
+    let table = TableId {
+        owner: u64::MAX,
+        name: 1,
+    };
+    let invalid = |reason| StorageError::InvalidChunk {
+        group: GroupId::new(table.owner),
+        reason,
+    };
+    let (mut writer, mut cursor, mut size) = (files.create(table.owner)?, Some(Vec::new()), 0);
+    for _ in 0..chunks {
+        let Some(after) = cursor else { break };
+        let sent = snapshot.chunk(&after, chunk_bytes)?.compressed();
+        let Chunk { bytes, next } = sent.decompress().map_err(invalid)?.unwrap_or(sent);
+        let mut puts = Batch::default();
+        for (key, value) in chunk::decode(&bytes).map_err(invalid)?.1 {
+            puts.put(key, value);
+        }
+        writer.append(&store.encrypt(puts)?)?;
+        (cursor, size) = (next, size + bytes.len());
+    }
+    writer.finish(table.name)?;
+    files.remove(table)?;
+    Ok(size)
+}
 
 /// A scan that proceeds in steps and holds no snapshot between them. Concurrent writes make the result approximate.
 #[derive(Debug)]
@@ -35,7 +115,7 @@ impl SizeScan {
     /// [`StorageError::Store`].
     pub fn step(&mut self, store: &impl OrderedStore, limit: usize) -> Result<Option<u64>, StorageError> {
         let snapshot = store.snapshot();
-        let mut cursor = snapshot.scan(self.remaining.clone(), Order::Ascending)?;
+        let mut cursor = snapshot.scan_bulk(self.remaining.clone())?;
         let mut read = 0;
         while let Some((key, value)) = cursor.entry() {
             if read > limit {

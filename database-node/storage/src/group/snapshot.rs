@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use pliantdb_core::{GroupId, Order, Timestamp};
+use pliantdb_core::{GroupId, Timestamp};
 
 use super::chunk::{self, Chunk, Header};
 use super::records::Head;
@@ -24,25 +24,29 @@ pub struct GroupSnapshot<S: OrderedStore> {
 impl<S: OrderedStore> GroupSnapshot<S> {
     pub(super) fn take(store: &Arc<S>, group: GroupId, head: Head) -> Self {
         let holder: Arc<dyn Holds<S>> = Arc::clone(store) as _;
+        Self::new(group, head, S::keep(holder))
+    }
+
+    fn new(group: GroupId, head: Head, mut snapshot: S::Kept) -> Self {
+        if let Ok(extent) = head.shard.extent() {
+            snapshot.restrict(extent.keys());
+        }
         Self {
             group,
             head,
-            snapshot: S::keep(holder),
+            snapshot,
         }
     }
 
     /// Takes a snapshot of a replica without access to its [`super::GroupState`]. Returns `None` if the store has no
     /// complete replica of the group.
-    pub(crate) fn read(store: &Arc<S>, group: GroupId) -> Result<Option<Self>, StorageError> {
+    #[doc(hidden)]
+    pub fn read(store: &Arc<S>, group: GroupId) -> Result<Option<Self>, StorageError> {
         let snapshot = S::keep(Arc::clone(store) as _);
         let Some(head) = Head::read(&snapshot, group)? else {
             return Ok(None);
         };
-        Ok(Some(Self {
-            group,
-            head,
-            snapshot,
-        }))
+        Ok(Some(Self::new(group, head, snapshot)))
     }
 
     /// The group's applied position when the snapshot was taken.
@@ -112,8 +116,9 @@ fn read_chunk(
         }
         range.start = successor;
     }
-    let mut cursor = snapshot.scan(range, Order::Ascending)?;
-    let (mut entries, mut size, mut last, mut next) = (Vec::new(), 0, None, None);
+    let mut cursor = snapshot.scan_bulk(range)?;
+    let (mut entries, mut size, mut last, mut next) =
+        (Vec::with_capacity(limit.min(1 << 20) * 9 / 8), 0, None, None);
     while let Some((key, value)) = cursor.entry() {
         if includes(key) {
             if size >= limit && last.is_some() {
@@ -122,7 +127,7 @@ fn read_chunk(
             }
             size += key.len() + value.len();
             chunk::push_entry(&mut entries, key, value)?;
-            last = Some(key.to_vec());
+            key.clone_into(last.get_or_insert_with(Vec::new));
         }
         cursor.advance()?;
     }

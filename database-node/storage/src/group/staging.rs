@@ -1,4 +1,4 @@
-//! Stages an incoming snapshot chunk by chunk.
+//! Stages an incoming snapshot chunk by chunk, as records in the store. `receiver` stages larger ones as tables.
 
 use pliantdb_core::GroupId;
 use serde::{Deserialize, Serialize};
@@ -26,7 +26,7 @@ pub struct Staged {
 /// The stored state of a staged snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct StagedRecord {
-    snapshot: u128,
+    pub(super) snapshot: u128,
     pub(super) chunks: u32,
     pub(super) next: Option<Vec<u8>>,
     pub(super) head: Head,
@@ -38,7 +38,16 @@ impl StagedRecord {
         records::get(snapshot, group, GroupRecord::Staged, decode)
     }
 
-    fn write(&self, group: GroupId, batch: &mut Batch) -> Result<(), StoreError> {
+    pub(super) fn progress(&self) -> Staged {
+        Staged {
+            snapshot: self.snapshot,
+            chunks: self.chunks,
+            is_complete: self.next.is_none(),
+            next: self.next.clone(),
+        }
+    }
+
+    pub(super) fn write(&self, group: GroupId, batch: &mut Batch) -> Result<(), StoreError> {
         let key = keys::group_record(group, GroupRecord::Staged);
         batch.put(key, encoding::encode("staged snapshot", self)?);
         Ok(())
@@ -51,12 +60,7 @@ impl StagedRecord {
 /// [`StorageError::Store`].
 pub fn staged<S: OrderedStore>(store: &S, group: GroupId) -> Result<Option<Staged>, StorageError> {
     let record = StagedRecord::read(&store.snapshot(), group)?;
-    Ok(record.map(|record| Staged {
-        snapshot: record.snapshot,
-        chunks: record.chunks,
-        is_complete: record.next.is_none(),
-        next: record.next,
-    }))
+    Ok(record.as_ref().map(StagedRecord::progress))
 }
 
 /// Stages chunk `number` (starting at 0) of a snapshot. The first chunk of a different snapshot discards the staged
@@ -77,6 +81,34 @@ pub fn stage<S: OrderedStore>(
     let current = store.snapshot();
     check_not_installing(&current, group)?;
     let staged = StagedRecord::read(&current, group)?.filter(|staged| staged.snapshot == snapshot);
+    let expected = staged.as_ref().map_or(0, |staged| staged.chunks);
+    if number < expected {
+        let same = current.get(&keys::group_chunk(group, number), |bytes| bytes == chunk.bytes)?;
+        return match same {
+            Some(true) => Ok(()),
+            _ => Err(invalid(format!("a different chunk {number} is already staged"))),
+        };
+    }
+    let (record, _) = follow(staged, group, snapshot, number, chunk)?;
+    let mut batch = Batch::default();
+    if number == 0 {
+        delete(group, &mut batch);
+    }
+    batch.put(keys::group_chunk(group, number), &chunk.bytes);
+    record.write(group, &mut batch)?;
+    let written = store.write(&batch, Durability::Buffered);
+    written.map(|_| ()).map_err(StorageError::Commit)
+}
+
+/// Checks that a chunk is the next one. Returns the record after it, and its entries.
+pub(super) fn follow(
+    staged: Option<StagedRecord>,
+    group: GroupId,
+    snapshot: u128,
+    number: u32,
+    chunk: &Chunk,
+) -> Result<(StagedRecord, chunk::Entries<'_>), StorageError> {
+    let invalid = |reason: String| StorageError::InvalidChunk { group, reason };
     let (header, entries) = chunk::decode(&chunk.bytes).map_err(invalid)?;
     if header.group != group {
         return Err(invalid(format!("it belongs to group {}", header.group)));
@@ -87,13 +119,6 @@ pub fn stage<S: OrderedStore>(
         ));
     }
     let expected = staged.as_ref().map_or(0, |staged| staged.chunks);
-    if number < expected {
-        let same = current.get(&keys::group_chunk(group, number), |bytes| bytes == chunk.bytes)?;
-        return match same {
-            Some(true) => Ok(()),
-            _ => Err(invalid(format!("a different chunk {number} is already staged"))),
-        };
-    }
     if number != expected {
         return Err(invalid(format!("it has number {number}, expected {expected}")));
     }
@@ -120,14 +145,7 @@ pub fn stage<S: OrderedStore>(
         )));
     }
     chunk::check(&header, &entries, record.head.shard.extent()?).map_err(invalid)?;
-    let mut batch = Batch::default();
-    if number == 0 {
-        delete(group, &mut batch);
-    }
-    batch.put(keys::group_chunk(group, number), &chunk.bytes);
-    record.write(group, &mut batch)?;
-    let written = store.write(&batch, Durability::Buffered);
-    written.map(|_| ()).map_err(StorageError::Commit)
+    Ok((record, entries))
 }
 
 /// Discards a group's staged snapshot. The write is buffered.
@@ -137,20 +155,30 @@ pub fn stage<S: OrderedStore>(
 /// [`StorageError::Commit`].
 pub fn discard_staged<S: OrderedStore>(store: &S, group: GroupId) -> Result<(), StorageError> {
     check_not_installing(&store.snapshot(), group)?;
-    let mut batch = Batch::default();
-    delete(group, &mut batch);
-    let written = store.write(&batch, Durability::Buffered);
-    written.map(|_| ()).map_err(StorageError::Commit)
+    if store
+        .get(&keys::group_record(group, GroupRecord::Staged), |_| ())?
+        .is_some()
+    {
+        let mut batch = Batch::default();
+        delete(group, &mut batch);
+        store
+            .write(&batch, Durability::Buffered)
+            .map_err(StorageError::Commit)?;
+    }
+    Ok(super::receiver::remove_tables(store, |table| {
+        table.owner == group.get()
+    })?)
 }
 
 /// Adds the deletion of a group's staged snapshot to `batch`.
 pub(super) fn delete(group: GroupId, batch: &mut Batch) {
+    batch.delete(keys::group_record(group, GroupRecord::Tables));
     for record in [GroupRecord::Staged, GroupRecord::Chunk] {
         batch.delete_range(KeyRange::prefixed(&keys::group_record(group, record)));
     }
 }
 
-fn check_not_installing(snapshot: &impl Snapshot, group: GroupId) -> Result<(), StorageError> {
+pub(super) fn check_not_installing(snapshot: &impl Snapshot, group: GroupId) -> Result<(), StorageError> {
     match records::get(
         snapshot,
         group,

@@ -305,7 +305,7 @@ impl<S: OrderedStore> GroupState<S> {
             locks,
             ..
         } = applier;
-        let mut batch = pending.into_batch();
+        let mut batch = pending.into_counted_batch()?;
         drop(catalog);
         debug_assert!(
             self.owns(&batch),
@@ -379,14 +379,21 @@ impl<S: OrderedStore> GroupState<S> {
         if let Some(released) = records::released(&store.snapshot(), group)? {
             batch.delete_range(released.extent()?.keys());
         }
-        for shard in records::shards(&store.snapshot(), group)? {
+        let shards = records::shards(&store.snapshot(), group)?;
+        for shard in &shards {
             batch.delete_range(shard.extent()?.keys());
             delete_local_data(&mut batch, shard.extent()?);
         }
         batch.delete_range(KeyRange::prefixed(&keys::group(group)));
-        store
+        let number = store
             .write(&batch, Durability::Buffered)
-            .map_err(StorageError::Commit)
+            .map_err(StorageError::Commit)?;
+        if let Some(tables) = store.tables() {
+            for shard in shards {
+                tables.mark_deleted(shard.extent()?.keys());
+            }
+        }
+        Ok(number)
     }
 
     /// Takes a snapshot of the shard for transfer to another replica.

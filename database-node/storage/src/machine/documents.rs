@@ -55,10 +55,10 @@ impl<S: OrderedStore> Applier<'_, S> {
         let key = keys::document(database, collection, id);
         let extent = self.scope.extent(entry);
         extent.check(&key)?;
-        let read = |value: &[u8]| records::split_document(value).map(|(revision, _)| revision);
-        let current = match action {
-            DocumentAction::Create { .. } => None,
-            _ => self.pending.get(&key, read)?,
+        let read = |value: &[u8]| records::split_document(value).map(|(revision, _)| (revision, value.len()));
+        let (current, length) = match action {
+            DocumentAction::Create { .. } => (None, None),
+            _ => self.pending.get(&key, read)?.unzip(),
         };
         check(id, *precondition, current)?;
         let kind = match (action, current) {
@@ -119,6 +119,7 @@ impl<S: OrderedStore> Applier<'_, S> {
                 if !pliantdb_query::is_guard_collection(collection) || current <= Some(revision) {
                     self.pending
                         .put_with(key, |to| records::encode_document(revision, body, to));
+                    self.pending.count_document(length);
                 }
                 ChangeOutcome::Written {
                     id: id.clone(),
@@ -128,6 +129,7 @@ impl<S: OrderedStore> Applier<'_, S> {
             }
             _ => {
                 self.pending.delete(key);
+                self.pending.count_document(length);
                 ChangeOutcome::Deleted
             }
         })

@@ -19,11 +19,11 @@ use pliantdb_core::{APPLY_VERSION, Command, DatabaseName, Operation, Outcome, Re
 use crate::accounts::{self, SharedAccounts};
 use crate::catalog::{Catalog, DatabaseState, SharedCatalog};
 use crate::error::StorageError;
-use crate::keys;
 pub use crate::records::Applied;
 use crate::records::{self, corrupt};
 use crate::shard::Locks;
 use crate::store::{Batch, Cursor, Durability, KeyRange, OrderedStore, Snapshot};
+use crate::{counts, keys};
 pub(crate) use deduplication::DEDUP_WINDOW_MS;
 pub(crate) use pending::Pending;
 pub(crate) use scope::Scope;
@@ -58,6 +58,9 @@ impl<S: OrderedStore> StateMachine<S> {
             .get(&keys::APPLIED, records::decode_applied)?
             .transpose()?
             .unwrap_or_default();
+        let maintained = counts::mark_maintained(records::encode_applied(&applied)?);
+        let has_stale_counts = store.get(&keys::APPLIED, |stored| stored != maintained)? == Some(true);
+        let mut cleanup = Batch::default();
         let mut catalog = Catalog::default();
         if let Some(id) = store
             .get(&keys::LAST_DATABASE, records::decode_last_database)?
@@ -74,6 +77,9 @@ impl<S: OrderedStore> StateMachine<S> {
                 .parse()
                 .map_err(|error| corrupt("database", error))?;
             let entry = records::decode_database(value)?;
+            if has_stale_counts {
+                counts::discard(&snapshot, entry, &mut cleanup);
+            }
             let metadata = snapshot
                 .get(&keys::metadata(entry.id), records::decode_metadata)?
                 .transpose()?;
@@ -90,6 +96,10 @@ impl<S: OrderedStore> StateMachine<S> {
         drop(cursor);
         let accounts = accounts::read(&snapshot)?;
         drop(snapshot);
+        if has_stale_counts {
+            cleanup.put(keys::APPLIED, maintained);
+            store.write(&cleanup, Durability::Buffered)?;
+        }
         Ok(Self {
             store,
             catalog: SharedCatalog::new(catalog),
@@ -152,7 +162,7 @@ impl<S: OrderedStore> StateMachine<S> {
             applied,
             ..
         } = applier;
-        let mut batch = pending.into_batch();
+        let mut batch = pending.into_counted_batch()?;
         drop(catalog);
         // A batch of rejections needs no sync, because they only reflect state that is already on disk. If a crash
         // loses the batch, its timestamps are reused, but no client can have seen them.
@@ -161,7 +171,10 @@ impl<S: OrderedStore> StateMachine<S> {
         } else {
             Durability::Synced
         };
-        batch.put(keys::APPLIED, records::encode_applied(&applied)?);
+        batch.put(
+            keys::APPLIED,
+            counts::mark_maintained(records::encode_applied(&applied)?),
+        );
         self.store
             .write(&batch, durability)
             .map_err(StorageError::Commit)?;
@@ -208,7 +221,10 @@ impl<S: OrderedStore> StateMachine<S> {
     /// [`StorageError::Commit`] if it does not.
     pub fn probe(&self) -> Result<(), StorageError> {
         let mut batch = Batch::default();
-        batch.put(keys::APPLIED, records::encode_applied(&self.applied)?);
+        batch.put(
+            keys::APPLIED,
+            counts::mark_maintained(records::encode_applied(&self.applied)?),
+        );
         let probed = self.store.write(&batch, Durability::Synced);
         probed.map(|_| ()).map_err(StorageError::Commit)
     }

@@ -6,6 +6,7 @@ use hashbrown::hash_table::Entry;
 use hashbrown::{DefaultHashBuilder, HashTable};
 use pliantdb_core::Order;
 
+use crate::counts::{Tallies, Tally};
 use crate::store::{Batch, Change, Cursor, KeyRange, OrderedStore, PointReader, Snapshot, StoreError};
 
 /// The changes collected for a batch. Those of a rejected command can be rolled back.
@@ -17,6 +18,8 @@ pub(crate) struct Pending<'a, S> {
     hasher: DefaultHashBuilder,
     /// Undo log for `latest`: each inserted index, and the index that it replaced.
     undo: Vec<(usize, Option<usize>)>,
+    /// The batch index of each change that affects a counter, and its effect.
+    tallies: Vec<(usize, Tally)>,
 }
 
 /// A point in the batch to roll back to.
@@ -33,6 +36,7 @@ impl<'a, S: PointReader> Pending<'a, S> {
             latest: HashTable::new(),
             hasher: DefaultHashBuilder::default(),
             undo: Vec::new(),
+            tallies: Vec::new(),
         }
     }
 
@@ -156,6 +160,28 @@ impl<'a, S: PointReader> Pending<'a, S> {
             }
         }
         self.batch.truncate(to.changes);
+        self.tallies
+            .truncate(self.tallies.partition_point(|(index, _)| *index < to.changes));
+    }
+
+    /// Counts the last change, which is to a document whose value had the length `old`.
+    pub(super) fn count_document(&mut self, old: Option<usize>) {
+        let index = self.batch.len().saturating_sub(1);
+        let new = match self.batch.change(index) {
+            Some(Change::Put(_, value)) => Some(value.len()),
+            _ => None,
+        };
+        if old != new {
+            self.tallies
+                .push((index, Tally::of_change(key_at(&self.batch, index), old, new)));
+        }
+    }
+
+    /// Removes all keys of a database. This cannot be rolled back.
+    pub(super) fn delete_database(&mut self, range: KeyRange) {
+        self.tallies
+            .retain(|(index, _)| !key_at(&self.batch, *index).starts_with(&range.start));
+        self.delete_range(range);
     }
 
     /// The number of changes so far.
@@ -174,6 +200,16 @@ impl<'a, S: PointReader> Pending<'a, S> {
 }
 
 impl<S: OrderedStore> Pending<'_, S> {
+    /// The changes, followed by those of the counters.
+    pub(crate) fn into_counted_batch(mut self) -> Result<Batch, StoreError> {
+        let mut tallies = Tallies::default();
+        for (index, tally) in self.tallies {
+            tallies.add(key_at(&self.batch, index), tally);
+        }
+        tallies.write_changes(self.store, &mut self.batch)?;
+        Ok(self.batch)
+    }
+
     /// Whether any key with this prefix has a value, including the batch's changes to keys that commands read.
     pub(super) fn has_prefixed(&self, prefix: &[u8]) -> Result<bool, StoreError> {
         let mut changes = self.latest.iter().filter_map(|index| self.batch.change(*index));

@@ -48,7 +48,7 @@ impl<S: OrderedStore> Applier<'_, S> {
         self.pending.delete_unread(keys::database(name));
         self.pending.delete_unread(keys::metadata(entry.id));
         self.pending.delete_range(keys::lazy_views(entry.id));
-        self.pending.delete_range(keys::database_range(entry.id));
+        self.pending.delete_database(keys::database_range(entry.id));
         Ok(())
     }
 

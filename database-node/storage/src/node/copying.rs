@@ -23,7 +23,9 @@ use crate::memory::MemoryPlan;
 use crate::records::{self, Applied};
 use crate::shard::Redo;
 use crate::storage::StateStore;
-use crate::store::{Batch, Cursor, Durability, KeyRange, OrderedStore, RocksStore, Snapshot, StoreError};
+use crate::store::{
+    Batch, Cursor, Durability, KeyRange, OrderedStore, RocksStore, Snapshot, StoreError, TableId, Tables,
+};
 
 /// The contents that a copy must have, according to the cluster's metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -182,17 +184,29 @@ impl StateCopy {
         database: DatabaseEntry,
         fetch: &mut impl FnMut(GroupId, &[u8]) -> Result<Chunk, E>,
     ) -> Result<Head, ImportError<E>> {
-        let scratch = self.path.join("import");
-        fs::create_dir(&scratch).map_err(|error| StorageError::io("create", &scratch, error))?;
-        let mut reader = ChunkReader::new(group, database);
-        let ingested = self.store.inner().ingest::<ImportError<E>>(&scratch, || {
-            let Some(cursor) = reader.cursor() else {
-                return Ok(None);
-            };
-            let chunk = fetch(group, cursor).map_err(ImportError::Fetch)?;
-            Ok(Some(self.store.encrypt(reader.read(&chunk)?)?))
-        });
-        fs::remove_dir_all(&scratch).map_err(|error| StorageError::io("remove", &scratch, error))?;
+        let (store, owner) = (self.store.inner(), group.get());
+        let (mut reader, mut tables, mut open) = (ChunkReader::new(group, database), Vec::new(), None);
+        let mut transfer = || {
+            while let Some(cursor) = reader.cursor() {
+                let chunk = fetch(group, cursor).map_err(ImportError::Fetch)?;
+                let puts = self.store.encrypt(reader.read(&chunk)?)?;
+                if !puts.is_empty() {
+                    let writer = open.take().map_or_else(|| Tables::create(store, owner), Ok)?;
+                    open.insert(writer).append(&puts)?;
+                }
+                if let Some(writer) = open.take_if(|writer| writer.is_full() || reader.cursor().is_none()) {
+                    let name = rand::random();
+                    writer.finish(name)?;
+                    tables.push(TableId { owner, name });
+                }
+            }
+            Ok::<_, ImportError<E>>(store.ingest(&tables)?)
+        };
+        let ingested = transfer();
+        store
+            .list()?
+            .into_iter()
+            .try_for_each(|table| store.remove(table))?;
         ingested?;
         Ok(reader.finish()?)
     }

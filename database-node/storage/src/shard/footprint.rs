@@ -77,6 +77,11 @@ impl<S: Snapshot> Snapshot for Traced<'_, S> {
         })
     }
 
+    fn uncounted_keys(&self, range: &KeyRange) -> Result<i64, StoreError> {
+        self.ranges.borrow_mut().push(range.clone());
+        self.snapshot.uncounted_keys(range)
+    }
+
     fn discard_unused(&self, prefixes: &mut Vec<Vec<u8>>) -> Result<(), StoreError> {
         self.ranges
             .borrow_mut()

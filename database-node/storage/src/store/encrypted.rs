@@ -19,6 +19,7 @@ use pliantdb_core::sync::{RwLock, RwLockReadGuard};
 
 use super::{
     Batch, BatchNumber, Change, Cursor, Durability, Holds, KeyRange, OrderedStore, Snapshot, StoreError,
+    Tables,
 };
 use crate::encryption::{OVERHEAD, SecretKey};
 use crate::keys::DATA_KEYS;
@@ -123,29 +124,6 @@ impl<S: OrderedStore> EncryptedStore<S> {
         let mut plain = Vec::new();
         unseal(&keys.ring(), key, stored, &mut plain)?;
         Ok(Cow::Owned(plain))
-    }
-
-    /// Encrypts a batch of puts that the caller adds to the inner store itself. New data keys are written here.
-    pub(crate) fn encrypt(&self, puts: Batch) -> Result<Batch, StoreError> {
-        let Some(keys) = &self.keys else {
-            return Ok(puts);
-        };
-        let mut ring = keys.ring.write();
-        let (sealed, changed) = keys.seal(&ring, &puts)?;
-        let Some(changed) = changed else {
-            return Ok(sealed);
-        };
-        let (mut data_keys, mut values) = (Batch::default(), Batch::default());
-        for change in sealed.changes() {
-            match change {
-                Change::Put(key, wrapped) if is_reserved(key) => data_keys.put(key, wrapped),
-                Change::Put(key, value) => values.put(key, value),
-                _ => return Err(StoreError::Engine("a deletion cannot be ingested".to_owned())),
-            }
-        }
-        self.store.write(&data_keys, Durability::Buffered)?;
-        *ring = Arc::new(changed);
-        Ok(values)
     }
 
     fn decrypting<'s>(&'s self, snapshot: impl FnOnce(&'s S) -> S::Snapshot<'s>) -> EncryptedSnapshot<'s, S> {
@@ -438,6 +416,37 @@ impl<S: OrderedStore> OrderedStore for EncryptedStore<S> {
         self.store.sync()
     }
 
+    fn encrypt(&self, puts: Batch) -> Result<Batch, StoreError> {
+        let Some(keys) = &self.keys else {
+            return Ok(puts);
+        };
+        // The write lock blocks all readers, so it is taken only for a new data key.
+        let ring = Arc::clone(&keys.ring());
+        if let (sealed, None) = keys.seal(&ring, &puts)? {
+            return Ok(sealed);
+        }
+        let mut ring = keys.ring.write();
+        let (sealed, changed) = keys.seal(&ring, &puts)?;
+        let Some(changed) = changed else {
+            return Ok(sealed);
+        };
+        let (mut data_keys, mut values) = (Batch::default(), Batch::default());
+        for change in sealed.changes() {
+            match change {
+                Change::Put(key, wrapped) if is_reserved(key) => data_keys.put(key, wrapped),
+                Change::Put(key, value) => values.put(key, value),
+                _ => return Err(StoreError::Engine("a deletion cannot be ingested".to_owned())),
+            }
+        }
+        self.store.write(&data_keys, Durability::Buffered)?;
+        *ring = Arc::new(changed);
+        Ok(values)
+    }
+
+    fn tables(&self) -> Option<&dyn Tables> {
+        self.store.tables()
+    }
+
     fn unflushed(&self) -> u64 {
         self.store.unflushed()
     }
@@ -485,6 +494,14 @@ impl<S: OrderedStore> Snapshot for KeptEncryptedSnapshot<S> {
         EncryptedCursor::open(self.snapshot.scan(range, order)?, self.ring.as_deref())
     }
 
+    fn scan_bulk(&self, range: KeyRange) -> Result<Self::Cursor<'_>, StoreError> {
+        EncryptedCursor::open(self.snapshot.scan_bulk(range)?, self.ring.as_deref())
+    }
+
+    fn restrict(&mut self, range: KeyRange) {
+        self.snapshot.restrict(range);
+    }
+
     fn discard_unused(&self, prefixes: &mut Vec<Vec<u8>>) -> Result<(), StoreError> {
         self.snapshot.discard_unused(prefixes)
     }
@@ -508,6 +525,14 @@ impl<'s, S: OrderedStore> Snapshot for EncryptedSnapshot<'s, S> {
 
     fn scan(&self, range: KeyRange, order: Order) -> Result<Self::Cursor<'_>, StoreError> {
         EncryptedCursor::open(self.snapshot.scan(range, order)?, self.ring.as_deref())
+    }
+
+    fn scan_bulk(&self, range: KeyRange) -> Result<Self::Cursor<'_>, StoreError> {
+        EncryptedCursor::open(self.snapshot.scan_bulk(range)?, self.ring.as_deref())
+    }
+
+    fn restrict(&mut self, range: KeyRange) {
+        self.snapshot.restrict(range);
     }
 
     fn discard_unused(&self, prefixes: &mut Vec<Vec<u8>>) -> Result<(), StoreError> {

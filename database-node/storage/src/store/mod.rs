@@ -6,6 +6,7 @@ mod memory;
 mod overlaid;
 mod rocks;
 mod sequential;
+mod tables;
 mod wal;
 
 use std::sync::Arc;
@@ -17,6 +18,8 @@ pub(crate) use overlaid::{Overlaid, Overlay};
 use pliantdb_core::Order;
 pub use rocks::{KeptRocksSnapshot, RocksStats, RocksStore};
 pub(crate) use sequential::SequentialReader;
+#[doc(hidden)]
+pub use tables::{TableId, TableWriter, Tables};
 pub use wal::TornLog;
 
 /// Why a store failed.
@@ -104,6 +107,12 @@ impl KeyRange {
         range
     }
 
+    pub(crate) fn overlaps(&self, other: &Self) -> bool {
+        let starts_before_end =
+            |one: &Self, other: &Self| other.end.as_ref().is_none_or(|end| one.start < *end);
+        starts_before_end(self, other) && starts_before_end(other, self)
+    }
+
     /// Whether the range contains no key.
     #[must_use]
     pub fn is_empty(&self) -> bool {
@@ -183,6 +192,18 @@ pub trait OrderedStore: Send + Sync + 'static {
         Ok(())
     }
 
+    /// `None` if the store accepts only batches.
+    #[doc(hidden)]
+    fn tables(&self) -> Option<&dyn Tables> {
+        None
+    }
+
+    /// Converts puts into their stored form, for a table. This may write a buffered batch.
+    #[doc(hidden)]
+    fn encrypt(&self, puts: Batch) -> Result<Batch, StoreError> {
+        Ok(puts)
+    }
+
     /// The number of the last batch written.
     fn written(&self) -> BatchNumber;
 
@@ -220,6 +241,22 @@ pub trait Snapshot {
     /// # Errors
     /// As [`OrderedStore::get`].
     fn scan(&self, range: KeyRange, order: Order) -> Result<Self::Cursor<'_>, StoreError>;
+
+    /// An ascending scan that does not fill the cache.
+    #[doc(hidden)]
+    fn scan_bulk(&self, range: KeyRange) -> Result<Self::Cursor<'_>, StoreError> {
+        self.scan(range, Order::Ascending)
+    }
+
+    /// Promises to read only `range` from now on, so that the store can free deleted data elsewhere.
+    #[doc(hidden)]
+    fn restrict(&mut self, _range: KeyRange) {}
+
+    /// How many more keys the snapshot has in `range` than the stored counters know of.
+    #[doc(hidden)]
+    fn uncounted_keys(&self, _range: &KeyRange) -> Result<i64, StoreError> {
+        Ok(0)
+    }
 
     /// Removes prefixes that no key starts with, as far as the store can tell that faster than by a scan.
     ///

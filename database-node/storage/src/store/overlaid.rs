@@ -12,7 +12,19 @@ use super::{Batch, Change, Cursor, KeyRange, Snapshot, StoreError};
 #[derive(Default)]
 pub(crate) struct Overlay(BTreeMap<Vec<u8>, Option<Vec<u8>>>);
 
+type Changes<'a> = btree_map::Range<'a, Vec<u8>, Option<Vec<u8>>>;
+
 impl Overlay {
+    fn range(&self, range: &KeyRange) -> Changes<'_> {
+        // `BTreeMap::range` panics if the end precedes the start.
+        if range.is_empty() {
+            return Changes::default();
+        }
+        let end = range.end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+        self.0
+            .range::<[u8], _>((Bound::Included(range.start.as_slice()), end))
+    }
+
     /// Collects the puts and deletes of a batch, which must not delete ranges.
     pub(crate) fn from_batch(batch: &Batch) -> Self {
         Self::from_changes(batch.changes())
@@ -52,32 +64,30 @@ impl<S: Snapshot> Snapshot for Overlaid<'_, S> {
     }
 
     fn scan(&self, range: KeyRange, order: Order) -> Result<Self::Cursor<'_>, StoreError> {
-        let overlay = if range.is_empty() {
-            // `BTreeMap::range` panics if the end precedes the start.
-            btree_map::Range::default()
-        } else {
-            let end = range.end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-            self.overlay
-                .0
-                .range::<[u8], _>((Bound::Included(range.start.as_slice()), end))
-        };
-        let mut cursor = OverlaidCursor {
-            base: self.base.scan(range, order)?,
-            overlay,
-            next: None,
-            order,
-            layer: Layer::Base,
-        };
-        cursor.advance_overlay();
-        cursor.skip_to_visible()?;
-        Ok(cursor)
+        OverlaidCursor::open(self.overlay.range(&range), self.base.scan(range, order)?, order)
+    }
+
+    fn scan_bulk(&self, range: KeyRange) -> Result<Self::Cursor<'_>, StoreError> {
+        OverlaidCursor::open(
+            self.overlay.range(&range),
+            self.base.scan_bulk(range)?,
+            Order::Ascending,
+        )
+    }
+
+    fn uncounted_keys(&self, range: &KeyRange) -> Result<i64, StoreError> {
+        let mut added = self.base.uncounted_keys(range)?;
+        for (key, value) in self.overlay.range(range) {
+            added += i64::from(value.is_some()) - i64::from(self.base.get(key, |_| ())?.is_some());
+        }
+        Ok(added)
     }
 }
 
 /// A position in an [`Overlaid`] snapshot.
 pub(crate) struct OverlaidCursor<'a, C> {
     base: C,
-    overlay: btree_map::Range<'a, Vec<u8>, Option<Vec<u8>>>,
+    overlay: Changes<'a>,
     /// The next unvisited change.
     next: Option<(&'a [u8], Option<&'a [u8]>)>,
     order: Order,
@@ -90,7 +100,20 @@ enum Layer {
     Overlay,
 }
 
-impl<C: Cursor> OverlaidCursor<'_, C> {
+impl<'a, C: Cursor> OverlaidCursor<'a, C> {
+    fn open(overlay: Changes<'a>, base: C, order: Order) -> Result<Self, StoreError> {
+        let mut cursor = Self {
+            base,
+            overlay,
+            next: None,
+            order,
+            layer: Layer::Base,
+        };
+        cursor.advance_overlay();
+        cursor.skip_to_visible()?;
+        Ok(cursor)
+    }
+
     fn advance_overlay(&mut self) {
         let next = match self.order {
             Order::Ascending => self.overlay.next(),

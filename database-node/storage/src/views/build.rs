@@ -316,10 +316,7 @@ impl<C: Cursor> SlotDocuments<C> {
         let base = keys::collection(view.state.entry.id, slot, &view.record.definition.collection, 0);
         Ok(Self {
             base: base.len(),
-            cursor: snapshot.scan(
-                KeyRange::listed(&base, "", after.map(DocumentId::as_str), Order::Ascending),
-                Order::Ascending,
-            )?,
+            cursor: snapshot.scan_bulk(KeyRange::listed(&base, "", after.map(DocumentId::as_str), Order::Ascending))?,
         })
     }
 

@@ -79,7 +79,7 @@ pub(crate) fn read_checkpoint<T: serde::de::DeserializeOwned>(
 ) -> Result<Option<T>, StoreError> {
     store
         .get(&keys::CHECKPOINT, |bytes| {
-            records::decode_up_to(5, "the checkpoint of the meta group", bytes)
+            records::decode_up_to(6, "the checkpoint of the meta group", bytes)
         })?
         .transpose()
 }
@@ -139,6 +139,8 @@ pub(crate) struct GroupLog<L> {
     /// The limit on cached entries that are persisted but not applied, in bytes.
     unapplied_bytes: usize,
     last: EntryId,
+    /// All entries from this index on have the term of the last one. Raft asks for terms often, and entries can be large.
+    last_term_from: u64,
     /// The last persisted index.
     persisted: u64,
     /// The last applied index.
@@ -163,6 +165,7 @@ impl<L: OrderedStore> GroupLog<L> {
             cached_bytes: 0,
             unapplied_bytes: UNAPPLIED_BYTES,
             last,
+            last_term_from: last.index,
             persisted: last.index,
             applied: last.index,
             members,
@@ -200,6 +203,9 @@ impl<L: OrderedStore> GroupLog<L> {
         drop(cursor);
         drop(snapshot);
         log.persisted = log.last.index;
+        if log.last.term != log.record.truncated.term {
+            log.last_term_from = log.last.index;
+        }
         Ok(log)
     }
 
@@ -256,6 +262,9 @@ impl<L: OrderedStore> GroupLog<L> {
         for entry in entries {
             let stored = records::encode(&WireEntry::from_raft(entry.clone()))?;
             batch.put(keys::entry(self.group, entry.index), stored);
+            if entry.term != self.last.term || entry.index < self.last_term_from {
+                self.last_term_from = entry.index;
+            }
             self.last = EntryId {
                 index: entry.index,
                 term: entry.term,
@@ -310,6 +319,7 @@ impl<L: OrderedStore> GroupLog<L> {
         self.cache.clear();
         self.cached_bytes = 0;
         (self.last, self.persisted, self.applied) = (at, at.index, at.index);
+        self.last_term_from = at.index;
         self.members = members;
         self.record.truncated = at;
         self.record.commit = self.record.commit.max(at.index);
@@ -511,14 +521,15 @@ impl<L: OrderedStore> Storage for GroupLog<L> {
         if index == truncated.index {
             return Ok(truncated.term);
         }
-        if index == self.last.index {
-            return Ok(self.last.term);
-        }
+
         if index < truncated.index {
             return Err(raft::Error::Store(StorageError::Compacted));
         }
         if index > self.last.index {
             return Err(raft::Error::Store(StorageError::Unavailable));
+        }
+        if index >= self.last_term_from {
+            return Ok(self.last.term);
         }
         match self.read(index, index + 1, u64::MAX) {
             Ok(found) => Ok(found.first().map_or(0, |entry| entry.term)),

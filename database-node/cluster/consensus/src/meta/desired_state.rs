@@ -82,12 +82,7 @@ impl Meta {
         // they are removed, because it tells them where to transfer the groups that they still lead.
         let is_active = |node: &NodeId| self.active().any(|active| active == *node);
         replicas.retain(|node| group == META || voters.contains(node) || is_active(node));
-        let copying = self
-            .rebalancing
-            .moves
-            .get(&group)
-            .filter(|running| running.is_copying());
-        replicas.extend(copying.and_then(|running| running.change.to));
+        replicas.extend(self.copy_target(group));
         // A forced replica has the only copy of the data, so it stays until the group has settled.
         let is_member = |node: NodeId| self.nodes.contains_key(&node);
         if let Some(forced) = record.forced.filter(|forced| record.settled < forced.epoch)

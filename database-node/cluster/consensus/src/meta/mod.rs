@@ -27,9 +27,10 @@ use serde::{Deserialize, Serialize};
 pub use command::{Consent, Force, MetaCommand, MetaOutcome, MetaRejection};
 pub use placement::{MACHINE, Policy, Rule, ZONE};
 pub use rebalancing::{
-    MANAGED, Move, MoveEnd, MoveLimits, Permit, Plan, PlanEnd, PlannedNode, REBALANCING_VERSION,
-    RebalanceCommand, Rebalancing, RunningMove, Step,
+    KERNEL, MANAGED, Move, MoveEnd, MoveLimits, MoveRates, Permit, Plan, PlanEnd, PlannedNode,
+    REBALANCING_VERSION, RebalanceCommand, Rebalancing, RunningMove, Step,
 };
+pub(crate) use rebalancing::{MOVES_PER_NODE, UNCALIBRATED_RATE};
 
 pub use resharding::{
     DEFAULT_SHARD_SIZE, MAX_SHARDS_VERSION, MIN_SHARD_SIZE, ReshardCommand, Resharding, StepShard, Transfer,
@@ -218,7 +219,7 @@ impl Meta {
             is_under_replicated: false,
             apply_version,
             accounts: Accounts::default(),
-            rebalancing: Rebalancing::default(),
+            rebalancing: Rebalancing::of_new_cluster(apply_version),
             resharding: Resharding::default(),
         };
         meta.add_group(META, None);

@@ -43,9 +43,10 @@ struct Progress {
     in_flight: VecDeque<(u64, u64)>,
     /// The last durably applied index.
     durable: u64,
-    /// The entries and command bytes applied since the replica was opened.
-    applied_entries: u64,
+    /// The command bytes applied since the replica was opened.
     applied_bytes: u64,
+    /// Log indexes about [`MILESTONE_BYTES`] apart, each with the value that `applied_bytes` had there.
+    milestones: VecDeque<(u64, u64)>,
     /// A configuration to store with the next entry.
     next_config: Option<GroupConfig>,
     /// A pending forced failover of this replica.
@@ -106,10 +107,17 @@ impl ApplyState {
         let Some(progress) = self.groups.get_mut(&id) else {
             return;
         };
-        while let Some((_, bytes)) = progress.in_flight.pop_front_if(|(last, _)| *last <= index) {
+        while let Some((last, bytes)) = progress.in_flight.pop_front_if(|(last, _)| *last <= index) {
             self.in_flight -= bytes;
             self.unflushed += bytes;
             progress.applied_bytes += bytes;
+            if progress
+                .milestones
+                .back()
+                .is_none_or(|(_, at)| progress.applied_bytes >= at + MILESTONE_BYTES)
+            {
+                progress.milestones.push_back((last, progress.applied_bytes));
+            }
         }
     }
 
@@ -117,11 +125,30 @@ impl ApplyState {
         self.groups.get(&id).map_or(0, |progress| progress.applied_bytes)
     }
 
-    fn average_entry_bytes(&self, id: GroupId) -> u64 {
-        let progress = self.groups.get(&id);
-        progress.map_or(0, |progress| {
-            progress.applied_bytes / progress.applied_entries.max(1)
-        })
+    /// About how many command bytes this process has applied after an index that is still in the log.
+    pub(super) fn bytes_after(&self, id: GroupId, index: u64) -> u64 {
+        let Some(Progress {
+            milestones,
+            applied_bytes,
+            ..
+        }) = self.groups.get(&id)
+        else {
+            return 0;
+        };
+        let next = milestones.get(milestones.partition_point(|(at, _)| *at < index));
+        next.map_or(0, |(_, bytes)| applied_bytes - bytes)
+    }
+
+    /// The last index that has at least [`TAIL_BYTES`] after it, or 0.
+    fn before_tail(&self, id: GroupId) -> u64 {
+        let Some(progress) = self.groups.get(&id) else {
+            return 0;
+        };
+        let found = progress
+            .milestones
+            .iter()
+            .rfind(|(_, bytes)| bytes + TAIL_BYTES <= progress.applied_bytes);
+        found.map_or(0, |(index, _)| *index)
     }
 
     pub(super) fn durable(&self, id: GroupId) -> u64 {
@@ -183,6 +210,9 @@ const MIN_BUDGET_DIVISOR: u64 = 256;
 /// A log is compacted once it is this many entries longer than its tail, as far as its entries are durably applied.
 const TRUNCATE_ENTRIES: u64 = 16_384;
 
+/// A log of large entries is compacted to this size, as far as no replica needs them. Counting entries would let it grow to gigabytes.
+const TAIL_BYTES: u64 = 16 << 20;
+const MILESTONE_BYTES: u64 = 1 << 20;
 /// While a replica fetches a snapshot, the log may always grow to this many times its usual length.
 const MAX_LOG_GROWTH: u64 = 32;
 
@@ -220,7 +250,7 @@ impl<L: OrderedStore> Node<L> {
             }
             let progress = self.apply.groups.entry(id).or_default();
             progress.dispatched = at.index;
-            progress.applied_entries += 1;
+
             let config = config.or_else(|| progress.next_config.take());
             progress.next_config = None;
             let log = LogEntry {
@@ -466,7 +496,9 @@ impl<L: OrderedStore> Node<L> {
         let is_long = group.log().len() >= usual_length;
         let must_shrink = self.free_space_level < FreeSpaceLevel::Sufficient && id != META;
         let must_compact = self.must_compact_adoption(id);
-        if group.is_installing() || !(is_long || must_shrink || must_compact) {
+        let log_bytes = self.apply.bytes_after(id, group.log().truncated().index);
+        let is_large = log_bytes >= 2 * TAIL_BYTES;
+        if group.is_installing() || !(is_long || is_large || must_shrink || must_compact) {
             return;
         }
         let up_to = match id {
@@ -474,18 +506,22 @@ impl<L: OrderedStore> Node<L> {
             _ => self.apply.groups.get(&id).map_or(0, |progress| progress.durable),
         };
         let up_to = up_to.min(group.applied());
-        let by_length = up_to.saturating_sub(limits.tail_entries);
-        let up_to = match (is_long, must_shrink) {
-            _ if must_compact => up_to,
-            (false, _) => up_to.min(group.min_matched()),
-            (true, true) => by_length.max(up_to.min(group.min_matched())),
-            (true, false) => by_length,
+        let by_length = if is_long {
+            up_to.saturating_sub(limits.tail_entries)
+        } else {
+            0
+        };
+        let replicated = up_to.min(group.min_matched());
+        let up_to = if must_compact {
+            up_to
+        } else if must_shrink {
+            by_length.max(replicated)
+        } else if is_large {
+            by_length.max(replicated.min(self.apply.before_tail(id)))
+        } else {
+            by_length
         };
         // Otherwise a throttled transfer of a busy group would need a new snapshot whenever it had installed one.
-        let log_bytes = group
-            .log()
-            .len()
-            .saturating_mul(self.apply.average_entry_bytes(id));
         let has_space = self.free_space_level == FreeSpaceLevel::Sufficient
             && self
                 .usage
@@ -507,6 +543,13 @@ impl<L: OrderedStore> Node<L> {
     }
 
     fn truncate(&mut self, id: GroupId, up_to: u64) -> Result<(), pliantdb_storage::store::StoreError> {
+        if let Some(progress) = self.apply.groups.get_mut(&id) {
+            while progress
+                .milestones
+                .pop_front_if(|(index, _)| *index < up_to)
+                .is_some()
+            {}
+        }
         self.io.must_sync = true;
         if id == META
             && let Some(checkpoint) = &self.meta

@@ -402,11 +402,15 @@ impl<L: OrderedStore> Node<L> {
                     self.receive_raft(now, message);
                 }
                 (Message::Fetch(fetch), Peer::Node(node)) => {
-                    self.handle_fetch(now, node, fetch, self.settings.limits.chunk_bytes);
+                    self.handle_fetch(now, node, fetch, self.settings.limits.chunk_bytes, None);
                 }
                 (Message::FetchUpTo { fetch, bytes }, Peer::Node(node)) => {
-                    self.handle_fetch(now, node, fetch, bytes as usize);
+                    self.handle_fetch(now, node, fetch, bytes as usize, None);
                 }
+                (Message::FetchAhead { fetch, bytes, chunks }, Peer::Node(node)) => {
+                    self.handle_fetch(now, node, fetch, bytes as usize, Some(chunks));
+                }
+                (Message::MoveRate(rate), Peer::Node(node)) => self.handle_move_rate(node, rate),
                 (Message::Usage(report), Peer::Node(node)) => self.handle_usage_report(node, report),
                 (Message::Slots(mut reports), Peer::Node(node)) => {
                     reports.retain(|report| report.replica.node() == node);
@@ -577,7 +581,10 @@ impl<L: OrderedStore> Node<L> {
                 shard,
                 released,
             } => self.handle_handed_over(now, group, &position, shard, released),
-            TaskResult::Destroyed { group } => self.handle_destroyed(group),
+            TaskResult::Destroyed { group } => {
+                self.run(Task::Discard { group });
+                self.handle_destroyed(group);
+            }
             TaskResult::Flushed { durable } => self.handle_flushed(&durable),
             TaskResult::Failed { group, error } => self.task_failed(group, &error),
         }
@@ -594,6 +601,8 @@ impl<L: OrderedStore> Node<L> {
             }
         }
         self.dispatch_held();
+        self.request_chunks(now);
+        self.read_chunks(now);
         self.complete_transfer_requests(now);
         self.emit_batch();
         self.emit_messages();
@@ -723,7 +732,8 @@ impl<L: OrderedStore> Node<L> {
             0 | 1 => 1,
             2 => 3,
             3..=5 => 5,
-            _ => 6,
+            6 | 7 => 6,
+            _ => 7,
         })
     }
 

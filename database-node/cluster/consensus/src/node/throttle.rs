@@ -1,38 +1,40 @@
-//! Limits how fast this node fetches snapshots, and enforces the close of a permit on the receiving side.
+//! Limits how fast this node sends and fetches snapshots, and enforces the close of a permit on the receiving side.
 
 use std::collections::BTreeMap;
+use std::mem;
 use std::time::Duration;
 
 use pliantdb_core::GroupId;
 use pliantdb_storage::store::OrderedStore;
 
 use super::Node;
-use crate::meta::{META, Meta};
+use crate::meta::{META, Meta, UNCALIBRATED_RATE};
 use crate::seeded_bugs::{SeededBug, has};
 use crate::timing::{Instant, Now};
 
-/// Unused bandwidth is saved up for this long. It covers two ticks, at which waiting fetches resume.
+/// Unused bandwidth is saved up for this long. An idle node resumes its transfers only at ticks.
 const BURST: Duration = Duration::from_millis(200);
-/// The period over which the transfer rate is measured.
+/// The period over which transfer rates are measured.
 const RATE_WINDOW: Duration = Duration::from_secs(2);
-/// A chunk is at most this many times [`super::Limits::chunk_bytes`].
-pub(super) const MAX_CHUNK_FACTOR: usize = 16;
+/// The weight of each such period in the measured send rate.
+const RATE_WEIGHT: f64 = 0.15;
+/// A node that yields to its clients fetches at its share of this many bytes per second.
+const FULL_FETCH_RATE: f64 = (256 << 20) as f64;
+/// Yielding slows a transfer that no plan has asked for, such as a repair, to no less than this many bytes per second.
+const REPAIR_FLOOR: u64 = 16 << 20;
 
-/// A token bucket shared by all of the node's fetches.
+/// A token bucket of bytes.
 #[derive(Default)]
-pub(super) struct Throttle {
-    /// Bytes that may be requested now. It is negative after a chunk that was larger than the credit.
+pub(super) struct Bucket {
+    /// Negative after a chunk that was larger than the credit.
     credit: f64,
     refilled: Instant,
-    /// When the permit of each incoming move closes on the monotonic clock, keyed by move id and closing time.
-    deadlines: BTreeMap<GroupId, ((u64, u64), Instant)>,
-    window_start: Instant,
-    window_bytes: u64,
-    bytes_per_second: u64,
+    /// The bytes that were transferred in the current period.
+    transferred: u64,
 }
 
-impl Throttle {
-    /// Reserves credit for a request, unless the bucket is in debt.
+impl Bucket {
+    /// Reserves credit for a chunk, unless the bucket is in debt.
     pub(super) fn reserve(&mut self, now: Instant, rate: u64, bytes: usize) -> bool {
         let earned = now.since(self.refilled).as_secs_f64() * rate as f64;
         self.credit = (self.credit + earned).min(BURST.as_secs_f64() * rate as f64);
@@ -44,62 +46,119 @@ impl Throttle {
         is_granted
     }
 
-    /// Replaces a reservation with the bytes that arrived.
-    pub(super) fn settle(&mut self, reserved: usize, received: usize) {
-        self.credit += reserved as f64 - received as f64;
-        self.window_bytes += received as u64;
+    /// Replaces a reservation with the chunk's real size.
+    pub(super) fn settle(&mut self, reserved: usize, actual: usize) {
+        self.credit += reserved as f64 - actual as f64;
+        self.transferred += actual as u64;
     }
+}
 
-    pub(super) fn bytes_per_second(&self) -> u64 {
-        self.bytes_per_second
-    }
+#[derive(Default)]
+pub(super) struct Throttle {
+    pub(super) incoming: Bucket,
+    pub(super) outgoing: Bucket,
+    /// The part of its speed that background work gives up for the node's clients.
+    yielded: f64,
+    /// When the permit of each incoming move closes on the monotonic clock, keyed by move id and closing time.
+    deadlines: BTreeMap<GroupId, ((u64, u64), Instant)>,
+    ticked: Instant,
+    window_start: Instant,
+    /// What the node's calibrated rate, and the cluster's bandwidth, would have let it send in the current period.
+    sendable: [f64; 2],
+    /// The part of its calibrated rate that the node has failed to reach, as a moving average.
+    shortfall: f64,
+    /// The rate at which the node fetches.
+    pub(super) bytes_per_second: u64,
+}
 
-    pub(super) fn tick(&mut self, now: Instant, meta: Option<&Meta>) {
+impl Throttle {
+    fn measure(&mut self, now: Instant, meta: &Meta) {
         self.deadlines
-            .retain(|group, _| meta.is_some_and(|meta| meta.rebalancing().moves.contains_key(group)));
+            .retain(|group, _| meta.rebalancing().moves.contains_key(group));
         let elapsed = now.since(self.window_start);
-        if elapsed >= RATE_WINDOW {
-            self.bytes_per_second = (self.window_bytes as f64 / elapsed.as_secs_f64()) as u64;
-            (self.window_start, self.window_bytes) = (now, 0);
+        if elapsed < RATE_WINDOW {
+            return;
+        }
+        self.window_start = now;
+        self.bytes_per_second =
+            (mem::take(&mut self.incoming.transferred) as f64 / elapsed.as_secs_f64()) as u64;
+        let (sent, [calibrated, bandwidth]) = (
+            mem::take(&mut self.outgoing.transferred) as f64,
+            mem::take(&mut self.sendable),
+        );
+        // A transfer that is tiny, or that the bandwidth limits, says nothing about the node.
+        if sent >= f64::from(1 << 20) && sent < 0.8 * bandwidth {
+            self.shortfall += RATE_WEIGHT * ((1.0 - sent / calibrated).max(0.0) - self.shortfall);
         }
     }
-}
-
-/// Paces the installation of a staged snapshot, chunk by chunk.
-pub(super) struct InstallPace {
-    bucket: Throttle,
-    chunk_bytes: usize,
-    /// Whether the next chunk waits for credit.
-    pub(super) is_waiting: bool,
-}
-
-impl InstallPace {
-    pub(super) fn new(chunk_bytes: usize) -> Self {
-        Self {
-            bucket: Throttle::default(),
-            chunk_bytes,
-            is_waiting: false,
-        }
-    }
-
-    /// Whether the next chunk may be written now. Without a rate it always may.
-    pub(super) fn admit(&mut self, now: Instant, rate: Option<u64>) -> bool {
-        self.is_waiting = rate.is_some_and(|rate| !self.bucket.reserve(now, rate, self.chunk_bytes));
-        !self.is_waiting
-    }
-}
-
-/// The size of the next chunk: small enough for a smooth rate, and large enough to reach the rate with one chunk per
-/// round trip.
-pub(super) fn chunk_size(rate: u64, round_trip: Duration, standard: usize) -> usize {
-    let smooth = standard
-        .min(usize::try_from(rate / 10).unwrap_or(usize::MAX))
-        .max(1);
-    let sufficient = (2.0 * rate as f64 * round_trip.as_secs_f64()) as usize;
-    sufficient.min(MAX_CHUNK_FACTOR * standard).max(smooth)
 }
 
 impl<L: OrderedStore> Node<L> {
+    /// Sets the fraction of their full speed at which transfers may run.
+    pub fn set_background_share(&mut self, share: f64) {
+        self.throttle.yielded = 1.0 - share;
+    }
+
+    /// Whether data is moving to or from this node, or for any move in the cluster.
+    #[must_use]
+    pub fn is_data_moving(&self) -> bool {
+        self.snapshots
+            .incoming()
+            .chain(self.snapshots.outgoing())
+            .next()
+            .is_some()
+            || self
+                .meta()
+                .is_some_and(|meta| !meta.rebalancing().moves.is_empty())
+    }
+
+    fn calibrated_rate(&self) -> f64 {
+        self.usage.usage.send_rate.unwrap_or(UNCALIBRATED_RATE) as f64
+    }
+
+    /// The rate at which this node can expect to move a shard, including the replay of the writes made meanwhile.
+    pub(super) fn expected_move_rate(&self) -> Option<u64> {
+        let usage = &self.usage.usage;
+        Some(
+            (usage.send_rate? as f64 * (1.0 - self.throttle.shortfall) * (1.0 - usage.apply_load.min(0.5)))
+                as u64,
+        )
+    }
+
+    /// This node's part of the copies that are sent from its machine, and of those in the whole cluster.
+    fn sending_shares(&self) -> [f64; 2] {
+        let Some((meta, node)) = self.meta().zip(self.id()) else {
+            return [1.0; 2];
+        };
+        let copies = meta
+            .rebalancing()
+            .moves
+            .iter()
+            .filter(|(_, running)| running.is_copying());
+        let others = copies
+            .filter_map(|(group, _)| Some(meta.group(*group)?.leader))
+            .filter(|leader| *leader != node);
+        let neighbours = others
+            .clone()
+            .filter(|other| meta.kernel(*other) == meta.kernel(node));
+        let own = self.snapshots.outgoing().count().max(1);
+        [neighbours.count(), others.count()].map(|others| own as f64 / (own + others) as f64)
+    }
+
+    fn yielding(&self, full_rate: f64, mut groups: impl Iterator<Item = GroupId>) -> u64 {
+        let running = |group| self.meta()?.rebalancing().moves.get(&group);
+        let is_planned =
+            groups.all(|group| running(group).is_some_and(|running| running.change.needs_permit()));
+        ((full_rate * (1.0 - self.throttle.yielded)) as u64).max(if is_planned { 1 } else { REPAIR_FLOOR })
+    }
+
+    pub(super) fn send_rate(&self) -> u64 {
+        self.yielding(
+            self.calibrated_rate() * self.sending_shares()[0],
+            self.snapshots.outgoing(),
+        )
+    }
+
     /// This node's share of the bandwidth; `None` before apply version 2, when nothing is throttled.
     pub(super) fn fetch_rate(&self) -> Option<u64> {
         let rebalancing = self
@@ -108,17 +167,30 @@ impl<L: OrderedStore> Node<L> {
             .rebalancing();
         let copies = rebalancing.moves.values().filter(|running| running.is_copying());
         let elsewhere = copies.filter(|running| running.change.to != self.id()).count() as u64;
-        let here = self.snapshots.transfer_count().max(1) as u64;
-        Some(rebalancing.limits.bandwidth / (here + elsewhere) * here)
+        let here = self.snapshots.incoming().count().max(1) as u64;
+        let share = rebalancing.limits.bandwidth / (here + elsewhere) * here;
+        Some(if self.throttle.yielded > 0.0 {
+            share.min(self.yielding(FULL_FETCH_RATE, self.snapshots.incoming()))
+        } else {
+            share
+        })
     }
 
-    /// The pace of installing a group's snapshot. Only the target of a move has one: any other replica already counts towards
-    /// the replication factor, and is out of service until it has finished.
-    pub(super) fn install_rate(&self, id: GroupId) -> Option<u64> {
-        let rebalancing = self.meta()?.rebalancing();
-        let running = rebalancing.moves.get(&id)?;
-        let is_target = running.is_copying() && running.change.to == self.id();
-        is_target.then(|| rebalancing.limits.install_rate())
+    pub(super) fn tick_throttle(&mut self, now: Instant) {
+        let Some(meta) = self.shared_meta() else { return };
+        let seconds = now
+            .since(mem::replace(&mut self.throttle.ticked, now))
+            .as_secs_f64();
+        if self
+            .snapshots
+            .outgoing()
+            .any(|group| meta.rebalancing().moves.contains_key(&group))
+        {
+            let [of_machine, of_cluster] = self.sending_shares();
+            self.throttle.sendable[0] += seconds * of_machine * self.calibrated_rate();
+            self.throttle.sendable[1] += seconds * of_cluster * meta.rebalancing().limits.bandwidth as f64;
+        }
+        self.throttle.measure(now, &meta);
     }
 
     /// Whether the node may fetch a group's snapshot now. This holds without a meta leader, too.
@@ -135,6 +207,14 @@ impl<L: OrderedStore> Node<L> {
         if !is_desired {
             // An empty replica is left over from a rolled-back move. One with data may be needed for a joint quorum.
             return self.groups.get(&id).is_some_and(|group| group.last().index > 0);
+        }
+        if meta
+            .rebalancing()
+            .suspended
+            .get(&id)
+            .is_some_and(|suspended| suspended.change.to == Some(node))
+        {
+            return false;
         }
         let running = meta.rebalancing().moves.get(&id);
         let running = running.filter(|running| {

@@ -13,12 +13,16 @@ use crate::wire::{Message, Peer, UsageReport};
 const REPEAT_SIZES: u32 = 10;
 
 /// What the node's driver has measured.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub struct Usage {
     /// The disk space that the node can still use.
     pub free_bytes: Option<u64>,
     /// The logical sizes of the groups that the node leads.
     pub sizes: BTreeMap<GroupId, u64>,
+    /// The bytes per second at which the node can send snapshots and still serve its clients.
+    pub send_rate: Option<u64>,
+    /// The fraction of its time that the node spends applying entries.
+    pub apply_load: f64,
 }
 
 #[derive(Default)]
@@ -69,8 +73,13 @@ impl<L: OrderedStore> Node<L> {
             },
             sizes,
             transfers: self.active_transfers(),
-            bytes_per_second: self.throttle.bytes_per_second(),
+            bytes_per_second: self.throttle.bytes_per_second,
         };
+        match self.expected_move_rate() {
+            Some(rate) if self.id() == Some(leader) => self.handle_move_rate(leader, rate),
+            Some(rate) if self.is_paced() => self.send_to(Peer::Node(leader), Message::MoveRate(rate)),
+            _ => {}
+        }
         if self.id() == Some(leader) {
             self.handle_usage_report(leader, report);
         } else {

@@ -21,7 +21,7 @@ pub const WIRE_VERSION: u8 = 1;
 
 /// The message level that this release supports. It increases when message types are added, here or to the
 /// requests between servers.
-pub const MESSAGE_LEVEL: u16 = 6;
+pub const MESSAGE_LEVEL: u16 = 7;
 
 /// The node attribute that announces a node's [`MESSAGE_LEVEL`]. The driver sets it at startup, and updates the meta
 /// state when it changes. A node without it has level 1.
@@ -113,6 +113,11 @@ pub enum Message {
     Slots(Vec<SlotReport>),
     /// The sender has stopped leading a group, and will promise nothing more in that term.
     Promised(GroupId, Promised),
+    /// Acknowledges the chunks before `fetch.number`, and requests compressed chunks of about `bytes` each. The sender skips
+    /// those that it has sent, unless only one is requested.
+    FetchAhead { fetch: Fetch, bytes: u32, chunks: u32 },
+    /// The bytes per second at which the sender expects to move its shards, for the meta leader.
+    MoveRate(u64),
 }
 
 /// The latest timestamp that a leader or its predecessors may have promised to readers.
@@ -155,6 +160,7 @@ impl Message {
             Self::FetchUpTo { .. } | Self::Usage(_) => 3,
             Self::Slots(_) => 5,
             Self::Promised(..) => 6,
+            Self::FetchAhead { .. } | Self::MoveRate(_) => 7,
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Decides when each task runs. Tasks of one group run in order, and a group that waits does not delay the others.
 //!
-//! A group waits for one of two reasons: its last task needs a sync, or its next task writes snapshot data while the store is
+//! A group waits for one of two reasons: its last task needs a sync or a bulk thread, or its next task writes snapshot data while the store is
 //! close to a write stall.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -8,7 +8,7 @@ use std::mem;
 use std::time::{Duration, Instant};
 
 use pliantdb_cluster::Applier;
-use pliantdb_cluster::applier::{PendingSync, Started, Task, TaskResult};
+use pliantdb_cluster::applier::{BulkJob, PendingSync, Started, Task, TaskResult};
 use pliantdb_core::GroupId;
 use pliantdb_storage::store::{OrderedStore, StoreError};
 
@@ -19,13 +19,14 @@ pub(super) struct Scheduler<S: OrderedStore> {
     applier: Applier<S>,
     /// Tasks that have not started, with their arrival times. No queue is empty.
     queues: BTreeMap<GroupId, VecDeque<(Task, Instant)>>,
-    /// The groups with a task in `in_sync` or `next_sync`.
+    /// The groups with a bulk job, or with a task in `in_sync` or `next_sync`.
     blocked: BTreeSet<GroupId>,
     /// The tasks that the running sync covers, in start order. Empty if no sync runs.
     in_sync: Vec<(Option<GroupId>, PendingSync<S>)>,
     /// The tasks that started after the running sync began. They share the next one.
     next_sync: Vec<(Option<GroupId>, PendingSync<S>)>,
     results: Vec<TaskResult>,
+    jobs: Vec<BulkJob>,
 }
 
 impl<S: OrderedStore> Scheduler<S> {
@@ -37,10 +38,11 @@ impl<S: OrderedStore> Scheduler<S> {
             in_sync: Vec::new(),
             next_sync: Vec::new(),
             results: Vec::new(),
+            jobs: Vec::new(),
         }
     }
 
-    /// Whether every submitted task has finished.
+    /// Whether every submitted task has finished or is a bulk job.
     pub(super) fn is_idle(&self) -> bool {
         self.queues.is_empty() && self.in_sync.is_empty() && self.next_sync.is_empty()
     }
@@ -88,6 +90,18 @@ impl<S: OrderedStore> Scheduler<S> {
         }
     }
 
+    /// The jobs that the caller must run, and then pass to [`Self::end_job`].
+    pub(super) fn jobs(&mut self) -> impl Iterator<Item = BulkJob> {
+        self.jobs.drain(..)
+    }
+
+    pub(super) fn end_job(&mut self, group: Option<GroupId>, done: Option<TaskResult>) {
+        self.results.extend(done);
+        if let Some(group) = group {
+            self.blocked.remove(&group);
+        }
+    }
+
     /// Removes and returns the results of finished tasks.
     pub(super) fn results(&mut self) -> impl Iterator<Item = TaskResult> {
         self.results.drain(..)
@@ -103,6 +117,10 @@ impl<S: OrderedStore> Scheduler<S> {
         let group = task.group();
         match self.applier.start(task) {
             Started::Finished(done) => self.results.extend(done),
+            Started::Bulk(job) => {
+                self.blocked.extend(job.blocks);
+                self.jobs.push(job);
+            }
             Started::NeedsSync(pending) => {
                 self.blocked.extend(group);
                 self.next_sync.push((group, pending));

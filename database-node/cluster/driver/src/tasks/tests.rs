@@ -1,8 +1,8 @@
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::mpsc::{Sender, channel};
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::mpsc::channel;
 
 use pliantdb_core::sync::Mutex;
-use pliantdb_core::{APPLY_VERSION, GroupId, SlotCount};
+use pliantdb_core::{APPLY_VERSION, SlotCount};
 use pliantdb_storage::group::{Chunk, GroupState, LogEntry, Position, Shard};
 use pliantdb_storage::store::{
     Batch, BatchNumber, Durability, Fault, Holds, MemorySnapshot, MemoryStore, StoreError,
@@ -154,7 +154,7 @@ fn describe(done: &TaskResult) -> String {
 struct Running {
     store: Arc<GatedStore>,
     release: Sender<()>,
-    tasks: Sender<Task>,
+    tasks: Arc<Sender<Work>>,
     inbox: Arc<Inbox<MemoryStore>>,
     thread: thread::JoinHandle<()>,
 }
@@ -164,6 +164,8 @@ impl Running {
         let (store, release) = GatedStore::new();
         let (applier, _) = Applier::open(Arc::clone(&store), APPLY_VERSION, ()).unwrap();
         let (tasks, received) = channel();
+        let tasks = Arc::new(tasks);
+        let sender = Arc::downgrade(&tasks);
         let inbox = Arc::new(Inbox::new(2, 100));
         let results = Arc::clone(&inbox);
         let running = Self {
@@ -171,14 +173,16 @@ impl Running {
             release,
             tasks,
             inbox,
-            thread: thread::spawn(move || run(applier, &received, &results)),
+            thread: thread::spawn(move || run(applier, &received, &sender, &results, &AtomicU64::new(0))),
         };
         running.submit([create(MOVING), create(NEIGHBOUR)]);
         running
     }
 
     fn submit(&self, tasks: impl IntoIterator<Item = Task>) {
-        tasks.into_iter().for_each(|task| self.tasks.send(task).unwrap());
+        tasks
+            .into_iter()
+            .for_each(|task| self.tasks.send(Work::Run(task)).unwrap());
     }
 
     /// Waits for exactly these results.
@@ -211,8 +215,9 @@ impl Running {
 fn other_groups_are_applied_while_an_installation_syncs() {
     let applier = Running::start();
     applier.submit(installation());
+    applier.expect(&["staged 1", "installing 1", "installing 1"]);
     applier.submit([apply(MOVING, 101), apply(NEIGHBOUR, 1)]);
-    applier.expect(&["staged 1", "installing 1", "installing 1", "applied 2 at 1"]);
+    applier.expect(&["applied 2 at 1"]);
 
     applier.release.send(()).unwrap();
     applier.expect(&["installed 1 at 100", "applied 1 at 101"]);
@@ -273,6 +278,9 @@ fn scheduler(now: Instant) -> (Scheduler<GatedStore>, Arc<GatedStore>) {
 }
 
 fn results(scheduler: &mut Scheduler<GatedStore>) -> Vec<String> {
+    for job in scheduler.jobs().collect::<Vec<_>>() {
+        scheduler.end_job(job.blocks, (job.run)());
+    }
     scheduler.results().map(|done| describe(&done)).collect()
 }
 
@@ -306,7 +314,9 @@ fn snapshot_writes_back_off_near_a_write_stall_for_a_bounded_time() {
 
     let later = now + MAX_BACKOFF;
     scheduler.resume(later);
-    assert_eq!(results(&mut scheduler), ["staged 1", "installing 1"]);
+    assert_eq!(results(&mut scheduler), ["staged 1"], "the job blocks its group");
+    scheduler.resume(later);
+    assert_eq!(results(&mut scheduler), ["installing 1"]);
 
     scheduler.submit(install_chunk, later);
     scheduler.resume(later);

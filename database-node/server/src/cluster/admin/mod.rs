@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pliantdb_cluster::applier::StateObserver;
-use pliantdb_cluster::meta::MANAGED;
+use pliantdb_cluster::meta::{KERNEL, MANAGED};
 use pliantdb_cluster::node::Limits;
 use pliantdb_cluster::wire::MESSAGE_LEVEL_ATTRIBUTE;
 use pliantdb_cluster::{Meta, Timing};
@@ -53,11 +53,12 @@ const VERSION: &str = "version";
 /// Node attribute: the fingerprint of the registered schemas.
 pub(crate) const SCHEMAS: &str = "schemas";
 /// The attributes that a node sets itself.
-const INTERNAL_ATTRIBUTES: [&str; 9] = [
+const INTERNAL_ATTRIBUTES: [&str; 10] = [
     ADDRESS,
     ENCRYPTED,
     FINGERPRINT,
     HTTP,
+    KERNEL,
     MANAGED,
     QUIC,
     SCHEMAS,

@@ -53,6 +53,7 @@ pub(super) fn to_admin_status(status: Status, disk_full: bool) -> admin::Cluster
         node.attributes.remove(MESSAGE_LEVEL_ATTRIBUTE);
         node.attributes.remove(SCHEMAS);
         node.attributes.remove(meta::MANAGED);
+        node.attributes.remove(meta::KERNEL);
         let [http, quic, fingerprint, version] =
             [HTTP, QUIC, FINGERPRINT, VERSION].map(|name| node.attributes.remove(name));
         admin::NodeStatus {

@@ -186,7 +186,9 @@ impl Importer<'_> {
     fn transfer(&mut self, node: NodeId, group: GroupId, entry: DatabaseEntry) -> Result<(), TransferError> {
         let cluster = self.cluster;
         let number = call(cluster, node, rpc::OpenBackupSnapshot { group })?;
+        let pacer = cluster.router.handle.pacer();
         let imported = self.backup.import(group, entry, |after| {
+            pacer.pace();
             let after = after.to_vec();
             let chunk = call(cluster, node, rpc::ReadBackupChunk { number, after })?;
             // The copy must not take the disk space that the node's own writes need.
@@ -215,7 +217,9 @@ impl Importer<'_> {
                 .snapshot_shards(map.first, Purpose::Scan, Consistency::default(), IDLE_TIMEOUT),
         )?;
         let (groups, mut held_at) = (snapshot.groups().collect::<Vec<_>>(), Instant::now());
+        let pacer = cluster.router.handle.pacer();
         Ok(self.backup.import_shards(&groups, map.entry, |group, after| {
+            pacer.pace();
             // The other shards wait for their turn.
             if held_at.elapsed() > IDLE_TIMEOUT / 4 {
                 held_at = Instant::now();

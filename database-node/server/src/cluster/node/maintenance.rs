@@ -76,6 +76,11 @@ fn run(cluster: &Weak<ClusterNode>, retention: Duration) {
             if database.shard().is_some_and(|shard| shard.slots().is_empty()) {
                 continue;
             }
+            let pacer = cluster.router.handle.pacer();
+            let paced = || {
+                pacer.pace();
+                is_running()
+            };
             // Check leadership per database, because the previous ones may have taken a while.
             if (is_due || database.has_declared_builds() || database.has_views_to_build().unwrap_or(false))
                 && cluster.leads(group.id)
@@ -84,12 +89,15 @@ fn run(cluster: &Weak<ClusterNode>, retention: Duration) {
                 if can_upgrade && let Err(error) = cluster.schemas.upgrade(database) {
                     tracing::debug!(group = %group.id, %error, "Schema upgrade failed; retrying later");
                 }
-                if let Err(error) = database.run_maintenance(retention, &is_running) {
+                if let Err(error) = database.run_maintenance(retention, &paced) {
                     tracing::debug!(group = %group.id, %error, "Database maintenance failed; retrying later");
                 }
             }
             if is_due {
                 database.refresh();
+                if let Err(error) = database.complete_counts(&paced) {
+                    tracing::debug!(group = %group.id, %error, "Counting documents failed; retrying later");
+                }
             }
         }
     }

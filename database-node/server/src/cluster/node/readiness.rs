@@ -74,10 +74,7 @@ impl ClusterNode {
     /// Whether this node should have a usable replica. The target of a move has none until the throttled copy ends.
     pub(super) fn holds(&self, group: GroupId) -> bool {
         let Ok(catalog) = self.catalog() else { return false };
-        let running = catalog.meta.rebalancing().moves.get(&group);
-        let is_target = running
-            .is_some_and(|running| running.is_copying() && running.change.to == Some(self.router.node));
-        !is_target
+        catalog.meta.copy_target(group) != Some(self.router.node)
             && catalog
                 .meta
                 .group(group)

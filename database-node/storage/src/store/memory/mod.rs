@@ -1,6 +1,7 @@
 //! An in-memory store that loses unsynced writes in a simulated crash.
 
 mod map;
+mod tables;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,6 +12,7 @@ use pliantdb_core::sync::{Mutex, MutexGuard, RwLock};
 
 use super::{
     Batch, BatchNumber, Change, Cursor, Durability, Holds, KeyRange, OrderedStore, Snapshot, StoreError,
+    Tables,
 };
 
 /// An in-memory [`OrderedStore`] for tests and simulation. [`MemoryStore::crash`] simulates a power failure, and
@@ -20,6 +22,7 @@ pub struct MemoryStore {
     state: Mutex<State>,
     fault: Arc<RwLock<Fault>>,
     reads: AtomicU64,
+    files: tables::Files,
 }
 
 /// A simulated disk fault.
@@ -197,6 +200,10 @@ impl OrderedStore for MemoryStore {
     fn sync(&self) -> Result<BatchNumber, StoreError> {
         self.check_space()?;
         Ok(self.state().sync())
+    }
+
+    fn tables(&self) -> Option<&dyn Tables> {
+        Some(self)
     }
 
     fn written(&self) -> BatchNumber {

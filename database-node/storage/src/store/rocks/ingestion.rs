@@ -1,66 +1,166 @@
 //! Bulk loading of sorted data through table files, without the memtable or compaction.
 
+use std::fs::{self, File};
+use std::io;
 use std::path::{Path, PathBuf};
 
-use rocksdb::{IngestExternalFileOptions, SstFileWriter};
+use rocksdb::{DBCompressionType, IngestExternalFileOptions, Options, SstFileWriter};
+use self_cell::self_cell;
 
 use super::options::options;
 use super::{RocksStore, store_error};
-use crate::store::{Batch, Change, KeyRange, StoreError};
+use crate::store::{Batch, Change, KeyRange, StoreError, TableId, TableWriter, Tables};
 
-impl RocksStore {
-    /// Removes the table files that have only keys of `range`. That may uncover older values, so the range must be deleted next.
-    pub(crate) fn drop_files(&self, range: &KeyRange) -> Result<(), StoreError> {
-        let Some(end) = &range.end else { return Ok(()) };
-        self.db
-            .delete_file_in_range(&range.start, end)
-            .map_err(store_error)
+/// The subdirectory of a store for tables that await ingestion.
+const INCOMING: &str = "incoming";
+/// The name of the table that an owner is writing.
+const UNFINISHED: u128 = 0;
+
+self_cell!(
+    struct OwnedWriter {
+        owner: Options,
+        #[covariant]
+        dependent: SstFileWriter,
+    }
+);
+
+struct FileWriter {
+    writer: OwnedWriter,
+    directory: PathBuf,
+    owner: u64,
+    /// The bytes of keys and values that still fit.
+    remaining: usize,
+}
+
+fn path(directory: &Path, owner: u64, name: u128) -> PathBuf {
+    directory.join(format!("{owner}-{name:x}"))
+}
+
+fn io_error(error: io::Error) -> StoreError {
+    let text = format!("cannot access the store's directory {INCOMING}: {error}");
+    match error.kind() {
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => StoreError::NoSpace(text),
+        _ => StoreError::Engine(text),
+    }
+}
+
+fn sync_directory(directory: &Path) -> Result<(), StoreError> {
+    File::open(directory)
+        .and_then(|directory| directory.sync_all())
+        .map_err(io_error)
+}
+
+impl TableWriter for FileWriter {
+    fn append(&mut self, puts: &Batch) -> Result<(), StoreError> {
+        self.remaining = self.remaining.saturating_sub(puts.size());
+        self.writer.with_dependent_mut(|_, writer| {
+            puts.changes().try_for_each(|change| match change {
+                Change::Put(key, value) => writer.put(key, value).map_err(store_error),
+                _ => Err(StoreError::Engine("a deletion cannot be ingested".to_owned())),
+            })
+        })
     }
 
-    /// Adds the puts of all batches atomically. Their keys must ascend across batches. Memory use does not depend on the
-    /// total size.
-    ///
-    /// `scratch` is an empty directory on the store's file system. After an error the store is unchanged, and the caller
-    /// removes the files that remain in `scratch`.
-    pub(crate) fn ingest<E: From<StoreError>>(
-        &self,
-        scratch: &Path,
-        mut next_batch: impl FnMut() -> Result<Option<Batch>, E>,
-    ) -> Result<(), E> {
-        let options = options(&self.cache, self.memory, self.kind).map_err(store_error)?;
-        let mut files: Vec<PathBuf> = Vec::new();
-        // RocksDB cannot write an empty table file, so empty batches are skipped.
-        let mut next_batch = || loop {
-            match next_batch() {
-                Ok(Some(batch)) if batch.is_empty() => {}
-                other => return other,
-            }
-        };
-        let mut next = next_batch()?;
-        while next.is_some() {
-            let path = scratch.join(format!("{}.sst", files.len()));
-            let mut writer = SstFileWriter::create(&options);
-            writer.open(&path).map_err(store_error)?;
-            let mut bytes = 0;
-            while let Some(batch) = next.take_if(|_| bytes < self.memory.table_file) {
-                for change in batch.changes() {
-                    let Change::Put(key, value) = change else {
-                        return Err(StoreError::Engine("a deletion cannot be ingested".to_owned()).into());
-                    };
-                    writer.put(key, value).map_err(store_error)?;
-                }
-                bytes += batch.size();
-                next = next_batch()?;
-            }
-            writer.finish().map_err(store_error)?;
-            files.push(path);
+    fn is_full(&self) -> bool {
+        self.remaining == 0
+    }
+
+    fn finish(mut self: Box<Self>, name: u128) -> Result<(), StoreError> {
+        self.writer
+            .with_dependent_mut(|_, writer| writer.finish())
+            .map_err(store_error)?;
+        let [from, to] = [UNFINISHED, name].map(|name| path(&self.directory, self.owner, name));
+        fs::rename(from, to).map_err(io_error)?;
+        sync_directory(&self.directory)
+    }
+}
+
+impl RocksStore {
+    fn incoming(&self) -> PathBuf {
+        self.db.path().join(INCOMING)
+    }
+}
+
+impl Tables for RocksStore {
+    fn create(&self, owner: u64) -> Result<Box<dyn TableWriter>, StoreError> {
+        let directory = self.incoming();
+        if !directory.exists() {
+            fs::create_dir_all(&directory).map_err(io_error)?;
+            sync_directory(self.db.path())?;
         }
-        if files.is_empty() {
+        let mut options = options(&self.cache, self.memory, self.kind).map_err(store_error)?;
+        // Zstandard would cost more than the rest of a move.
+        if !self.kind.has_wal() {
+            options.set_bottommost_compression_type(DBCompressionType::Lz4);
+        }
+        let writer = OwnedWriter::new(options, |options| SstFileWriter::create(options));
+        writer
+            .borrow_dependent()
+            .open(path(&directory, owner, UNFINISHED))
+            .map_err(store_error)?;
+        Ok(Box::new(FileWriter {
+            writer,
+            directory,
+            owner,
+            remaining: self.memory.table_file,
+        }))
+    }
+
+    fn list(&self) -> Result<Vec<TableId>, StoreError> {
+        let files = match fs::read_dir(self.incoming()) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+            files => files
+                .and_then(Iterator::collect::<io::Result<Vec<_>>>)
+                .map_err(io_error)?,
+        };
+        let tables = files.iter().filter_map(|file| {
+            let file = file.file_name();
+            let (owner, name) = file.to_str()?.split_once('-')?;
+            Some(TableId {
+                owner: owner.parse().ok()?,
+                name: u128::from_str_radix(name, 16).ok()?,
+            })
+        });
+        Ok(tables.collect())
+    }
+
+    fn remove(&self, table: TableId) -> Result<(), StoreError> {
+        fs::remove_file(path(&self.incoming(), table.owner, table.name)).map_err(io_error)
+    }
+
+    fn ingest(&self, tables: &[TableId]) -> Result<(), StoreError> {
+        // RocksDB removes the files that it is given, so it gets links.
+        let mut links = Vec::new();
+        for table in tables {
+            let [file, link] =
+                [table.name, rand::random()].map(|name| path(&self.incoming(), table.owner, name));
+            fs::hard_link(&file, &link)
+                .or_else(|_| fs::copy(&file, &link).map(drop))
+                .map_err(io_error)?;
+            links.push(link);
+        }
+        if links.is_empty() {
             return Ok(());
         }
         let mut options = IngestExternalFileOptions::default();
         options.set_move_files(true);
-        let ingested = self.db.ingest_external_file_opts(&options, files);
-        Ok(ingested.map_err(store_error)?)
+        let _exclusive = self.reclamation.file_changes.lock();
+        self.db
+            .ingest_external_file_opts(&options, links)
+            .map_err(store_error)
+    }
+
+    fn mark_deleted(&self, range: KeyRange) {
+        self.reclamation.deleted.lock().push(range);
+    }
+
+    fn stored_bytes(&self, range: &KeyRange) -> u64 {
+        let Some(end) = range.end.as_ref().filter(|_| !range.is_empty()) else {
+            return 0;
+        };
+        self.db
+            .get_approximate_sizes(&[rocksdb::Range::new(&range.start, end)])
+            .iter()
+            .sum()
     }
 }

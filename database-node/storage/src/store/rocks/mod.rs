@@ -2,6 +2,7 @@
 
 mod ingestion;
 mod options;
+mod reclamation;
 mod record_types;
 mod snapshot;
 
@@ -17,7 +18,7 @@ use rocksdb::{Cache, DB, ErrorKind, Options, ReadOptions, ReadTier, WriteBatch, 
 pub use snapshot::{KeptRocksSnapshot, RocksSnapshot};
 
 use super::wal::{self, SyncedFile, TornLog};
-use super::{Batch, BatchNumber, Change, Durability, Holds, OrderedStore, StoreError};
+use super::{Batch, BatchNumber, Change, Durability, Holds, OrderedStore, StoreError, Tables};
 use crate::memory::MemoryPlan;
 
 /// The number of level 0 files at which bulk writers back off. RocksDB delays all writes from 20 files on.
@@ -53,6 +54,7 @@ pub struct RocksStore {
     wal_syncs: AtomicU64,
     wal_bytes: AtomicU64,
     torn: Vec<TornLog>,
+    reclamation: reclamation::Reclamation,
     /// Declared last, so that it is held until RocksDB is closed.
     held: Option<Arc<dyn Any + Send + Sync>>,
 }
@@ -245,6 +247,7 @@ impl RocksStore {
             wal_syncs: AtomicU64::new(0),
             wal_bytes: AtomicU64::new(0),
             torn: Vec::new(),
+            reclamation: reclamation::Reclamation::default(),
             held: None,
         })
     }
@@ -412,6 +415,7 @@ impl OrderedStore for RocksStore {
 
     fn snapshot(&self) -> RocksSnapshot<'_> {
         RocksSnapshot {
+            reader: self.reclamation.reader(),
             snapshot: self.db.snapshot(),
             tier: ReadTier::All,
         }
@@ -423,6 +427,7 @@ impl OrderedStore for RocksStore {
 
     fn snapshot_cached(&self) -> RocksSnapshot<'_> {
         RocksSnapshot {
+            reader: self.reclamation.reader(),
             snapshot: self.db.snapshot(),
             tier: ReadTier::BlockCache,
         }
@@ -485,6 +490,10 @@ impl OrderedStore for RocksStore {
         self.db.flush_wal(true).map_err(store_error)?;
         self.record_synced(*written);
         Ok(*written)
+    }
+
+    fn tables(&self) -> Option<&dyn Tables> {
+        Some(self)
     }
 
     fn unflushed(&self) -> u64 {

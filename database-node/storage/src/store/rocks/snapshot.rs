@@ -6,6 +6,7 @@ use pliantdb_core::Order;
 use rocksdb::{DBRawIterator, ReadOptions, ReadTier};
 use self_cell::self_cell;
 
+use super::reclamation::ReaderGuard;
 use super::{RocksStore, store_error};
 use crate::keys;
 use crate::store::{Cursor, Holds, KeyRange, OrderedStore, Snapshot, StoreError};
@@ -20,9 +21,34 @@ pub struct RocksSnapshot<'a> {
     pub(super) snapshot: rocksdb::Snapshot<'a>,
     /// Whether reads may go to disk, or only to the cache.
     pub(super) tier: ReadTier,
+    pub(super) reader: ReaderGuard,
 }
 
 impl RocksSnapshot<'_> {
+    fn cursor(
+        &self,
+        mut options: ReadOptions,
+        range: KeyRange,
+        order: Order,
+    ) -> Result<RocksCursor<'_>, StoreError> {
+        // If the upper bound is below the start, RocksDB returns an empty scan and no error.
+        options.set_total_order_seek(true);
+        if let Some(end) = range.end {
+            options.set_iterate_upper_bound(end);
+        }
+        if order == Order::Descending {
+            options.set_iterate_lower_bound(range.start.as_slice());
+        }
+        let mut iterator = self.snapshot.raw_iterator_opt(options);
+        match order {
+            Order::Ascending => iterator.seek(&range.start),
+            // Seeks to the last key below the upper bound.
+            Order::Descending => iterator.seek_to_last(),
+        }
+        iterator.status().map_err(store_error)?;
+        Ok(RocksCursor { iterator, order })
+    }
+
     fn options(&self) -> ReadOptions {
         let mut options = ReadOptions::default();
         options.set_read_tier(self.tier);
@@ -45,23 +71,13 @@ impl Snapshot for RocksSnapshot<'_> {
     }
 
     fn scan(&self, range: KeyRange, order: Order) -> Result<RocksCursor<'_>, StoreError> {
-        // If the upper bound is below the start, RocksDB returns an empty scan and no error.
+        self.cursor(self.options(), range, order)
+    }
+
+    fn scan_bulk(&self, range: KeyRange) -> Result<RocksCursor<'_>, StoreError> {
         let mut options = self.options();
-        options.set_total_order_seek(true);
-        if let Some(end) = range.end {
-            options.set_iterate_upper_bound(end);
-        }
-        if order == Order::Descending {
-            options.set_iterate_lower_bound(range.start.as_slice());
-        }
-        let mut iterator = self.snapshot.raw_iterator_opt(options);
-        match order {
-            Order::Ascending => iterator.seek(&range.start),
-            // Seeks to the last key below the upper bound.
-            Order::Descending => iterator.seek_to_last(),
-        }
-        iterator.status().map_err(store_error)?;
-        Ok(RocksCursor { iterator, order })
+        options.fill_cache(false);
+        self.cursor(options, range, Order::Ascending)
     }
 
     fn discard_unused(&self, prefixes: &mut Vec<Vec<u8>>) -> Result<(), StoreError> {
@@ -110,6 +126,16 @@ impl Snapshot for KeptRocksSnapshot {
 
     fn scan(&self, range: KeyRange, order: Order) -> Result<RocksCursor<'_>, StoreError> {
         self.0.borrow_dependent().scan(range, order)
+    }
+
+    fn scan_bulk(&self, range: KeyRange) -> Result<RocksCursor<'_>, StoreError> {
+        self.0.borrow_dependent().scan_bulk(range)
+    }
+
+    fn restrict(&mut self, range: KeyRange) {
+        let reader = Arc::new(Some(range));
+        self.0.borrow_owner().held().reclamation.track(&reader);
+        self.0.with_dependent_mut(|_, snapshot| snapshot.reader = reader);
     }
 
     fn discard_unused(&self, prefixes: &mut Vec<Vec<u8>>) -> Result<(), StoreError> {

@@ -122,7 +122,12 @@ impl PermitMonitor {
                 let is_unwanted = meta
                     .group(group)
                     .is_some_and(|record| !record.replicas.contains_key(&node));
-                is_unwanted && self.targets.contains(&(group, fetch.to))
+                let is_suspended = meta
+                    .rebalancing()
+                    .suspended
+                    .get(&group)
+                    .is_some_and(|suspended| suspended.change.to == Some(node));
+                is_suspended || (is_unwanted && self.targets.contains(&(group, fetch.to)))
             }
         };
         let key = (group, fetch.to, running.map(|running| running.id));

@@ -25,8 +25,10 @@ pub enum MoveEvent {
     RequiredStart,
     /// A move ended with its new voters and leader in place.
     Finished,
-    /// A transfer was rolled back because its permit closed or was deferred.
+    /// A transfer was suspended or rolled back because its permit closed or was deferred.
     RolledBackAtClose,
+    /// A suspended move started again.
+    Resumed,
     /// A move was rolled back for another reason.
     RolledBack,
     /// A plan ended with all its moves done or skipped.
@@ -37,11 +39,12 @@ pub enum MoveEvent {
 
 impl MoveEvent {
     /// Every event.
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 8] = [
         Self::PlannedStart,
         Self::RequiredStart,
         Self::Finished,
         Self::RolledBackAtClose,
+        Self::Resumed,
         Self::RolledBack,
         Self::PlanCompleted,
         Self::VersionRaised,
@@ -98,6 +101,9 @@ impl Moves {
             } else {
                 MoveEvent::RequiredStart
             });
+            if old.suspended.contains_key(&running.change.group) {
+                self.count(MoveEvent::Resumed);
+            }
             self.latest.insert(running.change.group, running.change);
             steps.push((Step::MoveStarted, running.change.group));
         }
@@ -172,7 +178,10 @@ impl World {
 
     /// Examines a message if it requests a chunk of a database's snapshot.
     pub(super) fn observe_fetch(&mut self, host: usize, message: &Message) {
-        let (Message::Fetch(fetch) | Message::FetchUpTo { fetch, bytes: 1.. }) = message else {
+        let (Message::Fetch(fetch)
+        | Message::FetchUpTo { fetch, bytes: 1.. }
+        | Message::FetchAhead { fetch, .. }) = message
+        else {
             return;
         };
         let Fetch { group, number, .. } = *fetch;

@@ -112,6 +112,18 @@ impl Meta {
                 self.running_move(*group, *id)?;
                 self.promote(*group);
             }
+            RebalanceCommand::End {
+                group,
+                id,
+                end: MoveEnd::Paused,
+            } if self
+                .rebalancing
+                .suspended
+                .get(group)
+                .is_some_and(|suspended| suspended.id == *id) =>
+            {
+                self.rebalancing.suspended.remove(group);
+            }
             RebalanceCommand::End { group, id, end } => {
                 self.running_move(*group, *id)?;
                 self.end_move(*group, *end);
@@ -381,6 +393,9 @@ impl Meta {
         let Some(running) = self.rebalancing.moves.remove(&group) else {
             return;
         };
+        if end == MoveEnd::Suspended && running.is_copying() && self.is_paced() {
+            self.rebalancing.suspended.insert(group, running.clone());
+        }
         // The source deletes its replica once the group has settled. There is no way back from there, even if the group
         // has become unsettled again.
         let is_final = |(record, (voters, _)): (&GroupRecord, &(BTreeSet<NodeId>, NodeId))| {
@@ -411,6 +426,7 @@ impl Meta {
 
     /// Ends the current plan. Its copies are rolled back, and its membership changes finish.
     pub(in crate::meta) fn end_plan(&mut self, end: PlanEnd) {
+        self.rebalancing.suspended.clear();
         let Some(mut plan) = self.rebalancing.plan.take() else {
             return;
         };
@@ -476,8 +492,11 @@ impl Meta {
                 || (running.is_copying() && !(is_permitted && self.is_applicable(&running.change, record)))
         });
         for group in obsolete.map(|(group, _)| *group).collect::<Vec<_>>() {
-            self.end_move(group, MoveEnd::Paused);
+            self.end_move(group, MoveEnd::Suspended);
         }
+        let mut suspended = std::mem::take(&mut self.rebalancing.suspended);
+        suspended.retain(|_, suspended| self.can_resume(suspended));
+        self.rebalancing.suspended = suspended;
         self.rebalancing
             .topology
             .retain(|node, _| self.nodes.contains_key(node));
@@ -507,6 +526,22 @@ impl Meta {
             };
             self.end_plan(end);
         }
+    }
+
+    fn can_resume(&self, suspended: &RunningMove) -> bool {
+        let (plan, group) = (
+            self.rebalancing.plan.as_ref().filter(|plan| !plan.is_cancelled),
+            suspended.change.group,
+        );
+        let step = plan
+            .zip(suspended.step)
+            .and_then(|(plan, index)| plan.steps.get(index));
+        step.is_some_and(|step| step.state == MoveState::Pending)
+            && !self.rebalancing.moves.contains_key(&group)
+            && self
+                .groups
+                .get(&group)
+                .is_some_and(|record| self.is_applicable(&suspended.change, record))
     }
 
     /// Refuses if a database that matches `is_affected` has fewer eligible nodes than its replication factor.

@@ -74,7 +74,7 @@ pub enum RebalanceCommand {
         /// The move's id.
         id: u64,
     },
-    /// Ends a move.
+    /// Ends a move, or rolls a suspended one back.
     End {
         group: GroupId,
         /// The move's id.
@@ -91,6 +91,8 @@ pub enum MoveEnd {
     Paused,
     /// It is rolled back because it made no progress.
     Failed,
+    /// Its permit closed, and its learner stays. From apply version 8.
+    Suspended,
 }
 
 impl RebalanceCommand {

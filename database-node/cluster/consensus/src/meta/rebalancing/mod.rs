@@ -11,18 +11,25 @@
 //!
 //! While it is copying, the target is only a learner, so rolling back costs no redundancy. `Promote` changes the
 //! desired voters, and the group's leader gets there by joint consensus. Moves that copy nothing start in `Finishing`.
+//!
+//! `End(Suspended)` also returns a move to `Pending`, but its learner stays, so that the next `Start` continues the copy.
 
 mod apply;
 mod command;
+mod estimate;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use pliantdb_core::admin::rebalance::{Approval, MoveKind, MoveReason, MoveState};
+use pliantdb_core::admin::rebalance::{
+    AUTOMATIC_BANDWIDTH, AUTOMATIC_MOVES, Approval, MoveKind, MoveReason, MoveState, PACING_VERSION,
+};
 use pliantdb_core::{DatabaseName, GroupId};
 use serde::{Deserialize, Serialize};
 
 pub use command::{MoveEnd, RebalanceCommand};
+pub use estimate::{KERNEL, MoveRates};
+pub(crate) use estimate::{MOVES_PER_NODE, UNCALIBRATED_RATE};
 
 use super::{Meta, Mode, Policy};
 use crate::ids::NodeId;
@@ -32,13 +39,6 @@ pub const REBALANCING_VERSION: u16 = 2;
 
 /// The attribute of nodes that an operator manages. Their plans need a permit by default.
 pub const MANAGED: &str = "pliantdb.dev/managed";
-
-/// The slowest pace of an installation, in bytes per second, so that small databases finish quickly at any bandwidth.
-const MIN_INSTALL_RATE: u64 = 8 << 20;
-/// The fastest that a node is assumed to install a staged snapshot, in bytes per second.
-const MAX_EXPECTED_INSTALL_RATE: u64 = 128 << 20;
-/// The time that the membership changes of one move are assumed to take.
-const MOVE_OVERHEAD: Duration = Duration::from_secs(1);
 
 /// The replicated state of rebalancing. Its field order is the storage format.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,6 +58,20 @@ pub struct Rebalancing {
     pub history: Vec<(Plan, PlanEnd)>,
     /// The running moves, at most one per group.
     pub moves: BTreeMap<GroupId, RunningMove>,
+    /// The copies of the current plan that wait for its next permit. The checkpoint stores them separately.
+    #[serde(skip)]
+    pub suspended: BTreeMap<GroupId, RunningMove>,
+}
+
+impl Rebalancing {
+    /// An upgraded cluster keeps its limits, because its owner may have chosen them.
+    pub(super) fn of_new_cluster(apply_version: u16) -> Self {
+        let mut new = Self::default();
+        if apply_version >= PACING_VERSION {
+            (new.limits.bandwidth, new.limits.max_concurrent_moves) = (AUTOMATIC_BANDWIDTH, AUTOMATIC_MOVES);
+        }
+        new
+    }
 }
 
 /// The limits on data movement. Repair obeys them too.
@@ -81,29 +95,6 @@ impl Default for MoveLimits {
     }
 }
 
-impl MoveLimits {
-    /// The bytes per second at which a move's target installs its staged snapshot. The installation writes all data a
-    /// second time, so without a limit it would disturb clients more than the transfer does.
-    pub(crate) fn install_rate(&self) -> u64 {
-        self.bandwidth.saturating_mul(2).max(MIN_INSTALL_RATE)
-    }
-
-    /// The expected running time of moves that copy these numbers of bytes.
-    #[must_use]
-    pub fn duration(&self, moves: impl IntoIterator<Item = u64>) -> Duration {
-        let moves = moves.into_iter();
-        let (count, bytes) = moves.fold((0_u32, 0.0), |(count, sum), bytes| {
-            (count + 1, sum + bytes as f64)
-        });
-        // Copies share the bandwidth; installs and membership changes run in parallel.
-        let parallel = f64::from(count.min(self.max_concurrent_moves).max(1));
-        let install_rate = self.install_rate().min(MAX_EXPECTED_INSTALL_RATE) as f64;
-        let finishing = bytes / install_rate + f64::from(count) * MOVE_OVERHEAD.as_secs_f64();
-        let seconds = bytes / self.bandwidth as f64 + finishing / parallel;
-        Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX)
-    }
-}
-
 /// The period in which a plan may run, in milliseconds since the Unix epoch.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Permit {
@@ -111,7 +102,7 @@ pub struct Permit {
     pub not_before_ms: Option<u64>,
     /// No move starts from this time on.
     pub start_cutoff_ms: Option<u64>,
-    /// Unfinished transfers are rolled back at this time.
+    /// Unfinished transfers stop at this time.
     pub closes_ms: Option<u64>,
 }
 
@@ -260,6 +251,27 @@ impl Meta {
     #[must_use]
     pub fn supports_rebalancing(&self) -> bool {
         self.apply_version >= REBALANCING_VERSION
+    }
+
+    /// Whether every node pipelines and ingests snapshots, and can suspend a move.
+    #[must_use]
+    pub fn is_paced(&self) -> bool {
+        self.apply_version >= PACING_VERSION
+    }
+
+    /// The node that has only a learner of a group so far, for a running or suspended move.
+    #[must_use]
+    pub fn copy_target(&self, group: GroupId) -> Option<NodeId> {
+        let running = self
+            .rebalancing
+            .moves
+            .get(&group)
+            .or(self.rebalancing.suspended.get(&group))?;
+        running.change.to.filter(|_| running.is_copying())
+    }
+
+    pub(crate) fn restore_suspended(&mut self, suspended: BTreeMap<GroupId, RunningMove>) {
+        self.rebalancing.suspended = suspended;
     }
 
     /// Whether the voters of existing databases change only by moves.

@@ -278,5 +278,6 @@ impl Meta {
         self.group(group).is_some_and(super::GroupRecord::is_settled)
             && self.transfer_of(group).is_none()
             && !self.rebalancing.moves.contains_key(&group)
+            && self.copy_target(group).is_none()
     }
 }

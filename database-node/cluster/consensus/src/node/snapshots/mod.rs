@@ -1,9 +1,12 @@
 //! Snapshot transfer. The leader offers a snapshot to a replica that is too far behind, which fetches it chunk by
 //! chunk.
 //!
-//! This is the receiver; `offers` is the sender.
+//! This is the receiver; `offers` is the sender. From apply version 8 chunks are compressed and pipelined: `window` and
+//! `stream` hold the two ends of that pipeline.
 
 mod offers;
+mod stream;
+mod window;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,17 +17,19 @@ use pliantdb_storage::store::OrderedStore;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::replicas::Unreconciled;
-use super::throttle::{InstallPace, chunk_size};
+
 use super::{Checkpoint, Event, Node};
 use crate::applier::Task;
 use crate::group::{Group, Halt};
 use crate::ids::{EntryId, NodeId};
 use crate::log;
-use crate::meta::META;
+use crate::meta::{META, Meta};
 use crate::timing::{Instant, Now};
 use crate::wire::raft::{Body, RaftMessage};
 use crate::wire::{Fetch, FetchedChunk, Message, Peer};
 use offers::Offer;
+use stream::Stream;
+use window::{MAX_CHUNKS, Window};
 
 /// A chunk request is retried after this long.
 const CHUNK_TIMEOUT: Duration = Duration::from_millis(1_000);
@@ -37,6 +42,8 @@ pub(super) struct Snapshots {
     fetching: BTreeMap<GroupId, IncomingSnapshot>,
     /// Outgoing snapshots.
     offers: BTreeMap<GroupId, Offer>,
+    /// The transfers of outgoing database snapshots, by receiver.
+    streams: BTreeMap<(GroupId, NodeId), Stream>,
     /// The encoded outgoing snapshots of the meta group.
     meta: BTreeMap<u128, Vec<u8>>,
     taken_count: u64,
@@ -49,22 +56,25 @@ struct IncomingSnapshot {
     snapshot: u128,
     /// The bytes received so far; only used for the meta group.
     bytes: Vec<u8>,
-    number: u32,
-    after: Vec<u8>,
+    window: Window,
     /// When the last request or keepalive was sent.
     requested_at: Instant,
+    /// Since when the window's first chunk has been awaited.
+    awaited_since: Instant,
     last_contact: Instant,
-    /// When a new chunk was last staged.
+    /// When the transfer last got further than ever before.
     advanced: Option<Instant>,
-    /// Since when the next request has been waiting for the throttle.
-    queued: Option<Instant>,
-    /// The size of the outstanding request, which is reserved in the throttle.
-    requested: usize,
-    /// The average time from a request until its chunk is staged. Slow chunks halve it, so that the next ones are smaller.
-    round_trip: Duration,
+    furthest: u32,
     received: u64,
-    /// Set once the installation has begun.
-    install_pace: Option<InstallPace>,
+    phase: Phase,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    Fetching,
+    /// The move's permit has closed. Both ends keep their state for the next one.
+    Suspended,
+    Installing,
 }
 
 impl Snapshots {
@@ -72,9 +82,21 @@ impl Snapshots {
         self.fetching.contains_key(&id)
     }
 
-    /// The number of database snapshots that are being fetched or installed.
-    pub(super) fn transfer_count(&self) -> usize {
-        self.fetching.keys().filter(|id| **id != META).count()
+    /// The databases' groups whose snapshots are being fetched or installed.
+    pub(super) fn incoming(&self) -> impl Iterator<Item = GroupId> {
+        let active = self
+            .fetching
+            .iter()
+            .filter(|(id, fetching)| **id != META && fetching.phase != Phase::Suspended);
+        active.map(|(id, _)| *id)
+    }
+
+    /// The databases' groups whose snapshots are being sent.
+    pub(super) fn outgoing(&self) -> impl Iterator<Item = GroupId> {
+        self.streams
+            .iter()
+            .filter(|(_, stream)| stream.after.is_some())
+            .map(|((id, _), _)| *id)
     }
 
     /// Stops fetching a group's snapshot.
@@ -84,19 +106,23 @@ impl Snapshots {
 }
 
 impl<L: OrderedStore> Node<L> {
+    pub(super) fn is_paced(&self) -> bool {
+        self.meta().is_some_and(Meta::is_paced)
+    }
+
     pub(super) fn forget_snapshots(&mut self, id: GroupId) {
         self.snapshots.fetching.remove(&id);
         self.withdraw(id);
     }
 
-    /// The bytes received of each database snapshot that is advancing, waiting for the throttle, or being installed.
+    /// The bytes received of each database snapshot that is advancing, waiting for the throttle or a permit, or being installed.
     ///
     /// A stalled transfer is left out, so that the meta leader rolls its move back.
     pub(super) fn active_transfers(&self) -> Vec<(GroupId, u64)> {
         let is_recent = |at: Instant| self.last_tick.since(at) < FETCH_TIMEOUT;
         let active = self.snapshots.fetching.iter().filter(|(id, fetching)| {
             let is_installing = self.groups.get(id).is_some_and(Group::is_installing);
-            let is_advancing = fetching.queued.is_some() || fetching.advanced.is_some_and(is_recent);
+            let is_advancing = fetching.window.requested() == 0 || fetching.advanced.is_some_and(is_recent);
             **id != META && (is_installing || is_advancing)
         });
         active.map(|(id, fetching)| (*id, fetching.received)).collect()
@@ -122,112 +148,120 @@ impl<L: OrderedStore> Node<L> {
             fetching.message = message;
             return None;
         }
-        if !self.may_fetch(now, id) || self.is_donor_behind(id) {
-            return None;
-        }
-        let staged = self
+        let is_resumed = self
             .recovered
             .staged
-            .remove(&id)
-            .filter(|staged| staged.snapshot == snapshot);
-        let (number, after) = match staged {
-            Some(staged) => (staged.chunks, staged.next.unwrap_or_default()),
-            None => (0, Vec::new()),
+            .get(&id)
+            .is_some_and(|(staged, _)| staged.snapshot == snapshot);
+        let phase = self
+            .fetch_phase(now, id)
+            .filter(|phase| *phase == Phase::Fetching || is_resumed);
+        let Some(phase) = phase.filter(|_| !self.is_donor_behind(id)) else {
+            // A new leader cannot continue from its predecessor's snapshot.
+            if self
+                .snapshots
+                .fetching
+                .get(&id)
+                .is_some_and(|fetching| fetching.message.term < message.term)
+            {
+                self.abandon_fetch(id);
+            }
+            return None;
         };
+        let staged = self.recovered.staged.remove(&id).filter(|_| is_resumed);
         let fetching = IncomingSnapshot {
             from: message.from.node(),
             message,
             snapshot,
             bytes: Vec::new(),
-            number,
-            after,
+            window: Window::default(),
             requested_at: now.monotonic,
+            awaited_since: now.monotonic,
             last_contact: now.monotonic,
             advanced: None,
-            queued: None,
-            requested: 0,
-            round_trip: Duration::ZERO,
+            furthest: 0,
             received: 0,
-            install_pace: None,
+            phase,
         };
         self.snapshots.fetching.insert(id, fetching);
-        self.request_chunk(now, id);
+        self.handle_chunk_staged(now, id, staged);
         None
     }
 
-    /// Requests the next chunk, as soon as the throttle allows it.
-    fn request_chunk(&mut self, now: Now, id: GroupId) {
-        if id == META || self.fetch_rate().is_none() {
-            return self.send_fetch(now, id, None);
+    /// `None` if the node must not keep a transfer of this group.
+    fn fetch_phase(&mut self, now: Now, id: GroupId) -> Option<Phase> {
+        if self.may_fetch(now, id) {
+            return Some(Phase::Fetching);
         }
-        if let Some(fetching) = self.snapshots.fetching.get_mut(&id) {
-            fetching.queued.get_or_insert(now.monotonic);
-        }
-        self.send_queued_fetches(now);
+        let meta = self.meta().filter(|meta| meta.is_paced())?;
+        (meta.copy_target(id) == self.id()).then_some(Phase::Suspended)
     }
 
-    /// Sends as many of the waiting requests as the throttle allows, oldest first.
-    fn send_queued_fetches(&mut self, now: Now) {
-        let queued = self
-            .snapshots
-            .fetching
-            .iter()
-            .filter_map(|(id, fetching)| Some((fetching.queued?, *id)));
-        let mut queued: Vec<(Instant, GroupId)> = queued.collect();
-        let Some(rate) = self.fetch_rate().filter(|_| !queued.is_empty()) else {
+    /// Requests as many chunks as the windows and the throttle allow, first for the transfers that have waited longest.
+    pub(super) fn request_chunks(&mut self, now: Now) {
+        if self.snapshots.fetching.is_empty() {
             return;
-        };
-        queued.sort_unstable();
-        for (_, id) in queued {
+        }
+        let (standard, is_paced) = (self.settings.limits.chunk_bytes, self.is_paced());
+        let pipelined = (MAX_CHUNKS / self.snapshots.incoming().count().max(1)).max(1);
+        let limit = |id| if is_paced && id != META { pipelined } else { 1 };
+        let open = self.snapshots.fetching.iter().filter(|(id, fetching)| {
+            fetching.phase == Phase::Fetching && fetching.window.can_grow(limit(**id))
+        });
+        let mut open: Vec<_> = open.map(|(id, fetching)| (fetching.awaited_since, *id)).collect();
+        open.sort_unstable();
+        let rate = self.fetch_rate();
+        for (_, id) in open {
             let may_fetch = self.may_fetch(now, id);
             let Some(fetching) = self.snapshots.fetching.get_mut(&id).filter(|_| may_fetch) else {
                 continue;
             };
-            let bytes = chunk_size(rate, fetching.round_trip, self.settings.limits.chunk_bytes);
-            if !self.throttle.reserve(now.monotonic, rate, bytes) {
-                break;
+            let (rate, before) = (rate.filter(|_| id != META), fetching.window.requested());
+            // Small enough for a smooth rate. Without pipelining, each chunk costs a round trip.
+            let largest = if is_paced { standard } else { 4 * standard };
+            let bytes = rate.map_or(standard, |rate| (rate / 10).clamp(1, largest as u64) as usize);
+            while fetching.window.can_grow(limit(id))
+                && rate.is_none_or(|rate| self.throttle.incoming.reserve(now.monotonic, rate, bytes))
+            {
+                fetching.window.request(bytes);
             }
-            (fetching.queued, fetching.requested, fetching.last_contact) = (None, bytes, now.monotonic);
-            self.send_fetch(now, id, Some(bytes));
+            if fetching.window.requested() > before {
+                if before == 0 {
+                    (fetching.awaited_since, fetching.last_contact) = (now.monotonic, now.monotonic);
+                }
+                self.send_fetch(now, id, false);
+            }
         }
     }
 
-    /// Requests a chunk of the given size, or of the sender's choice. A size of zero is a keepalive.
-    fn send_fetch(&mut self, now: Now, id: GroupId, bytes: Option<usize>) {
+    /// Requests the chunks of the window, or only keeps the snapshot available.
+    fn send_fetch(&mut self, now: Now, id: GroupId, is_keepalive: bool) {
+        let is_throttled = id != META && self.meta().is_some_and(Meta::supports_rebalancing);
+        let is_paced = self.is_paced();
         let Some(fetching) = self.snapshots.fetching.get_mut(&id) else {
             return;
         };
         fetching.requested_at = now.monotonic;
+        let window = &fetching.window;
         let fetch = Fetch {
             group: id,
             to: fetching.message.to,
             snapshot: fetching.snapshot,
-            number: fetching.number,
-            after: fetching.after.clone(),
+            number: window.number,
+            after: window.after.clone(),
         };
-        let message = match bytes.map(|bytes| u32::try_from(bytes).unwrap_or(u32::MAX)) {
-            Some(bytes) => Message::FetchUpTo { fetch, bytes },
-            None => Message::Fetch(fetch),
+        let (bytes, chunks) = (window.chunk_bytes() as u32, window.requested() as u32);
+        let message = if !is_throttled {
+            Message::Fetch(fetch)
+        } else if is_keepalive {
+            Message::FetchUpTo { fetch, bytes: 0 }
+        } else if is_paced {
+            Message::FetchAhead { fetch, bytes, chunks }
+        } else {
+            Message::FetchUpTo { fetch, bytes }
         };
         let to = Peer::Node(fetching.from);
         self.send_to(to, message);
-    }
-
-    /// Repeats a request that got no response, or sends a keepalive if none is outstanding.
-    fn retry_fetch(&mut self, now: Now, id: GroupId) {
-        let is_installing = self.groups.get(&id).is_some_and(Group::is_installing);
-        let is_throttled = id != META && self.fetch_rate().is_some();
-        let Some(fetching) = self.snapshots.fetching.get_mut(&id) else {
-            return;
-        };
-        if is_throttled && (is_installing || fetching.queued.is_some()) {
-            return self.send_fetch(now, id, Some(0));
-        }
-        fetching.round_trip /= 2;
-        let bytes = is_throttled
-            .then_some(fetching.requested)
-            .filter(|bytes| *bytes > 0);
-        self.send_fetch(now, id, bytes);
     }
 
     pub(super) fn handle_chunk(&mut self, now: Now, from: NodeId, fetched: FetchedChunk) {
@@ -240,30 +274,33 @@ impl<L: OrderedStore> Node<L> {
         let Some(fetching) = self.snapshots.fetching.get_mut(&id) else {
             return;
         };
-        if fetching.from != from || fetching.snapshot != snapshot || fetching.number != number {
-            return;
-        }
-        // The transfer is complete. Further requests are only keepalives.
-        if self.groups.get(&id).is_some_and(Group::is_installing) {
+        if fetching.from != from || fetching.snapshot != snapshot || fetching.phase == Phase::Installing {
             return;
         }
         let Some(chunk) = chunk else {
             // The sender no longer has the snapshot, and will offer another.
-            self.abandon_fetch(id);
-            return;
+            return self.abandon_fetch(id);
         };
         fetching.last_contact = now.monotonic;
-        if id != META {
-            let requested = std::mem::take(&mut fetching.requested);
-            // Otherwise it is a duplicate, or the request was not throttled.
-            if requested > 0 {
-                fetching.received += chunk.bytes.len() as u64;
-                self.throttle.settle(requested, chunk.bytes.len());
-            }
-            let chunk = Chunk {
+        fetching.window.receive(
+            number,
+            Chunk {
                 bytes: chunk.bytes,
                 next: chunk.next,
-            };
+            },
+        );
+        self.stage_next(now, id);
+    }
+
+    fn stage_next(&mut self, now: Now, id: GroupId) {
+        let Some(fetching) = self.snapshots.fetching.get_mut(&id) else {
+            return;
+        };
+        let Some(chunk) = fetching.window.begin_staging() else {
+            return;
+        };
+        let (snapshot, number) = (fetching.snapshot, fetching.window.number);
+        if id != META {
             return self.run(Task::Stage {
                 group: id,
                 snapshot,
@@ -273,44 +310,43 @@ impl<L: OrderedStore> Node<L> {
         }
         fetching.bytes.extend(chunk.bytes);
         match chunk.next {
-            Some(next) => {
-                (fetching.number, fetching.after) = (number + 1, next);
-                self.request_chunk(now, id);
-            }
+            Some(next) => drop(fetching.window.end_staging(number + 1, next)),
             None if has_valid_checksum(&fetching.bytes) => self.complete_fetch(now, id),
             // Corrupted in transit. The leader will offer another snapshot.
             None => self.abandon_fetch(id),
         }
     }
 
-    pub(super) fn handle_chunk_staged(&mut self, now: Now, id: GroupId, staged: Option<Staged>) {
-        // A duplicate chunk.
-        if self.groups.get(&id).is_some_and(Group::is_installing) {
-            return;
-        }
-        let Some(fetching) = self.snapshots.fetching.get_mut(&id) else {
+    pub(super) fn handle_chunk_staged(&mut self, now: Now, id: GroupId, staged: Option<(Staged, u64)>) {
+        let fetching = self.snapshots.fetching.get_mut(&id);
+        let Some(fetching) = fetching.filter(|fetching| fetching.phase != Phase::Installing) else {
             return;
         };
-        match staged.filter(|staged| staged.snapshot == fetching.snapshot) {
-            Some(staged) if staged.is_complete => {
-                fetching.queued = None;
-                self.complete_fetch(now, id);
-                self.send_queued_fetches(now);
-            }
-            // Either a duplicate, and the next chunk is already requested, or a corrupt chunk, which the retry timer
-            // requests again.
-            Some(staged) if staged.chunks == fetching.number => {}
-            Some(staged) => {
-                fetching.advanced = Some(now.monotonic);
-                fetching.round_trip = match now.monotonic.since(fetching.requested_at) {
-                    slow if slow > CHUNK_TIMEOUT / 2 => fetching.round_trip / 2,
-                    latest => (3 * fetching.round_trip + latest) / 4,
-                };
-                (fetching.number, fetching.after) = (staged.chunks, staged.next.unwrap_or_default());
-                self.request_chunk(now, id);
-            }
-            // Staging failed. The next retry starts from the first chunk.
-            None => (fetching.number, fetching.after) = (0, Vec::new()),
+        (fetching.awaited_since, fetching.last_contact) = (now.monotonic, now.monotonic);
+        // After a failure, the retry timer requests the first chunk that is missing.
+        let Some((staged, bytes)) = staged.filter(|(staged, _)| staged.snapshot == fetching.snapshot) else {
+            fetching.window.end_staging(0, Vec::new());
+            fetching.received = 0;
+            return;
+        };
+        let (reserved, size) = fetching
+            .window
+            .end_staging(staged.chunks, staged.next.unwrap_or_default())
+            .unwrap_or_default();
+        self.throttle.incoming.settle(reserved, size);
+        fetching.received = if bytes > 0 {
+            bytes
+        } else {
+            fetching.received + size as u64
+        };
+        if staged.chunks > fetching.furthest {
+            (fetching.furthest, fetching.advanced) = (staged.chunks, Some(now.monotonic));
+        }
+        if staged.is_complete {
+            self.throttle.incoming.settle(fetching.window.shrink(0), 0);
+            self.complete_fetch(now, id);
+        } else {
+            self.stage_next(now, id);
         }
     }
 
@@ -319,6 +355,7 @@ impl<L: OrderedStore> Node<L> {
         let Some(fetching) = self.snapshots.fetching.get_mut(&id) else {
             return;
         };
+        fetching.phase = Phase::Installing;
         let message = fetching.message.clone();
         let timing = &self.settings.timing;
         if let Some(group) = self.groups.get_mut(&id) {
@@ -378,21 +415,11 @@ impl<L: OrderedStore> Node<L> {
         if !self.groups.get(&group).is_some_and(Group::is_installing) {
             return;
         }
-        if is_written {
-            return self.run(Task::CompleteInstall { group });
-        }
-        let (now, rate) = (self.last_tick, self.install_rate(group));
-        // An installation that resumes after a restart has no transfer, and runs at full speed.
-        let is_admitted = self.snapshots.fetching.get_mut(&group).is_none_or(|fetching| {
-            let chunk_bytes = (fetching.received / u64::from(fetching.number + 1)) as usize;
-            let pace = fetching
-                .install_pace
-                .get_or_insert_with(|| InstallPace::new(chunk_bytes));
-            pace.admit(now, rate)
+        self.run(if is_written {
+            Task::CompleteInstall { group }
+        } else {
+            Task::InstallChunk { group }
         });
-        if is_admitted {
-            self.run(Task::InstallChunk { group });
-        }
     }
 
     pub(super) fn handle_installed(&mut self, id: GroupId, position: &Position) {
@@ -409,6 +436,7 @@ impl<L: OrderedStore> Node<L> {
             Err(halt) => group.stop(halt),
         }
         self.record_installed(id, position.index);
+        self.run(Task::Discard { group: id });
         // The snapshot may or may not contain the pending writes.
         self.refuse_all(id, &super::Refusal::OutcomeUnknown);
         self.event(Event::Installed {
@@ -421,34 +449,41 @@ impl<L: OrderedStore> Node<L> {
 
     /// Retries chunk requests, and expires stalled transfers and unused offers.
     pub(super) fn tick_snapshots(&mut self, now: Now) {
-        let is_late = |at: Instant, timeout| now.monotonic.since(at) > timeout;
-        self.throttle.tick(
-            now.monotonic,
-            self.meta.as_ref().map(|checkpoint| checkpoint.meta.as_ref()),
-        );
-        let ids: Vec<GroupId> = self.snapshots.fetching.keys().copied().collect();
-        for id in ids {
-            let fetching = self.snapshots.fetching.get(&id);
-            let has_timed_out = fetching.is_some_and(|fetching| {
-                fetching.queued.is_none() && is_late(fetching.last_contact, FETCH_TIMEOUT)
-            });
-            let pace = fetching.and_then(|fetching| fetching.install_pace.as_ref());
-            if pace.is_some_and(|pace| pace.is_waiting) {
-                self.continue_install(id, false);
-            }
-            let is_installing = self.groups.get(&id).is_some_and(Group::is_installing);
-            if !is_installing && (has_timed_out || !self.may_fetch(now, id)) {
-                self.abandon_fetch(id);
-            }
-        }
-        self.send_queued_fetches(now);
-        let overdue = self.snapshots.fetching.iter();
-        let overdue = overdue.filter(|(_, fetching)| is_late(fetching.requested_at, CHUNK_TIMEOUT));
-        let overdue: Vec<GroupId> = overdue.map(|(id, _)| *id).collect();
-        for id in overdue {
-            self.retry_fetch(now, id);
+        self.tick_throttle(now.monotonic);
+        for id in self.snapshots.fetching.keys().copied().collect::<Vec<_>>() {
+            self.tick_fetch(now, id);
         }
         self.tick_offers(now);
+    }
+
+    fn tick_fetch(&mut self, now: Now, id: GroupId) {
+        let is_late = |at: Instant, timeout| now.monotonic.since(at) > timeout;
+        let phase = self.fetch_phase(now, id);
+        let Some(fetching) = self.snapshots.fetching.get_mut(&id) else {
+            return;
+        };
+        let is_waiting = fetching.window.requested() > 0 && !fetching.window.is_staging();
+        let before = fetching.phase;
+        if before != Phase::Installing {
+            match phase.filter(|_| !(is_waiting && is_late(fetching.last_contact, FETCH_TIMEOUT))) {
+                Some(phase) => fetching.phase = phase,
+                None => return self.abandon_fetch(id),
+            }
+        }
+        let is_suspended = fetching.phase == Phase::Suspended;
+        if is_waiting && is_late(fetching.awaited_since, CHUNK_TIMEOUT) {
+            fetching.awaited_since = now.monotonic;
+            self.throttle
+                .incoming
+                .settle(fetching.window.shrink(usize::from(!is_suspended)), 0);
+            self.send_fetch(now, id, is_suspended);
+        } else if is_late(fetching.requested_at, CHUNK_TIMEOUT) {
+            self.send_fetch(now, id, true);
+        }
+        // The progress must survive a crash before the next permit.
+        if is_suspended && before == Phase::Fetching {
+            self.flush();
+        }
     }
 }
 

@@ -12,17 +12,24 @@ use super::{CHUNK_TIMEOUT, append_checksum};
 use crate::applier::Task;
 use crate::ids::{EntryId, NodeId, ReplicaId};
 use crate::meta::META;
-use crate::node::Node;
-use crate::node::throttle::MAX_CHUNK_FACTOR;
+use crate::node::{FreeSpaceLevel, Node};
+
 use crate::timing::{Instant, Now};
 use crate::wire::{ChunkData, Fetch, FetchedChunk, Message, Peer};
 
 /// An offer is withdrawn after this long without a request.
 const OFFER_TTL: Duration = Duration::from_secs(60);
 
+/// A chunk is at most this many times [`crate::node::Limits::chunk_bytes`].
+const MAX_CHUNK_FACTOR: usize = 16;
+/// A suspended move may always keep this much of the log. Beyond that and the shard's size, a new copy is cheaper than the replay.
+const MIN_SUSPENDED_LOG: u64 = 256 << 20;
+
 pub(super) struct Offer {
     snapshot: u128,
     is_taken: bool,
+    /// Whether every receiver has installed the snapshot. The offer then only keeps the log for them.
+    is_released: bool,
     /// The last index in the snapshot.
     index: u64,
     since: Instant,
@@ -47,6 +54,7 @@ impl<L: OrderedStore> Node<L> {
         {
             return;
         }
+        self.snapshots.streams.retain(|(group, _), _| *group != id);
         self.snapshots.taken_count += 1;
         let seed = self.settings.seed ^ self.snapshots.taken_count;
         let snapshot = xxh3_128_with_seed(&id.get().to_be_bytes(), seed);
@@ -55,6 +63,7 @@ impl<L: OrderedStore> Node<L> {
             Offer {
                 snapshot,
                 is_taken: false,
+                is_released: false,
                 index: 0,
                 since: self.last_tick,
                 last_request: BTreeMap::new(),
@@ -115,6 +124,7 @@ impl<L: OrderedStore> Node<L> {
         if let Some(group) = self.groups.get_mut(&id) {
             group.withdraw_snapshot();
         }
+        self.snapshots.streams.retain(|(group, _), _| *group != id);
         match self.snapshots.offers.remove(&id) {
             Some(_) if id == META => self.snapshots.meta.clear(),
             Some(Offer { snapshot, .. }) => self.run(Task::DropSnapshot { group: id, snapshot }),
@@ -126,11 +136,8 @@ impl<L: OrderedStore> Node<L> {
     pub(in crate::node) fn needed_by_transfers(&self, id: GroupId) -> Option<u64> {
         let meta = self.meta()?;
         let target = meta
-            .rebalancing()
-            .moves
-            .get(&id)
-            .and_then(|running| running.change.copy_target());
-        let target = target.and_then(|node| meta.group(id)?.replicas.get(&node).copied());
+            .copy_target(id)
+            .and_then(|node| meta.group(id)?.replicas.get(&node).copied());
         let matched = target.and_then(|target| self.groups.get(&id)?.matched(target));
         // A target that is restarting does not fetch, but will resume.
         let awaits_snapshot = target.is_some() && matched.is_none();
@@ -140,7 +147,15 @@ impl<L: OrderedStore> Node<L> {
         matched.into_iter().chain(offer.map(|offer| offer.index)).min()
     }
 
-    pub(in crate::node) fn handle_fetch(&mut self, now: Now, from: NodeId, fetch: Fetch, limit: usize) {
+    /// Only a pipelined request has a number of `chunks`.
+    pub(in crate::node) fn handle_fetch(
+        &mut self,
+        now: Now,
+        from: NodeId,
+        fetch: Fetch,
+        limit: usize,
+        chunks: Option<u32>,
+    ) {
         let Fetch {
             group,
             to,
@@ -148,22 +163,25 @@ impl<L: OrderedStore> Node<L> {
             number,
             after,
         } = fetch;
-        if let Some(offer) = self.snapshots.offers.get_mut(&group) {
-            offer.last_request.insert(to, now.monotonic);
-        }
+        let offer = self.snapshots.offers.get_mut(&group);
+        let Some(offer) = offer.filter(|offer| offer.snapshot == snapshot && !offer.is_released) else {
+            return self.send_chunk(group, snapshot, number, None, from);
+        };
+        offer.last_request.insert(to, now.monotonic);
+        offer.since = now.monotonic;
         if limit == 0 {
             return;
         }
         let limit = limit.min(MAX_CHUNK_FACTOR * self.settings.limits.chunk_bytes);
         if group != META {
-            return self.run(Task::ReadChunk {
-                group,
-                snapshot,
-                number,
-                after,
-                limit,
-                to: from,
-            });
+            let stream = self.snapshots.streams.entry((group, from)).or_default();
+            (
+                stream.snapshot,
+                stream.chunk_bytes,
+                stream.is_compressed,
+                stream.requested_at,
+            ) = (snapshot, limit, chunks.is_some(), now.monotonic);
+            return stream.request(number, after, chunks.unwrap_or(1));
         }
         // The meta group's cursor is a byte offset.
         let start = <[u8; 8]>::try_from(after.as_slice()).map_or(0, u64::from_be_bytes);
@@ -177,6 +195,44 @@ impl<L: OrderedStore> Node<L> {
         self.send_chunk(group, snapshot, number, chunk, from);
     }
 
+    /// Reads the requested chunks that the throttle allows, first for the receivers that have waited longest.
+    pub(in crate::node) fn read_chunks(&mut self, now: Now) {
+        let ready = self
+            .snapshots
+            .streams
+            .iter()
+            .filter(|(_, stream)| stream.is_ready());
+        let mut ready: Vec<_> = ready.map(|(key, stream)| (stream.served_at, *key)).collect();
+        if ready.is_empty() {
+            return;
+        }
+        ready.sort_unstable();
+        let rate = self.send_rate();
+        for (_, (group, to)) in ready {
+            let Some(stream) = self.snapshots.streams.get_mut(&(group, to)) else {
+                continue;
+            };
+            if !self
+                .throttle
+                .outgoing
+                .reserve(now.monotonic, rate, stream.chunk_bytes)
+            {
+                break;
+            }
+            (stream.reading, stream.served_at) = (Some(stream.chunk_bytes), now.monotonic);
+            let task = Task::ReadChunk {
+                group,
+                snapshot: stream.snapshot,
+                number: stream.number,
+                after: stream.after.clone().unwrap_or_default(),
+                limit: stream.chunk_bytes,
+                is_compressed: stream.is_compressed,
+                to,
+            };
+            self.run(task);
+        }
+    }
+
     pub(in crate::node) fn handle_chunk_read(
         &mut self,
         group: GroupId,
@@ -185,6 +241,17 @@ impl<L: OrderedStore> Node<L> {
         chunk: Option<Chunk>,
         to: NodeId,
     ) {
+        let stream = self
+            .snapshots
+            .streams
+            .get_mut(&(group, to))
+            .filter(|stream| stream.snapshot == snapshot);
+        if let Some((stream, chunk)) = stream.zip(chunk.as_ref()) {
+            self.throttle
+                .outgoing
+                .settle(stream.reading.take().unwrap_or(0), chunk.size());
+            stream.advance(number, chunk);
+        }
         let offer = self.snapshots.offers.get(&group);
         if chunk.is_none() && offer.is_some_and(|offer| offer.snapshot == snapshot) {
             // The snapshot no longer exists, so a new one must be taken.
@@ -214,7 +281,21 @@ impl<L: OrderedStore> Node<L> {
         self.send_to(Peer::Node(to), Message::Chunk(message));
     }
 
+    /// Whether a group's suspended move costs more than it saves. Its snapshot also keeps the node's overwritten data on disk.
+    fn is_suspension_too_costly(&self, id: GroupId, index: u64) -> bool {
+        let usage = &self.usage.usage;
+        let size = usage.sizes.get(&id).copied().unwrap_or(0);
+        self.meta()
+            .is_some_and(|meta| meta.rebalancing().suspended.contains_key(&id))
+            && (self.apply.bytes_after(id, index) > size.max(MIN_SUSPENDED_LOG)
+                || self.free_space_level != FreeSpaceLevel::Sufficient
+                || usage.free_bytes.is_some_and(|free| free < size))
+    }
+
     pub(super) fn tick_offers(&mut self, now: Now) {
+        self.snapshots
+            .streams
+            .retain(|_, stream| now.monotonic.since(stream.requested_at) < 2 * CHUNK_TIMEOUT);
         let ids: Vec<GroupId> = self.snapshots.offers.keys().copied().collect();
         for id in ids {
             let (Some(offer), Some(group)) = (self.snapshots.offers.get_mut(&id), self.groups.get_mut(&id))
@@ -231,7 +312,23 @@ impl<L: OrderedStore> Node<L> {
                 }
             }
             let last = offer.last_request.values().copied().max().unwrap_or(offer.since);
-            if now.monotonic.since(last.max(offer.since)) > OFFER_TTL {
+            let (has_expired, snapshot, index) = (
+                now.monotonic.since(last.max(offer.since)) > OFFER_TTL,
+                offer.snapshot,
+                offer.index,
+            );
+            let is_installed = |replica: &ReplicaId| group.matched(*replica) >= Some(index);
+            if id != META
+                && offer.is_taken
+                && !offer.is_released
+                && !offer.last_request.is_empty()
+                && offer.last_request.keys().all(is_installed)
+            {
+                offer.is_released = true;
+                group.withdraw_snapshot();
+                self.run(Task::DropSnapshot { group: id, snapshot });
+            }
+            if has_expired || (index > 0 && self.is_suspension_too_costly(id, index)) {
                 self.withdraw(id);
             }
         }

@@ -28,6 +28,7 @@ pub(super) fn unavailable(meta: &Meta) -> RebalanceProgress {
         required: Vec::new(),
         blocked: Vec::new(),
         obstacles: BTreeMap::new(),
+        rates: BTreeMap::new(),
     }
 }
 
@@ -104,11 +105,9 @@ impl Source<'_> {
         }
     }
 
-    fn seconds(self, moves: impl IntoIterator<Item = u64>) -> u64 {
+    fn seconds<'d>(self, moves: impl IntoIterator<Item = (Move, &'d DatabaseName)>) -> u64 {
         self.meta
-            .rebalancing()
-            .limits
-            .duration(moves)
+            .duration(&self.progress.rates, moves)
             .as_secs_f64()
             .ceil() as u64
     }
@@ -140,14 +139,24 @@ impl Source<'_> {
         let is_open = state == MoveState::Pending && change.copy_target().is_some() && slots == current;
         let measured = self.progress.sizes.get(&change.group).filter(|_| is_open);
         let bytes = measured.copied().unwrap_or(change.bytes);
+        let copied = self
+            .progress
+            .copied
+            .get(&change.group)
+            .map_or(0, |copied| bytes.min(*copied));
+        let rebalancing = self.meta.rebalancing();
+        let suspended = rebalancing
+            .plan
+            .as_ref()
+            .zip(rebalancing.suspended.get(&change.group));
+        let is_suspended = step
+            .zip(suspended)
+            .is_some_and(|((plan, index), (current, suspended))| {
+                plan.id == current.id && suspended.step == Some(index)
+            });
         let (state, bytes_moved) = match (running, state) {
-            (Some(running), _) if running.is_copying() => (
-                MoveState::Copying,
-                self.progress
-                    .copied
-                    .get(&change.group)
-                    .map_or(0, |copied| bytes.min(*copied)),
-            ),
+            (Some(running), _) if running.is_copying() => (MoveState::Copying, copied),
+            (None, _) if is_suspended => (state, copied),
             (Some(_), _) => (MoveState::Finishing, bytes),
             (None, MoveState::Done) => (state, bytes),
             (None, _) => (state, 0),
@@ -163,7 +172,7 @@ impl Source<'_> {
             message: None,
             bytes,
             bytes_moved,
-            expected_seconds: self.seconds([bytes]),
+            expected_seconds: self.seconds([(Move { bytes, ..*change }, database)]),
         }
     }
 
@@ -189,7 +198,18 @@ impl Source<'_> {
         });
         let moves: Vec<admin::Move> = moves.collect();
         let counted = moves.iter().filter(|change| change.state != MoveState::Skipped);
-        let unfinished = moves.iter().filter(|change| end.is_none() && !has_ended(change));
+        let seconds = |bytes: &dyn Fn(&admin::Move) -> Option<u64>| {
+            let steps = plan.steps.iter().zip(&moves);
+            self.seconds(steps.filter_map(|(step, shown)| {
+                Some((
+                    Move {
+                        bytes: bytes(shown)?,
+                        ..step.change
+                    },
+                    &step.database,
+                ))
+            }))
+        };
         let (phase, message) = match end {
             None => self.phase(plan, &moves),
             Some(PlanEnd::Completed) => (Phase::Completed, None),
@@ -228,8 +248,10 @@ impl Source<'_> {
             }),
             bytes_total: counted.clone().map(|change| change.bytes).sum(),
             bytes_moved: counted.clone().map(|change| change.bytes_moved).sum(),
-            expected_seconds: self.seconds(counted.map(|change| change.bytes)),
-            remaining_seconds: self.seconds(unfinished.map(|change| change.bytes - change.bytes_moved)),
+            expected_seconds: seconds(&|change| (change.state != MoveState::Skipped).then_some(change.bytes)),
+            remaining_seconds: seconds(&|change| {
+                (end.is_none() && !has_ended(change)).then(|| change.bytes - change.bytes_moved)
+            }),
             nodes: nodes.collect(),
             moves,
         }

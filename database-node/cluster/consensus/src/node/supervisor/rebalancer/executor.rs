@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use pliantdb_core::admin::display;
-use pliantdb_core::admin::rebalance::MoveState;
+use pliantdb_core::admin::rebalance::{AUTOMATIC_MOVES, MoveState};
 
 use super::view::{View, space_needed};
-use crate::meta::{GroupRecord, Move, MoveEnd, Permit, RebalanceCommand, RunningMove};
+use crate::meta::{GroupRecord, MOVES_PER_NODE, Move, MoveEnd, Permit, RebalanceCommand, RunningMove};
 use crate::seeded_bugs::{SeededBug, has};
 
 /// A move is rolled back when its target has been unreachable this long. A restarted pod returns sooner, and resumes.
@@ -18,6 +18,8 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 const DEGRADED_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a target that has installed its snapshot may catch up after the permit has closed.
 const CATCH_UP_GRACE_MS: u64 = 5_000;
+/// How long after its start a suspended move is rolled back. It covers weekly windows.
+const MAX_SUSPENSION_MS: u64 = 8 * 24 * 3_600_000;
 /// The most log entries by which a target may lag when it is promoted. The group's leader waits for the rest.
 const PROMOTION_LAG: u64 = 4_096;
 
@@ -64,7 +66,31 @@ impl View<'_> {
             };
             end.map(|end| RebalanceCommand::End { group, id, end })
         });
-        commands.collect()
+        let expired = self
+            .meta
+            .rebalancing()
+            .suspended
+            .iter()
+            .filter(|(_, suspended)| !self.is_worth_keeping(suspended));
+        let expired = expired.map(|(&group, suspended)| RebalanceCommand::End {
+            group,
+            id: suspended.id,
+            end: MoveEnd::Paused,
+        });
+        commands.chain(expired).collect()
+    }
+
+    fn is_worth_keeping(self, suspended: &RunningMove) -> bool {
+        let Some(to) = suspended.change.to else {
+            return false;
+        };
+        let has_data = self
+            .replica(suspended.change.group, to)
+            .is_some_and(|target| target.applied > 0);
+        (has_data || self.idle_for(suspended) < TARGET_TIMEOUT)
+            && self.time_since_contact(to) < STALL_TIMEOUT
+            && !self.supervisor.has_full_disk(to, self.now.monotonic)
+            && self.now.wall_ms.saturating_sub(suspended.started_ms) < MAX_SUSPENSION_MS
     }
 
     pub(super) fn is_ready_to_vote(self, change: &Move) -> bool {
@@ -102,7 +128,11 @@ impl View<'_> {
                 target.is_installing || is_catching_up
             });
             if !is_finishing {
-                return Some(MoveEnd::Paused);
+                return Some(if self.meta.is_paced() {
+                    MoveEnd::Suspended
+                } else {
+                    MoveEnd::Paused
+                });
             }
         }
         (self.time_since_contact(to) >= TARGET_TIMEOUT || self.idle_for(running) >= STALL_TIMEOUT)
@@ -177,6 +207,7 @@ impl View<'_> {
                 .saturating_sub(self.copied(running))
         };
         let mut in_flight: u64 = rebalancing.moves.values().map(remaining).sum();
+        let mut started: Vec<Move> = rebalancing.moves.values().map(|running| running.change).collect();
         let mut commands = Vec::new();
         for (change, step) in candidates {
             if commands.len() >= self.meta.free_slots(step.is_some()) {
@@ -191,8 +222,13 @@ impl View<'_> {
             };
             let is_ready =
                 permit.is_none_or(|permit| self.start_obstacle(&change, &permit, in_flight).is_none());
-            if is_ready && !is_resharding(&change, step) && change.to.is_none_or(|to| self.is_reachable(to)) {
+            if is_ready
+                && self.has_idle_nodes(&change, &started)
+                && !is_resharding(&change, step)
+                && change.to.is_none_or(|to| self.is_reachable(to))
+            {
                 in_flight += change.bytes;
+                started.push(change);
                 commands.push(RebalanceCommand::Start {
                     change,
                     step,
@@ -204,17 +240,48 @@ impl View<'_> {
         commands
     }
 
+    /// Whether the sender and the target can take another move. A number of moves that the owner has set applies instead.
+    fn has_idle_nodes(self, change: &Move, started: &[Move]) -> bool {
+        let sender = |change: &Move| self.meta.group(change.group).map(|record| record.leader);
+        let others = started
+            .iter()
+            .filter(|other| other.needs_permit() == change.needs_permit());
+        self.meta.rebalancing().limits.max_concurrent_moves != AUTOMATIC_MOVES
+            || (others
+                .clone()
+                .filter(|other| sender(other) == sender(change))
+                .count()
+                < MOVES_PER_NODE
+                && others
+                    .filter(|other| other.to.is_some() && other.to == change.to)
+                    .count()
+                    < MOVES_PER_NODE)
+    }
+
     /// Why a planned move cannot start under a permit while `in_flight` bytes of other moves share the bandwidth.
     pub(super) fn start_obstacle(self, change: &Move, permit: &Permit, in_flight: u64) -> Option<String> {
         let record = self.meta.group(change.group)?;
         let database = self.meta.shard_name(change.group)?;
         let limits = &self.meta.rebalancing().limits;
-        // A margin of 10 %, because a rollback at the close wastes the whole transfer.
-        let needed_ms = (limits.duration([in_flight + change.bytes]).as_secs_f64() * 1_100.0) as u64;
+        // Before apply version 8, the close wastes the whole transfer. So a move must fit, with a margin of 10 %.
+        let bytes = if self.meta.is_paced() {
+            0
+        } else {
+            in_flight + change.bytes
+        };
+        let moves = [(Move { bytes, ..*change }, &record.shard.as_ref()?.database)];
+        let needed_ms = (self
+            .meta
+            .duration(&self.supervisor.rebalancer.rates, moves)
+            .as_secs_f64()
+            * 1_100.0) as u64;
         let start_ms = self.now.wall_ms.max(permit.not_before_ms.unwrap_or(0));
         let left_ms = permit
             .closes_ms
             .map_or(u64::MAX, |closes| closes.saturating_sub(start_ms));
+        if needed_ms > left_ms && self.meta.is_paced() {
+            return Some(format!("Database {database} waits for the next window"));
+        }
         if needed_ms > left_ms {
             return Some(format!(
                 "Database {database} ({}) needs {} at {}/s, but the window has {} left. It waits for a window that is \

@@ -16,7 +16,7 @@ mod resharding;
 mod shard_usage;
 mod view;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use pliantdb_core::GroupId;
@@ -30,7 +30,7 @@ use view::View;
 use super::{Supervisor, UNREACHABLE_AFTER};
 use crate::ids::NodeId;
 use crate::meta::{
-    Meta, MetaCommand, Move, RebalanceCommand, ReshardCommand, SHARDING_VERSION, TransferPhase,
+    Meta, MetaCommand, Move, MoveRates, RebalanceCommand, ReshardCommand, SHARDING_VERSION, TransferPhase,
 };
 use crate::node::Node;
 use crate::timing::{Instant, Now};
@@ -50,10 +50,13 @@ const STALE_SIZE: Duration = Duration::from_secs(2);
 pub(super) struct Rebalancer {
     usage: BTreeMap<NodeId, UsageReport>,
     sizes: BTreeMap<GroupId, u64>,
+    rates: MoveRates,
     /// Each group's last log index, and its average writes per second.
     load: BTreeMap<GroupId, (u64, f64)>,
     /// When each group was last seen with newly transferred slots.
     resized: BTreeMap<GroupId, Instant>,
+    /// The groups whose size is only their part of a size from before a split or merge.
+    estimated: BTreeSet<GroupId>,
     /// The last sign of progress of each running move, and when it was seen.
     activity: BTreeMap<GroupId, (executor::Activity, Instant)>,
     /// The log index of the last proposal. Nothing more is decided until it is applied.
@@ -82,19 +85,24 @@ impl Rebalancer {
         };
         let nodes = meta.nodes().keys().copied();
         let reachable: Vec<NodeId> = nodes.filter(|node| view.is_reachable(*node)).collect();
-        let activity = meta.rebalancing().moves.iter().map(|(group, running)| {
-            let activity = view.activity(running);
-            let unchanged = supervisor
-                .rebalancer
-                .activity
-                .get(group)
-                .filter(|(before, _)| *before == activity);
-            (*group, unchanged.copied().unwrap_or((activity, now.monotonic)))
-        });
+        let activity = meta
+            .rebalancing()
+            .moves
+            .iter()
+            .chain(&meta.rebalancing().suspended)
+            .map(|(group, running)| {
+                let activity = view.activity(running);
+                let unchanged = supervisor
+                    .rebalancer
+                    .activity
+                    .get(group)
+                    .filter(|(before, _)| *before == activity);
+                (*group, unchanged.copied().unwrap_or((activity, now.monotonic)))
+            });
         let activity = activity.collect();
         let this = &mut supervisor.rebalancer;
         this.activity = activity;
-        if !this.activity.is_empty() {
+        if !meta.rebalancing().moves.is_empty() {
             this.last_move = Some(now.monotonic);
         }
         this.observe_transfers(meta, now.monotonic);
@@ -103,7 +111,7 @@ impl Rebalancer {
         }
     }
 
-    /// Forgets the sizes of groups whose slots have changed, and divides their load.
+    /// Divides the size and the load of groups whose slots have changed.
     fn observe_transfers(&mut self, meta: &Meta, now: Instant) {
         for transfer in meta
             .resharding()
@@ -119,14 +127,22 @@ impl Rebalancer {
             };
             let per_slot = (load(transfer.donor) + load(transfer.recipient))
                 / (slots(transfer.donor) + slots(transfer.recipient));
+            let bytes = transfer
+                .groups()
+                .iter()
+                .filter_map(|group| self.sizes.get(group))
+                .sum::<u64>() as f64
+                / (slots(transfer.donor) + slots(transfer.recipient));
             for group in transfer.groups() {
                 self.load
                     .entry(group)
                     .and_modify(|(_, load)| *load = per_slot * slots(group));
-                self.sizes.remove(&group);
+                self.sizes.insert(group, (bytes * slots(group)).round() as u64);
+                self.estimated.insert(group);
                 self.resized.insert(group, now);
             }
         }
+        self.estimated.retain(|group| meta.group(*group).is_some());
         self.resized
             .retain(|group, at| now.since(*at) < STALE_SIZE && meta.group(*group).is_some());
     }
@@ -240,13 +256,20 @@ impl Rebalancer {
 impl<L: OrderedStore> Node<L> {
     pub(in crate::node) fn handle_usage_report(&mut self, from: NodeId, mut report: UsageReport) {
         if let Some(supervisor) = &mut self.supervisor {
-            let Rebalancer { sizes, resized, .. } = &mut supervisor.rebalancer;
-            sizes.extend(
-                std::mem::take(&mut report.sizes)
-                    .into_iter()
-                    .filter(|(group, _)| !resized.contains_key(group)),
-            );
+            let this = &mut supervisor.rebalancer;
+            for (group, bytes) in std::mem::take(&mut report.sizes) {
+                if !this.resized.contains_key(&group) {
+                    this.sizes.insert(group, bytes);
+                    this.estimated.remove(&group);
+                }
+            }
             supervisor.rebalancer.usage.insert(from, report);
+        }
+    }
+
+    pub(in crate::node) fn handle_move_rate(&mut self, from: NodeId, rate: u64) {
+        if let Some(supervisor) = &mut self.supervisor {
+            supervisor.rebalancer.rates.insert(from, rate);
         }
     }
 

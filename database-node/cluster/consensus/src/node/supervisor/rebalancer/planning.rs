@@ -271,8 +271,10 @@ impl View<'_> {
         if self.awaits_compaction() {
             return Some("Waiting for the space of moved replicas to be reclaimed".to_owned());
         }
-        let is_unmeasured =
-            |(group, _): &(GroupId, _)| self.size(*group).is_none() && self.leader(*group).is_some();
+        let is_unmeasured = |(group, _): &(GroupId, _)| {
+            (self.size(*group).is_none() || rebalancer.estimated.contains(group))
+                && self.leader(*group).is_some()
+        };
         let (group, _) = self.shards().find(is_unmeasured)?;
         Some(format!(
             "Measuring the size of database {}",

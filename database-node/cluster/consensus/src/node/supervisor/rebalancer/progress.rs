@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::view::View;
 use crate::ids::NodeId;
-use crate::meta::{Mode, Move};
+use crate::meta::{Mode, Move, MoveRates};
 
 /// What only the meta leader knows about rebalancing. The rest is in [`crate::meta::Rebalancing`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -25,7 +25,7 @@ pub struct RebalanceProgress {
     pub sizes: BTreeMap<GroupId, u64>,
     /// The free space of each node that has reported it.
     pub free_bytes: BTreeMap<NodeId, u64>,
-    /// The bytes that each running move has copied.
+    /// The bytes that each running or suspended move has copied.
     pub copied: BTreeMap<GroupId, u64>,
     /// The transfer rate of all nodes together.
     pub bytes_per_second: u64,
@@ -35,6 +35,9 @@ pub struct RebalanceProgress {
     pub blocked: Vec<Blocked>,
     /// Why steps of the plan cannot start under its permit, by index.
     pub obstacles: BTreeMap<usize, String>,
+    /// It is sent after the rest, where older releases ignore it.
+    #[serde(skip)]
+    pub rates: MoveRates,
 }
 
 impl View<'_> {
@@ -67,12 +70,14 @@ impl View<'_> {
                 .collect(),
             copied: moves
                 .iter()
+                .chain(&self.meta.rebalancing().suspended)
                 .map(|(group, running)| (*group, self.copied(running)))
                 .collect(),
             bytes_per_second: usage.map(|(_, usage)| usage.bytes_per_second).sum(),
             required: required.copied().collect(),
             blocked: blocked.filter(|_| is_active).cloned().collect(),
             obstacles: self.obstacles(),
+            rates: rebalancer.rates.clone(),
         }
     }
 

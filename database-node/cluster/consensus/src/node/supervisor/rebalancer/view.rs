@@ -116,7 +116,9 @@ impl<'a> View<'a> {
 
     pub(super) fn has_space_for(self, change: &Move) -> bool {
         let free = change.to.and_then(|to| self.free_bytes(to));
-        free.is_none_or(|free| free >= space_needed(change))
+        free.is_none_or(|free| {
+            free.saturating_add(self.transfer(change).unwrap_or(0)) >= space_needed(change)
+        })
     }
 }
 

@@ -4,213 +4,25 @@
 //! [`Applier::run`] completes a task, including any sync. A driver that must not block uses [`Applier::start`], syncs the
 //! store on another thread, and then calls [`Applier::finish`].
 
+mod task;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use pliantdb_core::sync::Mutex;
 use pliantdb_core::{Error, GroupId, Request, Response};
 use pliantdb_storage::StorageError;
 use pliantdb_storage::group::{
-    Chunk, GroupSnapshot, GroupState, Handover, HandoverCommand, Installation, LogEntry, Position, Released,
-    Shard, Staged, discard_staged, hand_over, install, is_installing, released_to, stage, staged,
+    GroupSnapshot, GroupState, Handover, HandoverCommand, Installation, LogEntry, Position, Receiver,
+    Released, Shard, Staged, discard_staged, hand_over, install, is_installing, recover, released_to,
 };
-use pliantdb_storage::shard::{Entry, EntryResult};
+use pliantdb_storage::shard::Entry;
 use pliantdb_storage::store::{OrderedStore, StoreError};
 
-use crate::ids::{EntryId, NodeId};
+pub use task::{Task, TaskResult};
+
+use crate::ids::EntryId;
 use crate::seeded_bugs::{SeededBug, has};
-
-/// A unit of work for the [`Applier`].
-#[derive(Debug, Clone)]
-pub enum Task {
-    /// Creates an empty shard.
-    Create {
-        group: GroupId,
-        /// The database and slot range that the shard stores.
-        shard: Shard,
-        /// The log position at which the shard starts.
-        position: Position,
-    },
-    /// Applies entries.
-    Apply {
-        group: GroupId,
-        /// The entries, contiguous with those already applied.
-        entries: Vec<Entry>,
-    },
-    /// Applies an entry that releases or adopts slots.
-    HandOver {
-        group: GroupId,
-        entry: LogEntry,
-        command: HandoverCommand,
-    },
-    /// Serves a read.
-    Read {
-        group: GroupId,
-        /// The id of the read.
-        read: u64,
-        request: Request,
-    },
-    /// Takes a snapshot to send to other replicas.
-    TakeSnapshot {
-        group: GroupId,
-        /// The id to give the snapshot.
-        snapshot: u128,
-    },
-    /// Releases a snapshot that is no longer being fetched.
-    DropSnapshot {
-        group: GroupId,
-        /// The id of the snapshot.
-        snapshot: u128,
-    },
-    /// Reads a chunk of a snapshot.
-    ReadChunk {
-        group: GroupId,
-        snapshot: u128,
-        /// The number of the chunk.
-        number: u32,
-        /// The cursor after which the chunk starts.
-        after: Vec<u8>,
-        /// The approximate chunk size in bytes.
-        limit: usize,
-        /// The requesting node.
-        to: NodeId,
-    },
-    /// Stores a chunk of an incoming snapshot.
-    Stage {
-        group: GroupId,
-        snapshot: u128,
-        /// The number of the chunk.
-        number: u32,
-        chunk: Chunk,
-    },
-    /// Starts installing the staged snapshot, which destroys the current state.
-    Install { group: GroupId },
-    /// Writes the next chunk of the snapshot being installed.
-    InstallChunk { group: GroupId },
-    /// Completes the installation.
-    CompleteInstall { group: GroupId },
-    /// Discards the staged snapshot.
-    Discard { group: GroupId },
-    /// Removes a shard.
-    Destroy { group: GroupId },
-    /// Makes all applied entries durable.
-    Flush,
-}
-
-impl Task {
-    /// The group that the task belongs to; `None` for [`Task::Flush`].
-    #[must_use]
-    pub fn group(&self) -> Option<GroupId> {
-        match self {
-            Self::Create { group, .. }
-            | Self::Apply { group, .. }
-            | Self::HandOver { group, .. }
-            | Self::Read { group, .. }
-            | Self::TakeSnapshot { group, .. }
-            | Self::DropSnapshot { group, .. }
-            | Self::ReadChunk { group, .. }
-            | Self::Stage { group, .. }
-            | Self::Install { group }
-            | Self::InstallChunk { group }
-            | Self::CompleteInstall { group }
-            | Self::Discard { group }
-            | Self::Destroy { group } => Some(*group),
-            Self::Flush => None,
-        }
-    }
-
-    /// Whether the task syncs the store or changes the set of replicas. Such a task must not overlap with
-    /// [`Applier::background_flush`].
-    #[must_use]
-    pub fn waits_for_disk(&self) -> bool {
-        matches!(
-            self,
-            Self::Create { .. }
-                | Self::Install { .. }
-                | Self::CompleteInstall { .. }
-                | Self::Destroy { .. }
-                | Self::Flush
-        )
-    }
-}
-
-#[derive(Debug, Clone)]
-pub enum TaskResult {
-    /// Entries were applied.
-    Applied {
-        group: GroupId,
-        /// The position of the last entry.
-        position: Position,
-        /// The result of each command.
-        results: Vec<(EntryId, EntryResult)>,
-    },
-    /// A handover took effect, so the group has other slots.
-    HandedOver {
-        group: GroupId,
-        position: Position,
-        shard: Shard,
-        /// The slots that the group released, and their recipient.
-        released: Option<(GroupId, Released)>,
-    },
-    /// A read was served.
-    Read {
-        group: GroupId,
-        /// The id of the read.
-        read: u64,
-        /// The applied index that the read observed.
-        applied: u64,
-        result: Result<Response, Error>,
-    },
-    SnapshotTaken {
-        group: GroupId,
-        /// The id of the snapshot.
-        snapshot: u128,
-        /// The log position of the snapshot.
-        position: Position,
-    },
-    /// A snapshot chunk was read.
-    ChunkRead {
-        group: GroupId,
-        snapshot: u128,
-        /// The number of the chunk.
-        number: u32,
-        /// The chunk; `None` if the snapshot no longer exists.
-        chunk: Option<Chunk>,
-        /// The requesting node.
-        to: NodeId,
-    },
-    /// A chunk was staged.
-    Staged {
-        group: GroupId,
-        /// The staging progress; `None` if nothing could be stored.
-        staged: Option<Staged>,
-    },
-    /// The staged snapshot is being installed. Other tasks may run between its chunks.
-    Installing {
-        group: GroupId,
-        /// Whether all chunks are written.
-        is_written: bool,
-    },
-    /// The staged snapshot was installed.
-    Installed {
-        group: GroupId,
-        /// The new log position of the state.
-        position: Position,
-        shard: Shard,
-    },
-    /// A shard was removed.
-    Destroyed { group: GroupId },
-    /// Applied entries were made durable.
-    Flushed {
-        /// The last durable index of each group.
-        durable: BTreeMap<GroupId, u64>,
-    },
-    Failed {
-        /// The group whose shard failed; `None` if the store itself failed.
-        group: Option<GroupId>,
-        /// The cause.
-        error: StorageError,
-    },
-}
 
 /// The result of [`Applier::start`].
 #[must_use]
@@ -220,6 +32,15 @@ pub enum Started<S> {
     Finished(Option<TaskResult>),
     /// The task's writes must become durable before its result is reported.
     NeedsSync(PendingSync<S>),
+    /// The task reads or writes snapshot data, which may happen on another thread.
+    Bulk(BulkJob),
+}
+
+/// The slow part of a task.
+pub struct BulkJob {
+    /// No other task of this group may start until the job has finished.
+    pub blocks: Option<GroupId>,
+    pub run: Box<dyn FnOnce() -> Option<TaskResult> + Send>,
 }
 
 /// A task that waits for a sync of the store. The driver must:
@@ -246,7 +67,7 @@ pub struct RecoveredState {
     /// The slots that wait for each group to adopt them.
     pub released: BTreeMap<GroupId, Released>,
     /// Partially received snapshots.
-    pub staged: BTreeMap<GroupId, Staged>,
+    pub staged: BTreeMap<GroupId, (Staged, u64)>,
     /// The shards that failed to open, with their errors.
     pub failed: BTreeMap<GroupId, StorageError>,
 }
@@ -287,9 +108,11 @@ pub struct Applier<S: OrderedStore> {
     /// The highest command version to apply.
     apply_version: u16,
     states: BTreeMap<GroupId, GroupState<S>>,
-    installing: BTreeMap<GroupId, Installation>,
+    receivers: BTreeMap<GroupId, Arc<Mutex<Receiver>>>,
+    /// `None` after a failed step.
+    installing: BTreeMap<GroupId, Arc<Mutex<Option<Installation>>>>,
     /// The latest outgoing snapshot of each group, until it is released.
-    snapshots: BTreeMap<GroupId, (u128, GroupSnapshot<S>)>,
+    snapshots: BTreeMap<GroupId, (u128, Arc<GroupSnapshot<S>>)>,
     /// This node's clock skew, for [`SeededBug::ApplyWithWallClock`].
     #[cfg(feature = "mistakes")]
     pub skew_ms: u64,
@@ -314,6 +137,7 @@ impl<S: OrderedStore> Applier<S> {
             staged: BTreeMap::new(),
             failed: BTreeMap::new(),
         };
+        recover(store.as_ref())?;
         let mut states = BTreeMap::new();
         for group in GroupState::list(store.as_ref())? {
             let opened = match is_installing(store.as_ref(), group) {
@@ -324,7 +148,7 @@ impl<S: OrderedStore> Applier<S> {
             match opened.and_then(|state| {
                 Ok((
                     state,
-                    staged(store.as_ref(), group)?,
+                    Receiver::new(group).progress(store.as_ref())?,
                     released_to(store.as_ref(), group)?,
                 ))
             }) {
@@ -352,6 +176,7 @@ impl<S: OrderedStore> Applier<S> {
             observer: Box::new(observer),
             apply_version,
             states,
+            receivers: BTreeMap::new(),
             installing: BTreeMap::new(),
             snapshots: BTreeMap::new(),
             #[cfg(feature = "mistakes")]
@@ -376,6 +201,7 @@ impl<S: OrderedStore> Applier<S> {
     pub fn run(&mut self, task: Task) -> Option<TaskResult> {
         match self.start(task) {
             Started::Finished(done) => done,
+            Started::Bulk(job) => (job.run)(),
             Started::NeedsSync(pending) => {
                 let synced = self.store.sync().map(drop);
                 Some(self.finish(pending, synced))
@@ -418,21 +244,32 @@ impl<S: OrderedStore> Applier<S> {
                 number,
                 after,
                 limit,
+                is_compressed,
                 to,
             } => {
-                let held = self.snapshots.get(&group).filter(|(id, _)| *id == snapshot);
-                Some(
-                    match held.map(|(_, held)| held.chunk(&after, limit)).transpose() {
-                        Ok(chunk) => TaskResult::ChunkRead {
-                            group,
-                            snapshot,
-                            number,
-                            chunk,
-                            to,
+                let held = self
+                    .snapshots
+                    .get(&group)
+                    .filter(|(id, _)| *id == snapshot)
+                    .cloned();
+                return self.bulk(None, move |_| {
+                    Some(
+                        match held.map(|(_, held)| held.chunk(&after, limit)).transpose() {
+                            Ok(chunk) => {
+                                let chunk =
+                                    chunk.map(|chunk| if is_compressed { chunk.compressed() } else { chunk });
+                                TaskResult::ChunkRead {
+                                    group,
+                                    snapshot,
+                                    number,
+                                    chunk,
+                                    to,
+                                }
+                            }
+                            Err(error) => failed(group, error),
                         },
-                        Err(error) => failed(group, error),
-                    },
-                )
+                    )
+                });
             }
             Task::Stage {
                 group,
@@ -440,18 +277,33 @@ impl<S: OrderedStore> Applier<S> {
                 number,
                 chunk,
             } => {
-                // A chunk that cannot be staged is dropped. The receiver requests it again.
-                let _ = stage(self.store.as_ref(), group, snapshot, number, &chunk);
-                let staged = staged(self.store.as_ref(), group).ok().flatten();
-                Some(TaskResult::Staged { group, staged })
+                let new = || Arc::new(Mutex::new(Receiver::new(group)));
+                let receiver = Arc::clone(self.receivers.entry(group).or_insert_with(new));
+                return self.bulk(Some(group), move |store| {
+                    let mut receiver = receiver.lock();
+                    // A chunk that cannot be staged is dropped. The node requests it again.
+                    let _ = receiver.stage(store, snapshot, number, &chunk);
+                    let staged = receiver.progress(store).ok().flatten();
+                    Some(TaskResult::Staged { group, staged })
+                });
             }
             Task::Install { group } => Some(self.begin_install(group)),
-            Task::InstallChunk { group } => self.installing.remove(&group).map(|mut installation| {
-                let written = installation.write_next(self.store.as_ref());
-                self.continue_install(group, written.map(|()| installation))
-            }),
+            Task::InstallChunk { group } => {
+                let slot = self.installing.get(&group).cloned().unwrap_or_default();
+                return self.bulk(Some(group), move |store| {
+                    let mut slot = slot.lock();
+                    let mut installation = slot.take()?;
+                    Some(match installation.write_next(store) {
+                        Ok(()) => TaskResult::Installing {
+                            group,
+                            is_written: slot.insert(installation).is_written(),
+                        },
+                        Err(error) => failed(group, error),
+                    })
+                });
+            }
             Task::CompleteInstall { group } => {
-                let installation = self.installing.remove(&group);
+                let installation = self.installing.remove(&group).and_then(|slot| slot.lock().take());
                 match installation.map(|installation| installation.complete_buffered(&self.store)) {
                     Some(Ok(state)) => return needs_sync(AfterSync::Installed(Box::new(state))),
                     Some(Err(error)) => Some(failed(group, error)),
@@ -459,12 +311,17 @@ impl<S: OrderedStore> Applier<S> {
                 }
             }
             Task::Discard { group } => {
-                let discarded = discard_staged(self.store.as_ref(), group);
-                discarded.err().map(|error| failed(group, error))
+                self.receivers.remove(&group);
+                return self.bulk(Some(group), move |store| {
+                    discard_staged(store, group)
+                        .err()
+                        .map(|error| failed(group, error))
+                });
             }
             Task::Destroy { group } => {
                 self.close(group);
                 self.installing.remove(&group);
+                self.receivers.remove(&group);
                 match GroupState::destroy(&self.store, group) {
                     // Without the sync, the group's next replica could adopt the old state after a crash.
                     Ok(_) => return needs_sync(AfterSync::Destroyed(group)),
@@ -477,6 +334,18 @@ impl<S: OrderedStore> Applier<S> {
             },
         };
         Started::Finished(done)
+    }
+
+    fn bulk(
+        &self,
+        blocks: Option<GroupId>,
+        run: impl FnOnce(&S) -> Option<TaskResult> + Send + 'static,
+    ) -> Started<S> {
+        let store = Arc::clone(&self.store);
+        Started::Bulk(BulkJob {
+            blocks,
+            run: Box::new(move || run(&store)),
+        })
     }
 
     /// Completes a task with the result of its sync.
@@ -511,7 +380,7 @@ impl<S: OrderedStore> Applier<S> {
     fn take_snapshot(&mut self, group: GroupId, snapshot: u128) -> Option<TaskResult> {
         let taken = self.states.get(&group)?.snapshot();
         let position = taken.position().clone();
-        self.snapshots.insert(group, (snapshot, taken));
+        self.snapshots.insert(group, (snapshot, Arc::new(taken)));
         Some(TaskResult::SnapshotTaken {
             group,
             snapshot,
@@ -528,14 +397,11 @@ impl<S: OrderedStore> Applier<S> {
                 Err(error) => failed(group, error),
             };
         }
-        self.continue_install(group, Installation::begin(self.store.as_ref(), group))
-    }
-
-    fn continue_install(&mut self, group: GroupId, result: Result<Installation, StorageError>) -> TaskResult {
-        match result {
+        match Installation::begin(self.store.as_ref(), group) {
             Ok(installation) => {
                 let is_written = installation.is_written();
-                self.installing.insert(group, installation);
+                self.installing
+                    .insert(group, Arc::new(Mutex::new(Some(installation))));
                 TaskResult::Installing { group, is_written }
             }
             Err(error) => failed(group, error),
@@ -648,27 +514,6 @@ impl<S: OrderedStore> Applier<S> {
         states
             .map(|(group, state)| (*group, state.position().index))
             .collect()
-    }
-
-    /// Returns a closure that performs [`Task::Flush`] on another thread. No task for which [`Task::waits_for_disk`] is
-    /// true may run until it finishes, because that task could replace a state whose position the closure reports.
-    pub fn background_flush(&self) -> impl FnOnce() -> TaskResult + Send + use<S> {
-        let store = Arc::clone(&self.store);
-        let durable = self.positions();
-        move || {
-            let synced = if has(SeededBug::TruncateUnflushed) {
-                Ok(0)
-            } else {
-                store.sync()
-            };
-            match synced {
-                Ok(_) => TaskResult::Flushed { durable },
-                Err(error) => TaskResult::Failed {
-                    group: None,
-                    error: StorageError::Commit(error),
-                },
-            }
-        }
     }
 }
 

@@ -1,0 +1,81 @@
+//! Estimates how long moves take, from the rates that their senders have measured.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use pliantdb_core::DatabaseName;
+use pliantdb_core::admin::rebalance::AUTOMATIC_MOVES;
+
+use super::Move;
+use crate::ids::NodeId;
+use crate::meta::Meta;
+
+/// The attribute that is equal for nodes on one running kernel. They compete for its processors, so they share one send rate.
+pub const KERNEL: &str = "pliantdb.dev/kernel";
+/// The bytes per second of a node that has too little data to measure its rate.
+pub(crate) const UNCALIBRATED_RATE: u64 = 32 << 20;
+/// By default, a node sends and receives at most this many moves at once.
+pub(crate) const MOVES_PER_NODE: usize = 2;
+/// The seconds that a split, or the membership changes of a move, are assumed to take.
+const STEP_SECONDS: f64 = 1.0;
+
+/// The bytes per second at which each node expects to move its shards.
+pub type MoveRates = BTreeMap<NodeId, u64>;
+
+impl Meta {
+    /// A node without the attribute counts as its own machine.
+    pub(crate) fn kernel(&self, node: NodeId) -> Result<&str, NodeId> {
+        self.attribute(node, KERNEL).ok_or(node)
+    }
+
+    /// The expected running time of moves in this order, which is that of their tightest bottleneck.
+    #[must_use]
+    pub fn duration<'a>(
+        &self,
+        rates: &MoveRates,
+        moves: impl IntoIterator<Item = (Move, &'a DatabaseName)>,
+    ) -> Duration {
+        let limits = self.rebalancing.limits;
+        let (mut shards, mut machines, mut targets) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        let (mut steps, mut bytes, mut total) = (0.0, 0.0, 0.0);
+        for (change, database) in moves {
+            let (sender, rate, sequence) = shards.entry(change.group).or_insert_with(|| {
+                // A shard that a split has yet to create starts on the nodes of an existing one.
+                let record = self
+                    .group(change.group)
+                    .or_else(|| Some(self.database(database)?.1));
+                let leader = record.map_or(NodeId::FIRST, |record| record.leader);
+                (
+                    leader,
+                    rates
+                        .get(&leader)
+                        .map_or(UNCALIBRATED_RATE, |rate| (*rate).max(1)),
+                    0.0,
+                )
+            });
+            let seconds = change.bytes as f64 / (*rate).min(limits.bandwidth) as f64;
+            *machines.entry(self.kernel(*sender)).or_insert(0.0) += seconds;
+            *targets.entry(change.to).or_insert(0.0) += seconds / MOVES_PER_NODE as f64;
+            *sequence += seconds + STEP_SECONDS;
+            (steps, bytes, total) = (steps + STEP_SECONDS, bytes + change.bytes as f64, total + seconds);
+            if change.from == Some(*sender) {
+                *sender = change.to.unwrap_or(*sender);
+            }
+        }
+        let slots = match limits.max_concurrent_moves {
+            AUTOMATIC_MOVES => MOVES_PER_NODE * targets.len(),
+            chosen => chosen as usize,
+        };
+        let parallel = slots.min(shards.len()).max(1) as f64;
+        let bounds = machines
+            .into_values()
+            .chain(targets.into_values())
+            .chain([total / parallel]);
+        let copying = bounds.fold(bytes / limits.bandwidth as f64, f64::max);
+        let seconds = shards
+            .into_values()
+            .map(|(.., sequence)| sequence)
+            .fold(copying + steps / parallel, f64::max);
+        Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX)
+    }
+}

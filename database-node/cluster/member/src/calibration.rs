@@ -1,0 +1,44 @@
+//! Measures how fast this node can send a shard, before any plan needs to know.
+
+use std::sync::Arc;
+use std::thread::available_parallelism;
+use std::time::Duration;
+
+use pliantdb_core::GroupId;
+use pliantdb_storage::StateStore;
+use pliantdb_storage::group::{GroupSnapshot, rehearse_transfer};
+use rustix::time::{ClockId, clock_gettime};
+
+/// The sample is 8 MiB.
+const CHUNKS: usize = 32;
+const CHUNK_BYTES: usize = 256 << 10;
+/// A smaller shard moves quickly at any rate.
+pub(crate) const MIN_SHARD_BYTES: u64 = 32 << 20;
+/// The cost of a real transfer relative to the rehearsal, which lacks the network.
+const NETWORK_FACTOR: f64 = 2.0;
+/// The part of the node's processors that both ends of its transfers may use.
+const CPU_SHARE: f64 = 0.35;
+/// One transfer cannot keep more processors busy.
+const MAX_CORES: f64 = 1.5;
+
+/// Returns bytes per second. It goes by processor time, so that a passing load does not distort it.
+pub(crate) fn send_rate(store: &Arc<StateStore>, group: GroupId) -> Option<u64> {
+    let cpu_time = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).ok();
+    let (snapshot, start) = (GroupSnapshot::read(store, group).ok()??, cpu_time()?);
+    let bytes = rehearse_transfer(store.as_ref(), &snapshot, CHUNKS, CHUNK_BYTES).ok()?;
+    let seconds = (cpu_time()? - start).as_secs_f64().max(0.001) * NETWORK_FACTOR;
+    let cores = (CPU_SHARE * available_parallelism().map_or(1, usize::from) as f64).min(MAX_CORES);
+    let rate = (cores * bytes as f64 / seconds) as u64;
+    tracing::debug!(%group, bytes_per_second = rate, "Calibrated the send rate");
+    Some(rate)
+}
+
+/// The value of [`pliantdb_cluster::meta::KERNEL`]. Containers share it with their host.
+pub(crate) fn kernel_id() -> Option<String> {
+    Some(
+        std::fs::read_to_string("/proc/sys/kernel/random/boot_id")
+            .ok()?
+            .trim()
+            .to_owned(),
+    )
+}

@@ -1,0 +1,145 @@
+//! Frees the disk space of deleted ranges by dropping whole table files.
+//!
+//! RocksDB drops files regardless of snapshots, and a dropped file may hold the tombstone that hides another file's keys. So
+//! files are dropped only when no older snapshot can read the range, and while a new tombstone is in level 0, which RocksDB
+//! never drops.
+
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+use std::{mem, thread};
+
+use pliantdb_core::sync::Mutex;
+use rocksdb::{CompactOptions, WriteBatch, WriteOptions};
+
+use super::{RocksStore, store_error};
+use crate::store::{Cursor, KeyRange, OrderedStore, Snapshot, StoreError, Tables};
+
+/// Smaller ranges are left to the regular compactions.
+const MIN_BYTES: u64 = 4 << 20;
+/// A compaction also rewrites neighbouring data, so it runs only to free at least this fraction of the store.
+const COMPACTION_DIVISOR: u64 = 8;
+/// How long one attempt waits for older snapshots.
+const READER_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// Held by snapshots. It has the range that they may read, or `None` for all keys.
+pub(super) type ReaderGuard = Arc<Option<KeyRange>>;
+
+#[derive(Default)]
+pub(super) struct Reclamation {
+    pub(super) deleted: Mutex<Vec<KeyRange>>,
+    /// Keeps an ingestion from adding files to a range whose files are being dropped.
+    pub(super) file_changes: Mutex<()>,
+    /// Shared by new snapshots.
+    current: Mutex<ReaderGuard>,
+    older: Mutex<Vec<Weak<Option<KeyRange>>>>,
+}
+
+impl Reclamation {
+    /// Must be called before the snapshot is taken.
+    pub(super) fn reader(&self) -> ReaderGuard {
+        Arc::clone(&self.current.lock())
+    }
+
+    pub(super) fn track(&self, reader: &ReaderGuard) {
+        let mut older = self.older.lock();
+        older.retain(|reader| reader.strong_count() > 0);
+        older.push(Arc::downgrade(reader));
+    }
+
+    /// Whether all snapshots that can read `range` now end soon.
+    fn wait_for_readers(&self, range: &KeyRange) -> bool {
+        let current = mem::take(&mut *self.current.lock());
+        self.track(&current);
+        drop(current);
+        let can_read = |reader: ReaderGuard| (*reader).as_ref().is_none_or(|own| own.overlaps(range));
+        let start = Instant::now();
+        while self.older.lock().iter().filter_map(Weak::upgrade).any(can_read) {
+            if start.elapsed() > READER_TIMEOUT {
+                return false;
+            }
+            thread::sleep(READER_TIMEOUT / 20);
+        }
+        true
+    }
+}
+
+impl RocksStore {
+    /// Removes the table files that have only keys of `range`. That may uncover older values, unless a later deletion hides them.
+    pub(crate) fn drop_files(&self, range: &KeyRange) -> Result<(), StoreError> {
+        let Some(end) = &range.end else { return Ok(()) };
+        self.db
+            .delete_file_in_range(&range.start, end)
+            .map_err(store_error)
+    }
+
+    /// Frees the space of removed replicas. Those that a snapshot can still read are left for a later call.
+    #[doc(hidden)]
+    pub fn reclaim(&self) -> Result<(), StoreError> {
+        let deleted = mem::take(&mut *self.reclamation.deleted.lock());
+        for range in deleted {
+            if !self.reclaim_range(&range)? {
+                self.mark_deleted(range);
+            }
+        }
+        Ok(())
+    }
+
+    fn reclaim_range(&self, range: &KeyRange) -> Result<bool, StoreError> {
+        let tables = || self.stats().table_bytes;
+        let blobs = self
+            .db
+            .property_int_value("rocksdb.live-blob-file-size")
+            .map_err(store_error)?
+            .unwrap_or(0);
+        // Only a compaction tells RocksDB which blobs are garbage.
+        let has_blobs = blobs > tables().max(MIN_BYTES);
+        if self.kind.has_wal() || (self.stored_bytes(range) < MIN_BYTES && !has_blobs) {
+            return Ok(true);
+        }
+        if !self.reclamation.wait_for_readers(range) {
+            return Ok(false);
+        }
+        if !has_blobs {
+            let _exclusive = self.reclamation.file_changes.lock();
+            let pause_compactions = |value| {
+                self.db
+                    .set_options(&[("disable_auto_compactions", value)])
+                    .map_err(store_error)
+            };
+            let dropped = pause_compactions("true").and_then(|()| self.drop_files_if_empty(range));
+            pause_compactions("false")?;
+            if !dropped? {
+                return Ok(false);
+            }
+        }
+        if self.stored_bytes(range) > tables() / COMPACTION_DIVISOR && self.is_empty(range)? {
+            let mut options = CompactOptions::default();
+            options.set_exclusive_manual_compaction(false);
+            self.db
+                .compact_range_opt(Some(&range.start), range.end.as_ref(), &options);
+        }
+        Ok(true)
+    }
+
+    fn is_empty(&self, range: &KeyRange) -> Result<bool, StoreError> {
+        Ok(self.snapshot().scan_bulk(range.clone())?.entry().is_none())
+    }
+
+    /// Returns `false` if it must be retried. Compactions must be paused, so that later writes stay in level 0 too.
+    fn drop_files_if_empty(&self, range: &KeyRange) -> Result<bool, StoreError> {
+        let writes = self.written.lock();
+        let (Some(end), true) = (&range.end, self.is_empty(range)?) else {
+            return Ok(true);
+        };
+        let (mut batch, mut options) = (WriteBatch::default(), WriteOptions::default());
+        batch.delete_range(&range.start, end);
+        options.disable_wal(true);
+        self.db.write_opt(batch, &options).map_err(store_error)?;
+        drop(writes);
+        self.flush()?;
+        if !self.reclamation.wait_for_readers(range) {
+            return Ok(false);
+        }
+        self.drop_files(range).map(|()| true)
+    }
+}

@@ -1,0 +1,40 @@
+//! Sorted files that are built beside a store and then added to it whole.
+
+use super::{Batch, KeyRange, StoreError};
+
+/// Names a table that has not been ingested.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct TableId {
+    /// An owner writes one table at a time.
+    pub owner: u64,
+    pub name: u128,
+}
+
+/// Bulk operations that bypass a store's batches. They are durable at once, even if earlier batches are not.
+pub trait Tables {
+    fn create(&self, owner: u64) -> Result<Box<dyn TableWriter>, StoreError>;
+
+    /// May include tables that were never finished.
+    fn list(&self) -> Result<Vec<TableId>, StoreError>;
+
+    fn remove(&self, table: TableId) -> Result<(), StoreError>;
+
+    /// Adds tables with disjoint key ranges atomically. They stay listed, so that the call can be repeated.
+    fn ingest(&self, tables: &[TableId]) -> Result<(), StoreError>;
+
+    /// Notes that a range was deleted, and that its disk space should be freed soon.
+    fn mark_deleted(&self, range: KeyRange);
+
+    /// The approximate disk space of a range, without unflushed writes and large values.
+    fn stored_bytes(&self, range: &KeyRange) -> u64;
+}
+
+pub trait TableWriter: Send {
+    /// Appends puts in ascending key order. They must have passed [`super::OrderedStore::encrypt`].
+    fn append(&mut self, puts: &Batch) -> Result<(), StoreError>;
+
+    fn is_full(&self) -> bool;
+
+    /// Syncs the table, which must not be empty. It replaces any other of this name.
+    fn finish(self: Box<Self>, name: u128) -> Result<(), StoreError>;
+}
