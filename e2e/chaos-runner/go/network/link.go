@@ -1,6 +1,7 @@
 package main
 
 import (
+	"io"
 	"math/rand/v2"
 	"time"
 )
@@ -31,6 +32,25 @@ type link struct {
 	random *rand.Rand
 	// busyUntil is the time at which the last queued packet will have been sent.
 	busyUntil time.Time
+	// inFlight holds the delayed packets of a rule without jitter. A timer per packet would reorder them, which QUIC
+	// treats as loss.
+	inFlight chan delayedPacket
+}
+
+// maxInFlight is the capacity of inFlight. Further packets are dropped.
+const maxInFlight = 1 << 15
+
+type delayedPacket struct {
+	due  time.Time
+	data []byte
+}
+
+// deliver writes the packets in order, each no earlier than it is due.
+func deliver(packets <-chan delayedPacket, device io.Writer) {
+	for packet := range packets {
+		time.Sleep(time.Until(packet.due))
+		_, _ = device.Write(packet.data)
+	}
 }
 
 // transmit returns the delay of each delivered copy of a packet. There are zero, one or two copies.

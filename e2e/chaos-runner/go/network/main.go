@@ -86,7 +86,8 @@ func (n *network) forward(from *host) error {
 
 func (n *network) send(from, to *host, packet []byte) {
 	n.mutex.Lock()
-	delays := n.links[[2]string{from.name, to.name}].transmit(time.Now(), len(packet))
+	link, now := n.links[[2]string{from.name, to.name}], time.Now()
+	delays, hasJitter := link.transmit(now, len(packet)), link.rule.JitterMs > 0
 	n.mutex.Unlock()
 	for _, delay := range delays {
 		if delay == 0 {
@@ -95,7 +96,14 @@ func (n *network) send(from, to *host, packet []byte) {
 			continue
 		}
 		delayed := append([]byte(nil), packet...)
-		time.AfterFunc(delay, func() { _, _ = to.device.Write(delayed) })
+		if hasJitter {
+			time.AfterFunc(delay, func() { _, _ = to.device.Write(delayed) })
+			continue
+		}
+		select {
+		case link.inFlight <- delayedPacket{now.Add(delay), delayed}:
+		default:
+		}
 	}
 }
 
@@ -127,7 +135,9 @@ func run(seed uint64, arguments []string) error {
 	for i, from := range n.hosts {
 		for j, to := range n.hosts {
 			random := rand.New(rand.NewPCG(seed, uint64(i*len(n.hosts)+j)))
-			n.links[[2]string{from.name, to.name}] = &link{random: random}
+			inFlight := make(chan delayedPacket, maxInFlight)
+			n.links[[2]string{from.name, to.name}] = &link{random: random, inFlight: inFlight}
+			go deliver(inFlight, to.device)
 		}
 	}
 	for i := range n.hosts {

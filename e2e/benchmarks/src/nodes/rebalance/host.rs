@@ -62,11 +62,11 @@ pub fn plain_copy(directory: &Path, bytes: u64) -> Result<f64, Failure> {
     Ok(start.elapsed().as_secs_f64())
 }
 
-/// Sets the delay of the netem qdisc that `e2e/bench rebalance` creates in its network namespace. It fails elsewhere.
+/// Sets the delay of the network emulator that `e2e/bench rebalance` starts.
 pub fn set_round_trip(milliseconds: u64) -> Result<(), Failure> {
-    let one_way = milliseconds * 500;
-    let arguments = format!("qdisc change dev lo parent 1:1 handle 10: netem limit 100000 delay {one_way}us");
-    output(Command::new("tc").args(arguments.split(' ')))
-        .map(drop)
-        .map_err(|error| format!("REBALANCE_DELAY_MS works only through e2e/bench rebalance: {error}").into())
+    let input = std::env::var_os("REBALANCE_EMULATOR_INPUT")
+        .ok_or("REBALANCE_DELAY_MS works only through e2e/bench rebalance")?;
+    let rule = serde_json::json!({"from": "slow", "to": "slow", "delay_ms": milliseconds as f64 / 2.0});
+    std::fs::write(input, format!("{rule}\n"))
+        .map_err(|error| format!("cannot configure the network emulator: {error}").into())
 }
