@@ -4,7 +4,7 @@
 //!
 //! `e2e/bench nodes` passes the part to run and the binaries, and lists the environment variables.
 //!
-//! The benchmarks `application`, `backup`, `rebalance` and `shards` run the other parts, and list their variables.
+//! The benchmarks `application`, `backup`, `rebalance`, `shards` and `windows` run the other parts, and list their variables.
 
 mod admin;
 mod backup;
@@ -37,6 +37,7 @@ const USAGE: &str = "usage: benchmarks nodes quorum PLIANT-NODE GO-PROGRAMS POST
      benchmarks nodes application PLIANT-NODE GO-PROGRAMS [MONGOD], \
      benchmarks nodes backup|sharded-backup PLIANT-NODE GO-PROGRAMS MONGOD MONGO-TOOLS, \
      benchmarks nodes spread PLIANT-NODE [BASELINE-NODE], \
+     benchmarks nodes windows PLIANT-NODE KUBECTL, \
      benchmarks nodes load PLIANT-NODE GO-PROGRAMS MONGOD MONGO-TOOLS, \
      or benchmarks nodes one-leader|failover|switch|rebalance|shards|stalls PLIANT-NODE";
 
@@ -55,6 +56,7 @@ pub fn run(arguments: &[&str]) -> Result<(), Failure> {
         ("rebalance", [node]) => rebalance::run(&runtime, node, directory),
         ("spread", [node]) => rebalance::spread::run(&runtime, node, None, directory),
         ("spread", &[node, baseline]) => rebalance::spread::run(&runtime, node, Some(baseline), directory),
+        ("windows", [node, kubectl]) => runtime.block_on(rebalance::windows::run(node, kubectl, directory)),
         ("load", [node, go, mongod, tools]) => {
             rebalance::import::run(&runtime, node, go, mongod, tools, directory)
         }

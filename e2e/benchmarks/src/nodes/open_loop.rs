@@ -51,7 +51,7 @@ pub async fn fill(
     loaders.join_all().await.into_iter().collect()
 }
 
-/// Makes the path and the body of a `PUT` from a random number.
+/// Makes the path and the body of a request from a random number.
 type Request = dyn Fn(u64) -> (String, String) + Send + Sync;
 
 /// Clients that write on a fixed schedule, spread over all nodes. They do not retry.
@@ -83,6 +83,17 @@ impl Writers {
     }
 
     pub fn with_request(nodes: &[SocketAddr], per_second: u64, request: Arc<Request>) -> Self {
+        Self::with_method(nodes, None, per_second, "PUT", request)
+    }
+
+    /// With `GET`, the clients read instead.
+    pub fn with_method(
+        nodes: &[SocketAddr],
+        token: Option<&str>,
+        per_second: u64,
+        method: &'static str,
+        request: Arc<Request>,
+    ) -> Self {
         let writes = Arc::default();
         let is_stopped = Arc::new(AtomicBool::new(false));
         let count = per_second.div_ceil(CLIENT_RATE);
@@ -91,6 +102,8 @@ impl Writers {
         for (number, node) in (0..count).zip(nodes.iter().copied().cycle()) {
             let client = Client {
                 node,
+                token: token.map(str::to_owned),
+                method,
                 request: Arc::clone(&request),
                 writes: Arc::clone(&writes),
                 seed: number,
@@ -132,7 +145,12 @@ impl Writes {
 
     /// The 99th percentile of the writes that were due in a period.
     pub fn p99_ms(&self, period: &Range<Instant>) -> Option<f64> {
-        p99_ms(self.latencies.iter().filter(|(due, _)| period.contains(due)))
+        self.p99_across_ms(std::slice::from_ref(period))
+    }
+
+    pub fn p99_across_ms(&self, periods: &[Range<Instant>]) -> Option<f64> {
+        let is_measured = |due: &Instant| periods.iter().any(|period| period.contains(due));
+        p99_ms(self.latencies.iter().filter(|(due, _)| is_measured(due)))
     }
 }
 
@@ -144,6 +162,8 @@ fn p99_ms<'w>(writes: impl Iterator<Item = &'w (Instant, Duration)>) -> Option<f
 
 struct Client {
     node: SocketAddr,
+    token: Option<String>,
+    method: &'static str,
     request: Arc<Request>,
     writes: Arc<Mutex<Writes>>,
     seed: u64,
@@ -162,7 +182,7 @@ impl Client {
                 Ok(()) => writes.latencies.push((due, due.elapsed())),
                 Err(error) => {
                     if !has_failed {
-                        eprintln!("a write to {path} failed: {error}");
+                        eprintln!("{} {path} failed: {error}", self.method);
                     }
                     has_failed = true;
                     writes.failed += 1;
@@ -174,11 +194,12 @@ impl Client {
 
     /// After a failure the next write reconnects.
     async fn write(&mut self, path: &str, body: &str) -> Result<(), Failure> {
-        let mut connection = match self.connection.take() {
-            Some(connection) => connection,
-            None => Connection::open(self.node).await?,
+        let mut connection = match (self.connection.take(), &self.token) {
+            (Some(connection), _) => connection,
+            (None, Some(token)) => Connection::open(self.node).await?.with_token(token),
+            (None, None) => Connection::open(self.node).await?,
         };
-        connection.send("PUT", path, body).await?;
+        connection.send(self.method, path, body).await?;
         self.connection = Some(connection);
         Ok(())
     }

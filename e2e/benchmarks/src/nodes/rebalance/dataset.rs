@@ -65,9 +65,13 @@ impl Dataset {
         Ok(file.into_inner()?.sync_all()?)
     }
 
+    /// The path of an existing document.
+    pub fn path(&self, random: u64) -> String {
+        format!("/v1/default/{COLLECTION}/{}", loaded_id(random % self.documents))
+    }
+
     /// The path of an existing document, and a new body.
     pub fn overwrite(&self, random: u64) -> (String, String) {
-        let path = format!("/v1/default/{COLLECTION}/{}", loaded_id(random % self.documents));
-        (path, format!("{{{}}}", self.fields(random)))
+        (self.path(random), format!("{{{}}}", self.fields(random)))
     }
 }

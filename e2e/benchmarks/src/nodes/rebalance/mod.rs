@@ -6,8 +6,10 @@
 mod dataset;
 mod host;
 pub mod import;
+mod kubernetes;
 mod progress;
 pub mod spread;
+pub mod windows;
 
 use std::ops::Range;
 use std::path::Path;
