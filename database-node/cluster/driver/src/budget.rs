@@ -10,13 +10,18 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// The number of latencies that describe the node at rest.
-const REST_SAMPLES: usize = 8192;
+/// A period lasts until it has this many writes, and at least this many ticks.
+const PERIOD_WRITES: usize = 100;
+const PERIOD_TICKS: u32 = 10;
+/// The median of this many periods describes the node, so that a burst or a bulk load is soon forgotten.
+const PERIODS: usize = 15;
 /// A write is slow if it takes this many times the 99th percentile at rest.
 const SLOW_FACTOR: f64 = 1.5;
 /// A shorter write is never slow.
 const MIN_SLOW: Duration = Duration::from_millis(5);
-/// Applies while too few writes have been seen at rest.
+/// A node that has led nothing at rest takes this many times its current median instead.
+const MEDIAN_FACTOR: u32 = 4;
+/// Applies until the first period has ended.
 const DEFAULT_SLOW: Duration = Duration::from_millis(50);
 /// The changes of the share in one tick.
 const DECREASE: f64 = 0.85;
@@ -29,58 +34,70 @@ const MAX_PAUSE: Duration = Duration::from_secs(1);
 
 pub(crate) struct Budget {
     share: f64,
-    /// The latencies since the last tick.
-    recent: Vec<Duration>,
+    /// The latencies of the current period, and how many of them were there at the last tick.
+    latencies: Vec<Duration>,
+    judged: usize,
+    ticks: u32,
+    was_working: bool,
+    /// The 99th percentiles of the last periods without background work.
     at_rest: VecDeque<Duration>,
-    /// Derived from `at_rest` while background work runs.
-    slow: Option<Duration>,
+    slow: Duration,
 }
 
 impl Budget {
     pub(crate) fn new() -> Self {
         Self {
             share: 1.0,
-            recent: Vec::new(),
+            latencies: Vec::new(),
+            judged: 0,
+            ticks: 0,
+            was_working: false,
             at_rest: VecDeque::new(),
-            slow: None,
+            slow: DEFAULT_SLOW,
         }
     }
 
     pub(crate) fn record(&mut self, latency: Duration) {
-        self.recent.push(latency);
+        self.latencies.push(latency);
     }
 
     /// Returns the new share.
     pub(crate) fn tick(&mut self, is_working: bool) -> f64 {
-        let mut is_congested = false;
-        if is_working {
-            let slow = *self.slow.get_or_insert_with(|| slow_latency(&self.at_rest));
-            is_congested =
-                50 * self.recent.iter().filter(|latency| **latency > slow).count() > self.recent.len();
-        } else {
-            self.slow = None;
-            self.at_rest.extend(&self.recent);
-            self.at_rest
-                .drain(..self.at_rest.len().saturating_sub(REST_SAMPLES));
-        }
-        self.recent.clear();
-        self.share = if is_congested {
+        let recent = self.latencies.iter().skip(self.judged);
+        let is_congested =
+            is_working && recent.len() < 50 * recent.filter(|latency| **latency > self.slow).count();
+        let share = if is_congested {
             self.share * DECREASE
         } else {
             self.share + INCREASE
+        };
+        self.share = share.clamp(MIN_SHARE, 1.0);
+        self.was_working |= is_working;
+        self.ticks = self.ticks.saturating_add(1);
+        if self.ticks >= PERIOD_TICKS && self.latencies.len() >= PERIOD_WRITES {
+            self.end_period();
         }
-        .clamp(MIN_SHARE, 1.0);
+        self.judged = self.latencies.len();
         self.share
+    }
+
+    fn end_period(&mut self) {
+        if !self.was_working {
+            self.at_rest.push_front(percentile(&mut self.latencies, 99));
+            self.at_rest.truncate(PERIODS);
+        }
+        let slow = if self.at_rest.is_empty() {
+            MEDIAN_FACTOR * percentile(&mut self.latencies, 50)
+        } else {
+            percentile(&mut Vec::from(self.at_rest.clone()), 50).mul_f64(SLOW_FACTOR)
+        };
+        (self.slow, self.ticks, self.was_working) = (slow.max(MIN_SLOW), 0, false);
+        self.latencies.clear();
     }
 }
 
-fn slow_latency(at_rest: &VecDeque<Duration>) -> Duration {
-    if at_rest.len() < 100 {
-        return DEFAULT_SLOW;
-    }
-    let mut latencies = Vec::from(at_rest.clone());
-    let (_, p99, _) = latencies.select_nth_unstable(at_rest.len() * 99 / 100);
-    p99.mul_f64(SLOW_FACTOR).max(MIN_SLOW)
+fn percentile(latencies: &mut [Duration], percent: usize) -> Duration {
+    *latencies.select_nth_unstable(latencies.len() * percent / 100).1
 }
 
 /// Connects the budget to work on other threads.
@@ -160,5 +177,37 @@ mod tests {
             MIN_SHARE,
             "latency under work is not learned"
         );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Runs for ten seconds, with these latencies in every tick.
+    fn share_after(budget: &mut Budget, is_working: bool, millis: &[u64]) -> f64 {
+        for _ in 0..100 {
+            for millis in millis {
+                budget.record(Duration::from_millis(*millis));
+            }
+            budget.tick(is_working);
+        }
+        budget.share
+    }
+
+    #[test]
+    fn work_yields_to_slow_writes_even_after_a_bulk_load_and_recovers_when_idle() {
+        let mut budget = Budget::new();
+        assert!(share_after(&mut budget, false, &[500; 20]) >= 1.0);
+        share_after(&mut budget, false, &[10; 20]);
+        assert!(share_after(&mut budget, true, &[12; 20]) >= 1.0);
+        assert!((MIN_SHARE..0.3).contains(&share_after(&mut budget, true, &[30; 20])));
+        assert!(share_after(&mut budget, true, &[]) >= 1.0);
+    }
+
+    #[test]
+    fn a_node_without_writes_at_rest_yields_to_outliers() {
+        assert!(share_after(&mut Budget::new(), true, &[80; 20]) >= 1.0);
+        assert!(share_after(&mut Budget::new(), true, &[3, 3, 3, 3, 30]) < 0.3);
     }
 }

@@ -9,8 +9,7 @@ use pliantdb_storage::StateStore;
 use pliantdb_storage::group::{GroupSnapshot, rehearse_transfer};
 use rustix::time::{ClockId, clock_gettime};
 
-/// The sample is 8 MiB.
-const CHUNKS: usize = 32;
+const SAMPLE_BYTES: usize = 8 << 20;
 const CHUNK_BYTES: usize = 256 << 10;
 /// A smaller shard moves quickly at any rate.
 pub(crate) const MIN_SHARD_BYTES: u64 = 32 << 20;
@@ -25,7 +24,7 @@ const MAX_CORES: f64 = 1.5;
 pub(crate) fn send_rate(store: &Arc<StateStore>, group: GroupId) -> Option<u64> {
     let cpu_time = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).ok();
     let (snapshot, start) = (GroupSnapshot::read(store, group).ok()??, cpu_time()?);
-    let bytes = rehearse_transfer(store.as_ref(), &snapshot, CHUNKS, CHUNK_BYTES).ok()?;
+    let bytes = rehearse_transfer(store.as_ref(), &snapshot, SAMPLE_BYTES, CHUNK_BYTES).ok()?;
     let seconds = (cpu_time()? - start).as_secs_f64().max(0.001) * NETWORK_FACTOR;
     let cores = (CPU_SHARE * available_parallelism().map_or(1, usize::from) as f64).min(MAX_CORES);
     let rate = (cores * bytes as f64 / seconds) as u64;

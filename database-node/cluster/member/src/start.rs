@@ -37,7 +37,7 @@ use crate::options::{ADDRESS, Options, Startup};
 use crate::renewal::{renew, replicate_authority};
 use crate::services::Services;
 use crate::start_error::StartError;
-use crate::usage::{measure_usage, reclaim_space};
+use crate::usage::{maintain_files, measure_usage};
 
 /// How often the certificate files are checked for changes.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
@@ -145,7 +145,10 @@ impl PendingMember {
             tokio::spawn(publish_attributes(client.clone(), desired_attributes.subscribe())),
             tokio::spawn(watch_disk_space(client.handle.clone(), disk_space.clone())),
             tokio::spawn(log_moves(client.handle.meta_view())),
-            tokio::spawn(reclaim_space(Arc::downgrade(directory.state()))),
+            tokio::spawn(maintain_files(
+                Arc::downgrade(directory.state()),
+                disk_space.clone(),
+            )),
             tokio::spawn(measure_usage(
                 client.handle.clone(),
                 disk_space.clone(),

@@ -190,12 +190,7 @@ fn lag(meta: &Meta, reports: Option<&[NodeReport]>, node: NodeId, reported: &[&R
         .iter()
         .filter(|(_, record)| meta.is_assigned(record, node))
         // Restarts wait for lagging nodes, and must not wait for the next window.
-        .filter(|(group, _)| {
-            meta.rebalancing()
-                .suspended
-                .get(group)
-                .is_none_or(|suspended| suspended.change.to != Some(node))
-        });
+        .filter(|(group, _)| !meta.is_suspended_on(**group, node));
     let lags = held.map(|(group, _)| {
         let own = reported.iter().filter(|replica| replica.group == *group);
         let applied = own.map(|replica| replica.applied).min().unwrap_or(0);

@@ -123,18 +123,21 @@ pub(crate) async fn measure_usage(
         }
         let (store, disk_space) = (store.clone(), disk_space.clone());
         let measured = spawn_blocking(move || {
+            let free_bytes = usable_space(&disk_space);
             if let Some((meta, store)) = meta.zip(store.upgrade()) {
                 measurements.update_sizes(&store, &meta, &led);
-                measurements.calibrate(&store);
+                if free_bytes.is_none_or(|free| free > MIN_SHARD_BYTES) {
+                    measurements.calibrate(&store);
+                }
             }
-            (measurements, disk_space.measure().ok())
+            (measurements, free_bytes)
         });
-        let Ok((measured, space)) = measured.await else {
+        let Ok((measured, free_bytes)) = measured.await else {
             return;
         };
         measurements = measured;
         let usage = Usage {
-            free_bytes: space.map(|(free, reserve)| free.saturating_sub(reserve)),
+            free_bytes,
             sizes: measurements
                 .gauges
                 .iter()
@@ -152,11 +155,21 @@ pub(crate) async fn measure_usage(
     }
 }
 
+fn usable_space(disk_space: &DiskSpaceMonitor) -> Option<u64> {
+    let (free, reserve) = disk_space.measure().ok()?;
+    Some(free.saturating_sub(reserve))
+}
+
 /// Runs until the store closes.
-pub(crate) async fn reclaim_space(store: Weak<StateStore>) {
+pub(crate) async fn maintain_files(store: Weak<StateStore>, disk_space: DiskSpaceMonitor) {
     while let Some(store) = store.upgrade() {
-        if let Ok(Err(error)) = spawn_blocking(move || store.inner().reclaim()).await {
-            tracing::warn!(%error, "Freeing the space of a removed replica failed; compaction will free it later");
+        let disk_space = disk_space.clone();
+        let maintain = move || {
+            store.inner().reclaim()?;
+            store.inner().tune(usable_space(&disk_space).unwrap_or(0))
+        };
+        if let Ok(Err(error)) = spawn_blocking(maintain).await {
+            tracing::warn!(%error, "Maintenance of the table files failed");
         }
         sleep(INTERVAL).await;
     }

@@ -131,7 +131,7 @@ pub struct Permit {
     /// No move starts from this time on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub start_cutoff: Option<String>,
-    /// Transfers that are unfinished at this time are rolled back.
+    /// Transfers that are unfinished at this time stop. From apply version 8 they resume under the next permit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub closes: Option<String>,
 }
@@ -275,7 +275,7 @@ pub enum MoveReason {
 /// How far a move is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MoveState {
-    /// Not started, or rolled back.
+    /// Not started, suspended, or rolled back.
     Pending,
     /// The target is fetching a snapshot or catching up.
     Copying,

@@ -48,6 +48,7 @@ pub struct Installation {
     written: u32,
     /// Empty if the chunks are staged as records.
     tables: Vec<TableId>,
+    large: Vec<Vec<u8>>,
     tallies: Tallies,
 }
 
@@ -104,6 +105,7 @@ impl Installation {
             extent,
             written: 0,
             tables: tables.ids(group),
+            large: tables.large,
             tallies: tables.tallies,
         })
     }
@@ -125,6 +127,9 @@ impl Installation {
         if let Some(files) = store.tables().filter(|_| !self.tables.is_empty()) {
             store.sync().map_err(StorageError::Commit)?;
             files.ingest(&self.tables)?;
+            for key in &self.large {
+                files.mark_large(key);
+            }
             self.written = self.staged.chunks;
             return Ok(());
         }

@@ -17,6 +17,9 @@ use crate::keys::{self, GroupRecord};
 use crate::records::{decode, encode};
 use crate::store::{Batch, Durability, OrderedStore, Snapshot, StoreError, TableId, TableWriter};
 
+/// A cursor pins a block in every slot, so values of this size must not stay in blocks.
+const LARGE_VALUE: usize = 256 << 10;
+
 /// The tables that hold the chunks of a [`StagedRecord`].
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct StagedTables {
@@ -24,6 +27,8 @@ pub(super) struct StagedTables {
     /// The size of the chunks.
     bytes: u64,
     pub(super) tallies: Tallies,
+    /// The key of one large value in each table that has any.
+    pub(super) large: Vec<Vec<u8>>,
 }
 
 impl StagedTables {
@@ -60,6 +65,7 @@ pub struct Receiver {
 }
 
 impl Receiver {
+    /// It continues from the last finished table.
     #[must_use]
     pub fn new(group: GroupId) -> Self {
         Self { group, open: None }
@@ -126,6 +132,9 @@ impl Receiver {
         for (key, value) in entries {
             open.tables.tallies.add_record(key, value);
             puts.put(key, value);
+            if value.len() >= LARGE_VALUE && open.tables.large.last() <= open.after.as_ref() {
+                open.tables.large.push(key.to_vec());
+            }
         }
         open.tables.bytes += chunk.bytes.len() as u64;
         open.writer.append(&store.encrypt(puts)?)?;

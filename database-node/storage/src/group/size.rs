@@ -5,13 +5,16 @@
 
 use pliantdb_core::GroupId;
 
+use super::receiver::remove_tables;
 use super::{Chunk, GroupSnapshot, Shard, chunk};
 use crate::error::StorageError;
-use crate::store::{Batch, Cursor, KeyRange, OrderedStore, Snapshot, StoreError, TableId};
+use crate::store::{Batch, Cursor, KeyRange, OrderedStore, Snapshot, StoreError};
 use crate::{counts, keys};
 
 /// The disk space that a sample covers. The store measures in blocks of 16 KiB.
 const SAMPLE_BYTES: u64 = 64 << 10;
+/// The owner of a rehearsal's table. No group has this id.
+const REHEARSAL: u64 = u64::MAX;
 
 /// Estimates a shard's size, in a time that does not depend on it.
 pub fn estimate_size(store: &impl OrderedStore, shard: &Shard) -> Result<u64, StorageError> {
@@ -61,21 +64,27 @@ fn sample(store: &impl OrderedStore, snapshot: &impl Snapshot, range: &KeyRange)
 pub fn rehearse_transfer<S: OrderedStore>(
     store: &S,
     snapshot: &GroupSnapshot<S>,
-    chunks: usize,
+    sample_bytes: usize,
+    chunk_bytes: usize,
+) -> Result<usize, StorageError> {
+    let size = write_sample(store, snapshot, sample_bytes, chunk_bytes);
+    remove_tables(store, |table| table.owner == REHEARSAL)?;
+    size
+}
+
+fn write_sample<S: OrderedStore>(
+    store: &S,
+    snapshot: &GroupSnapshot<S>,
+    sample_bytes: usize,
     chunk_bytes: usize,
 ) -> Result<usize, StorageError> {
     let Some(files) = store.tables() else { return Ok(0) };
-    let table = TableId {
-        owner: u64::MAX,
-        name: 1,
-    };
     let invalid = |reason| StorageError::InvalidChunk {
-        group: GroupId::new(table.owner),
+        group: GroupId::new(REHEARSAL),
         reason,
     };
-    let (mut writer, mut cursor, mut size) = (files.create(table.owner)?, Some(Vec::new()), 0);
-    for _ in 0..chunks {
-        let Some(after) = cursor else { break };
+    let (mut writer, mut cursor, mut size) = (files.create(REHEARSAL)?, Some(Vec::new()), 0);
+    while let Some(after) = cursor.filter(|_| size < sample_bytes) {
         let sent = snapshot.chunk(&after, chunk_bytes)?.compressed();
         let Chunk { bytes, next } = sent.decompress().map_err(invalid)?.unwrap_or(sent);
         let mut puts = Batch::default();
@@ -85,8 +94,7 @@ pub fn rehearse_transfer<S: OrderedStore>(
         writer.append(&store.encrypt(puts)?)?;
         (cursor, size) = (next, size + bytes.len());
     }
-    writer.finish(table.name)?;
-    files.remove(table)?;
+    writer.finish(1)?;
     Ok(size)
 }
 

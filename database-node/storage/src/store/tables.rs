@@ -7,16 +7,19 @@ use super::{Batch, KeyRange, StoreError};
 pub struct TableId {
     /// An owner writes one table at a time.
     pub owner: u64,
+    /// Unique among its owner's tables.
     pub name: u128,
 }
 
 /// Bulk operations that bypass a store's batches. They are durable at once, even if earlier batches are not.
 pub trait Tables {
+    /// Starts a table.
     fn create(&self, owner: u64) -> Result<Box<dyn TableWriter>, StoreError>;
 
     /// May include tables that were never finished.
     fn list(&self) -> Result<Vec<TableId>, StoreError>;
 
+    /// Removes a table from the list. Its ingested data stays.
     fn remove(&self, table: TableId) -> Result<(), StoreError>;
 
     /// Adds tables with disjoint key ranges atomically. They stay listed, so that the call can be repeated.
@@ -25,14 +28,19 @@ pub trait Tables {
     /// Notes that a range was deleted, and that its disk space should be freed soon.
     fn mark_deleted(&self, range: KeyRange);
 
+    /// Notes that the ingested table with this key has large values, which should soon move out of its blocks.
+    fn mark_large(&self, key: &[u8]);
+
     /// The approximate disk space of a range, without unflushed writes and large values.
     fn stored_bytes(&self, range: &KeyRange) -> u64;
 }
 
+/// An unfinished table.
 pub trait TableWriter: Send {
     /// Appends puts in ascending key order. They must have passed [`super::OrderedStore::encrypt`].
     fn append(&mut self, puts: &Batch) -> Result<(), StoreError>;
 
+    /// Whether the table has reached the store's file size.
     fn is_full(&self) -> bool;
 
     /// Syncs the table, which must not be empty. It replaces any other of this name.

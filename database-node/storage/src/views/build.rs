@@ -316,7 +316,12 @@ impl<C: Cursor> SlotDocuments<C> {
         let base = keys::collection(view.state.entry.id, slot, &view.record.definition.collection, 0);
         Ok(Self {
             base: base.len(),
-            cursor: snapshot.scan_bulk(KeyRange::listed(&base, "", after.map(DocumentId::as_str), Order::Ascending))?,
+            cursor: snapshot.scan_bulk(KeyRange::listed(
+                &base,
+                "",
+                after.map(DocumentId::as_str),
+                Order::Ascending,
+            ))?,
         })
     }
 

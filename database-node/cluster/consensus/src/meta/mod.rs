@@ -30,7 +30,7 @@ pub use rebalancing::{
     KERNEL, MANAGED, Move, MoveEnd, MoveLimits, MoveRates, Permit, Plan, PlanEnd, PlannedNode,
     REBALANCING_VERSION, RebalanceCommand, Rebalancing, RunningMove, Step,
 };
-pub(crate) use rebalancing::{MOVES_PER_NODE, UNCALIBRATED_RATE};
+pub(crate) use rebalancing::MOVES_PER_NODE;
 
 pub use resharding::{
     DEFAULT_SHARD_SIZE, MAX_SHARDS_VERSION, MIN_SHARD_SIZE, ReshardCommand, Resharding, StepShard, Transfer,

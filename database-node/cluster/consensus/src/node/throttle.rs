@@ -8,7 +8,7 @@ use pliantdb_core::GroupId;
 use pliantdb_storage::store::OrderedStore;
 
 use super::Node;
-use crate::meta::{META, Meta, UNCALIBRATED_RATE};
+use crate::meta::{META, Meta};
 use crate::seeded_bugs::{SeededBug, has};
 use crate::timing::{Instant, Now};
 
@@ -18,8 +18,8 @@ const BURST: Duration = Duration::from_millis(200);
 const RATE_WINDOW: Duration = Duration::from_secs(2);
 /// The weight of each such period in the measured send rate.
 const RATE_WEIGHT: f64 = 0.15;
-/// A node that yields to its clients fetches at its share of this many bytes per second.
-const FULL_FETCH_RATE: f64 = (256 << 20) as f64;
+/// The bytes per second of which a node takes its share when it fetches, or sends without a calibration.
+const FULL_RATE: f64 = (256 << 20) as f64;
 /// Yielding slows a transfer that no plan has asked for, such as a repair, to no less than this many bytes per second.
 const REPAIR_FLOOR: u64 = 16 << 20;
 
@@ -113,7 +113,7 @@ impl<L: OrderedStore> Node<L> {
     }
 
     fn calibrated_rate(&self) -> f64 {
-        self.usage.usage.send_rate.unwrap_or(UNCALIBRATED_RATE) as f64
+        self.usage.usage.send_rate.map_or(FULL_RATE, |rate| rate as f64)
     }
 
     /// The rate at which this node can expect to move a shard, including the replay of the writes made meanwhile.
@@ -170,7 +170,7 @@ impl<L: OrderedStore> Node<L> {
         let here = self.snapshots.incoming().count().max(1) as u64;
         let share = rebalancing.limits.bandwidth / (here + elsewhere) * here;
         Some(if self.throttle.yielded > 0.0 {
-            share.min(self.yielding(FULL_FETCH_RATE, self.snapshots.incoming()))
+            share.min(self.yielding(FULL_RATE, self.snapshots.incoming()))
         } else {
             share
         })
@@ -181,10 +181,11 @@ impl<L: OrderedStore> Node<L> {
         let seconds = now
             .since(mem::replace(&mut self.throttle.ticked, now))
             .as_secs_f64();
-        if self
-            .snapshots
-            .outgoing()
-            .any(|group| meta.rebalancing().moves.contains_key(&group))
+        if self.usage.usage.send_rate.is_some()
+            && self
+                .snapshots
+                .outgoing()
+                .any(|group| meta.rebalancing().moves.contains_key(&group))
         {
             let [of_machine, of_cluster] = self.sending_shares();
             self.throttle.sendable[0] += seconds * of_machine * self.calibrated_rate();
@@ -208,12 +209,7 @@ impl<L: OrderedStore> Node<L> {
             // An empty replica is left over from a rolled-back move. One with data may be needed for a joint quorum.
             return self.groups.get(&id).is_some_and(|group| group.last().index > 0);
         }
-        if meta
-            .rebalancing()
-            .suspended
-            .get(&id)
-            .is_some_and(|suspended| suspended.change.to == Some(node))
-        {
+        if meta.is_suspended_on(id, node) {
             return false;
         }
         let running = meta.rebalancing().moves.get(&id);
@@ -252,7 +248,7 @@ mod tests {
 
     #[test]
     fn oversized_chunks_do_not_raise_the_rate() {
-        let (mut throttle, mut received) = (Throttle::default(), 0);
+        let (mut throttle, mut received) = (Bucket::default(), 0);
         for tick in 0..1_000 {
             let now = Instant::default().after(tick * Duration::from_millis(100));
             while throttle.reserve(now, 10_000, 1_000) {
@@ -261,28 +257,5 @@ mod tests {
             }
         }
         assert!((990_000..=1_010_000).contains(&received), "{received}");
-    }
-
-    #[test]
-    fn installation_keeps_its_pace_until_the_limit_is_lifted() {
-        let (mut pace, mut chunks) = (InstallPace::new(1_000), 0);
-        let at = |tick: u32| Instant::default().after(tick * Duration::from_millis(100));
-        for tick in 0..100 {
-            while pace.admit(at(tick), Some(50_000)) {
-                chunks += 1;
-            }
-            assert!(pace.is_waiting);
-        }
-        assert!((490..=510).contains(&chunks), "{chunks}");
-        assert!(pace.admit(at(99), None) && !pace.is_waiting);
-    }
-
-    #[test]
-    fn chunks_grow_with_the_round_trip_and_shrink_with_the_rate() {
-        let size = |rate, millis| chunk_size(rate, Duration::from_millis(millis), 256 << 10);
-        assert_eq!(size(32 << 20, 1), 256 << 10);
-        assert!(size(32 << 20, 50) * 20 >= 32 << 20);
-        assert_eq!(size(1 << 30, 200), 4 << 20);
-        assert_eq!(size(10_240, 1), 1_024);
     }
 }

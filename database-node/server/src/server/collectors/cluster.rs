@@ -102,6 +102,15 @@ fn counters(cluster: &Cluster, encoder: &mut DescriptorEncoder<'_>) -> Result<()
     let help = "Time until the certificate for traffic between nodes expires";
     let (name, unit) = ("cluster_certificate_expires", Some(Unit::Seconds));
     metric.encode(encoder.encode_descriptor(name, help, unit.as_ref(), metric.metric_type())?)?;
+    let metric = ConstGauge::new(cluster.member().handle().background_share());
+    let help =
+        "The share of their full speed at which moves, index builds and backups run on this node, up to 1";
+    metric.encode(encoder.encode_descriptor(
+        "cluster_background_share",
+        help,
+        None,
+        metric.metric_type(),
+    )?)?;
     let mut counter = |name: &str, help: &str, unit: Option<Unit>, value: u64| {
         let metric = ConstCounter::new(value);
         metric.encode(encoder.encode_descriptor(name, help, unit.as_ref(), metric.metric_type())?)
@@ -242,7 +251,10 @@ fn replicas(sample: &Sample, encoder: &mut DescriptorEncoder<'_>) -> Result<(), 
         };
         last_contact.get_or_create(&labels).set(since.as_secs_f64());
         for replica in replicas {
-            let group = sample.meta.group(replica.group);
+            let group = sample
+                .meta
+                .group(replica.group)
+                .filter(|_| !sample.meta.is_suspended_on(replica.group, *node));
             // A node's last report remains after its replica was removed.
             let group = group.filter(|group| group.replicas.get(node) == Some(&replica.replica));
             if let Some(shard) = group.and_then(|group| group.shard.as_ref()) {

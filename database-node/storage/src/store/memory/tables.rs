@@ -78,6 +78,8 @@ impl Tables for MemoryStore {
 
     fn mark_deleted(&self, _: KeyRange) {}
 
+    fn mark_large(&self, _: &[u8]) {}
+
     fn stored_bytes(&self, _: &KeyRange) -> u64 {
         0
     }

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use rocksdb::{DBCompressionType, IngestExternalFileOptions, Options, SstFileWriter};
+use rocksdb::{IngestExternalFileOptions, Options, SstFileWriter};
 use self_cell::self_cell;
 
 use super::options::options;
@@ -89,10 +89,8 @@ impl Tables for RocksStore {
             sync_directory(self.db.path())?;
         }
         let mut options = options(&self.cache, self.memory, self.kind).map_err(store_error)?;
-        // Zstandard would cost more than the rest of a move.
-        if !self.kind.has_wal() {
-            options.set_bottommost_compression_type(DBCompressionType::Lz4);
-        }
+        let tuning = *self.tuning.lock();
+        tuning.set_compression(&mut options);
         let writer = OwnedWriter::new(options, |options| SstFileWriter::create(options));
         writer
             .borrow_dependent()
@@ -102,7 +100,7 @@ impl Tables for RocksStore {
             writer,
             directory,
             owner,
-            remaining: self.memory.table_file,
+            remaining: tuning.file_bytes,
         }))
     }
 
@@ -151,7 +149,11 @@ impl Tables for RocksStore {
     }
 
     fn mark_deleted(&self, range: KeyRange) {
-        self.reclamation.deleted.lock().push(range);
+        self.reclamation.deleted.lock().push((range, 0));
+    }
+
+    fn mark_large(&self, key: &[u8]) {
+        self.reclamation.large.lock().push(key.to_vec());
     }
 
     fn stored_bytes(&self, range: &KeyRange) -> u64 {

@@ -5,6 +5,7 @@ mod options;
 mod reclamation;
 mod record_types;
 mod snapshot;
+mod tuning;
 
 use std::any::Any;
 use std::path::Path;
@@ -55,6 +56,7 @@ pub struct RocksStore {
     wal_bytes: AtomicU64,
     torn: Vec<TornLog>,
     reclamation: reclamation::Reclamation,
+    tuning: Mutex<tuning::Tuning>,
     /// Declared last, so that it is held until RocksDB is closed.
     held: Option<Arc<dyn Any + Send + Sync>>,
 }
@@ -248,6 +250,7 @@ impl RocksStore {
             wal_bytes: AtomicU64::new(0),
             torn: Vec::new(),
             reclamation: reclamation::Reclamation::default(),
+            tuning: Mutex::new(tuning::Tuning::initial(memory.table_file)),
             held: None,
         })
     }

@@ -86,7 +86,9 @@ pub(super) fn options(cache: &Cache, memory: MemoryPlan, kind: Kind) -> Result<O
         Kind::Database | Kind::State => open_files::for_data(open_files::limit()),
         Kind::Log => open_files::for_log(open_files::limit()),
     }));
-    options.set_bytes_per_sync(1 << 20);
+    // A sync of the log waits behind one such piece, and must never wait for the deletion of a file.
+    options.set_bytes_per_sync(256 << 10);
+    options.set_avoid_unnecessary_blocking_io(kind != Kind::Database);
 
     // Large bodies go to blob files. Compaction then moves only references, and the blocks that cursors pin stay small.
     options.set_enable_blob_files(true);

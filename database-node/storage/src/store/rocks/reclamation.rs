@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use std::{mem, thread};
 
 use pliantdb_core::sync::Mutex;
-use rocksdb::{CompactOptions, WriteBatch, WriteOptions};
+use rocksdb::{BottommostLevelCompaction, CompactOptions, WriteBatch, WriteOptions};
 
 use super::{RocksStore, store_error};
 use crate::store::{Cursor, KeyRange, OrderedStore, Snapshot, StoreError, Tables};
@@ -17,7 +17,9 @@ use crate::store::{Cursor, KeyRange, OrderedStore, Snapshot, StoreError, Tables}
 /// Smaller ranges are left to the regular compactions.
 const MIN_BYTES: u64 = 4 << 20;
 /// A compaction also rewrites neighbouring data, so it runs only to free at least this fraction of the store.
-const COMPACTION_DIVISOR: u64 = 8;
+const COMPACTION_DIVISOR: u64 = 4;
+/// After this many calls, a range that always has readers is compacted instead.
+const MAX_CALLS: u32 = 64;
 /// How long one attempt waits for older snapshots.
 const READER_TIMEOUT: Duration = Duration::from_millis(200);
 
@@ -26,7 +28,10 @@ pub(super) type ReaderGuard = Arc<Option<KeyRange>>;
 
 #[derive(Default)]
 pub(super) struct Reclamation {
-    pub(super) deleted: Mutex<Vec<KeyRange>>,
+    /// Each with the number of calls that have left it for later.
+    pub(super) deleted: Mutex<Vec<(KeyRange, u32)>>,
+    /// Keys of ingested tables that must be rewritten, because only a compaction writes blob files.
+    pub(super) large: Mutex<Vec<Vec<u8>>>,
     /// Keeps an ingestion from adding files to a range whose files are being dropped.
     pub(super) file_changes: Mutex<()>,
     /// Shared by new snapshots.
@@ -76,23 +81,31 @@ impl RocksStore {
     #[doc(hidden)]
     pub fn reclaim(&self) -> Result<(), StoreError> {
         let deleted = mem::take(&mut *self.reclamation.deleted.lock());
-        for range in deleted {
-            if !self.reclaim_range(&range)? {
-                self.mark_deleted(range);
+        for (range, calls) in deleted {
+            if calls == MAX_CALLS {
+                self.compact_if_large(&range)?;
+            } else if !((calls + 1).is_power_of_two() && self.reclaim_range(&range)?) {
+                self.reclamation.deleted.lock().push((range, calls + 1));
             }
+        }
+        let large = self.reclamation.large.lock().pop();
+        if let Some(key) = large {
+            self.compact(
+                &KeyRange::prefixed(&key),
+                BottommostLevelCompaction::ForceOptimized,
+            );
         }
         Ok(())
     }
 
     fn reclaim_range(&self, range: &KeyRange) -> Result<bool, StoreError> {
-        let tables = || self.stats().table_bytes;
         let blobs = self
             .db
             .property_int_value("rocksdb.live-blob-file-size")
             .map_err(store_error)?
             .unwrap_or(0);
         // Only a compaction tells RocksDB which blobs are garbage.
-        let has_blobs = blobs > tables().max(MIN_BYTES);
+        let has_blobs = blobs > self.stats().table_bytes.max(MIN_BYTES);
         if self.kind.has_wal() || (self.stored_bytes(range) < MIN_BYTES && !has_blobs) {
             return Ok(true);
         }
@@ -112,13 +125,22 @@ impl RocksStore {
                 return Ok(false);
             }
         }
-        if self.stored_bytes(range) > tables() / COMPACTION_DIVISOR && self.is_empty(range)? {
-            let mut options = CompactOptions::default();
-            options.set_exclusive_manual_compaction(false);
-            self.db
-                .compact_range_opt(Some(&range.start), range.end.as_ref(), &options);
+        self.compact_if_large(range).map(|()| true)
+    }
+
+    fn compact_if_large(&self, range: &KeyRange) -> Result<(), StoreError> {
+        if self.stored_bytes(range) > self.stats().table_bytes / COMPACTION_DIVISOR && self.is_empty(range)? {
+            self.compact(range, BottommostLevelCompaction::Skip);
         }
-        Ok(true)
+        Ok(())
+    }
+
+    fn compact(&self, range: &KeyRange, last_level: BottommostLevelCompaction) {
+        let mut options = CompactOptions::default();
+        options.set_exclusive_manual_compaction(false);
+        options.set_bottommost_level_compaction(last_level);
+        self.db
+            .compact_range_opt(Some(&range.start), range.end.as_ref(), &options);
     }
 
     fn is_empty(&self, range: &KeyRange) -> Result<bool, StoreError> {

@@ -178,7 +178,7 @@ impl World {
         match done {
             TaskResult::Staged {
                 group,
-                staged: Some(staged),
+                staged: Some((staged, _)),
             } if staged.is_complete => {
                 self.observations
                     .record(host, Step::SnapshotStaged, Some(*group), None);

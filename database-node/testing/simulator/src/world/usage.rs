@@ -30,6 +30,10 @@ impl World {
         let led = replicas.filter(|report| report.group != META && process.node.leads(report.group));
         let sizes = led.map(|report| (report.group, EMPTY_BYTES + BYTES_PER_ENTRY * report.applied));
         let sizes = sizes.collect();
-        process.node.set_usage(Usage { free_bytes, sizes });
+        process.node.set_usage(Usage {
+            free_bytes,
+            sizes,
+            ..Usage::default()
+        });
     }
 }

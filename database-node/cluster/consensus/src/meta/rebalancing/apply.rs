@@ -122,7 +122,20 @@ impl Meta {
                 .get(group)
                 .is_some_and(|suspended| suspended.id == *id) =>
             {
-                self.rebalancing.suspended.remove(group);
+                let index = self
+                    .rebalancing
+                    .suspended
+                    .remove(group)
+                    .and_then(|suspended| suspended.step);
+                if let Some(step) = self
+                    .rebalancing
+                    .plan
+                    .as_mut()
+                    .zip(index)
+                    .and_then(|(plan, index)| plan.steps.get_mut(index))
+                {
+                    step.failures += 1;
+                }
             }
             RebalanceCommand::End { group, id, end } => {
                 self.running_move(*group, *id)?;

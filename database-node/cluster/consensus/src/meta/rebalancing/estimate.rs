@@ -13,7 +13,7 @@ use crate::meta::Meta;
 /// The attribute that is equal for nodes on one running kernel. They compete for its processors, so they share one send rate.
 pub const KERNEL: &str = "pliantdb.dev/kernel";
 /// The bytes per second of a node that has too little data to measure its rate.
-pub(crate) const UNCALIBRATED_RATE: u64 = 32 << 20;
+const UNCALIBRATED_RATE: u64 = 32 << 20;
 /// By default, a node sends and receives at most this many moves at once.
 pub(crate) const MOVES_PER_NODE: usize = 2;
 /// The seconds that a split, or the membership changes of a move, are assumed to take.

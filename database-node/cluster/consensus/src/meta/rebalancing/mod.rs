@@ -28,8 +28,8 @@ use pliantdb_core::{DatabaseName, GroupId};
 use serde::{Deserialize, Serialize};
 
 pub use command::{MoveEnd, RebalanceCommand};
+pub(crate) use estimate::MOVES_PER_NODE;
 pub use estimate::{KERNEL, MoveRates};
-pub(crate) use estimate::{MOVES_PER_NODE, UNCALIBRATED_RATE};
 
 use super::{Meta, Mode, Policy};
 use crate::ids::NodeId;
@@ -211,7 +211,7 @@ pub struct Step {
     pub database: DatabaseName,
     /// It stays `Pending` while the move runs.
     pub state: MoveState,
-    /// How often the move failed.
+    /// How often the move failed, or lost its suspended copy.
     pub failures: u8,
 }
 
@@ -268,6 +268,15 @@ impl Meta {
             .get(&group)
             .or(self.rebalancing.suspended.get(&group))?;
         running.change.to.filter(|_| running.is_copying())
+    }
+
+    /// Whether a node's replica of a group is a copy that waits for the next permit.
+    #[must_use]
+    pub fn is_suspended_on(&self, group: GroupId, node: NodeId) -> bool {
+        self.rebalancing
+            .suspended
+            .get(&group)
+            .is_some_and(|suspended| suspended.change.to == Some(node))
     }
 
     pub(crate) fn restore_suspended(&mut self, suspended: BTreeMap<GroupId, RunningMove>) {

@@ -170,7 +170,10 @@ impl Meta {
         };
         if !self.is_idle(group) {
             return invalid(format!(
-                "the shard of database {database} with slot {at} is being moved, split or merged; retry when that has finished, or cancel the plan" )); } self.end_plan(PlanEnd::Superseded);
+                "the shard of database {database} with slot {at} is being moved, split or merged; retry when that has finished, or cancel the plan"
+            ));
+        }
+        self.end_plan(PlanEnd::Superseded);
         self.last_group += 1;
         self.start_split(group, at, GroupId::new(self.last_group), None, id);
         self.set_minimum(

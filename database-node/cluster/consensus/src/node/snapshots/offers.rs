@@ -20,6 +20,8 @@ use crate::wire::{ChunkData, Fetch, FetchedChunk, Message, Peer};
 /// An offer is withdrawn after this long without a request.
 const OFFER_TTL: Duration = Duration::from_secs(60);
 
+/// The throttle holds back a requested chunk for at most this long, or the receiver would abandon the transfer.
+const MAX_PAUSE: Duration = Duration::from_secs(3);
 /// A chunk is at most this many times [`crate::node::Limits::chunk_bytes`].
 const MAX_CHUNK_FACTOR: usize = 16;
 /// A suspended move may always keep this much of the log. Beyond that and the shard's size, a new copy is cheaper than the replay.
@@ -33,6 +35,8 @@ pub(super) struct Offer {
     /// The last index in the snapshot.
     index: u64,
     since: Instant,
+    /// The node's free space when the snapshot was taken.
+    free_bytes: u64,
     /// When each replica last requested a chunk.
     last_request: BTreeMap<ReplicaId, Instant>,
 }
@@ -66,6 +70,7 @@ impl<L: OrderedStore> Node<L> {
                 is_released: false,
                 index: 0,
                 since: self.last_tick,
+                free_bytes: self.usage.usage.free_bytes.unwrap_or(0),
                 last_request: BTreeMap::new(),
             },
         );
@@ -212,14 +217,18 @@ impl<L: OrderedStore> Node<L> {
             let Some(stream) = self.snapshots.streams.get_mut(&(group, to)) else {
                 continue;
             };
-            if !self
+            let reserved = if self
                 .throttle
                 .outgoing
                 .reserve(now.monotonic, rate, stream.chunk_bytes)
             {
+                stream.chunk_bytes
+            } else if now.monotonic.since(stream.served_at) > MAX_PAUSE {
+                0
+            } else {
                 break;
-            }
-            (stream.reading, stream.served_at) = (Some(stream.chunk_bytes), now.monotonic);
+            };
+            (stream.reading, stream.served_at) = (Some(reserved), now.monotonic);
             let task = Task::ReadChunk {
                 group,
                 snapshot: stream.snapshot,
@@ -282,14 +291,17 @@ impl<L: OrderedStore> Node<L> {
     }
 
     /// Whether a group's suspended move costs more than it saves. Its snapshot also keeps the node's overwritten data on disk.
-    fn is_suspension_too_costly(&self, id: GroupId, index: u64) -> bool {
+    fn is_suspension_too_costly(&self, id: GroupId) -> bool {
+        let Some(offer) = self.snapshots.offers.get(&id).filter(|offer| offer.is_taken) else {
+            return false;
+        };
         let usage = &self.usage.usage;
         let size = usage.sizes.get(&id).copied().unwrap_or(0);
         self.meta()
             .is_some_and(|meta| meta.rebalancing().suspended.contains_key(&id))
-            && (self.apply.bytes_after(id, index) > size.max(MIN_SUSPENDED_LOG)
+            && (self.apply.bytes_after(id, offer.index) > size.max(MIN_SUSPENDED_LOG)
                 || self.free_space_level != FreeSpaceLevel::Sufficient
-                || usage.free_bytes.is_some_and(|free| free < size))
+                || usage.free_bytes.is_some_and(|free| free < offer.free_bytes / 2))
     }
 
     pub(super) fn tick_offers(&mut self, now: Now) {
@@ -328,7 +340,7 @@ impl<L: OrderedStore> Node<L> {
                 group.withdraw_snapshot();
                 self.run(Task::DropSnapshot { group: id, snapshot });
             }
-            if has_expired || (index > 0 && self.is_suspension_too_costly(id, index)) {
+            if has_expired || self.is_suspension_too_costly(id) {
                 self.withdraw(id);
             }
         }

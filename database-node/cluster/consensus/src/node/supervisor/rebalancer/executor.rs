@@ -20,6 +20,8 @@ const DEGRADED_TIMEOUT: Duration = Duration::from_secs(5);
 const CATCH_UP_GRACE_MS: u64 = 5_000;
 /// How long after its start a suspended move is rolled back. It covers weekly windows.
 const MAX_SUSPENSION_MS: u64 = 8 * 24 * 3_600_000;
+/// A move that has lost its copy this often no longer counts on resuming.
+const MAX_LOST_COPIES: u8 = 2;
 /// The most log entries by which a target may lag when it is promoted. The group's leader waits for the rest.
 const PROMOTION_LAG: u64 = 4_096;
 
@@ -263,12 +265,11 @@ impl View<'_> {
         let record = self.meta.group(change.group)?;
         let database = self.meta.shard_name(change.group)?;
         let limits = &self.meta.rebalancing().limits;
-        // Before apply version 8, the close wastes the whole transfer. So a move must fit, with a margin of 10 %.
-        let bytes = if self.meta.is_paced() {
-            0
-        } else {
-            in_flight + change.bytes
-        };
+        let mut steps = self.meta.rebalancing().plan.iter().flat_map(|plan| &plan.steps);
+        let step = steps.find(|step| step.change.group == change.group && step.state == MoveState::Pending);
+        let can_resume = self.meta.is_paced() && step.is_none_or(|step| step.failures < MAX_LOST_COPIES);
+        // Otherwise the close wastes the whole transfer. So the move must fit, with a margin of 10 %.
+        let bytes = if can_resume { 0 } else { in_flight + change.bytes };
         let moves = [(Move { bytes, ..*change }, &record.shard.as_ref()?.database)];
         let needed_ms = (self
             .meta
@@ -279,7 +280,7 @@ impl View<'_> {
         let left_ms = permit
             .closes_ms
             .map_or(u64::MAX, |closes| closes.saturating_sub(start_ms));
-        if needed_ms > left_ms && self.meta.is_paced() {
+        if needed_ms > left_ms && can_resume {
             return Some(format!("Database {database} waits for the next window"));
         }
         if needed_ms > left_ms {
@@ -288,7 +289,11 @@ impl View<'_> {
                  long enough; raise the bandwidth or lengthen the window",
                 display::bytes(change.bytes),
                 display::seconds(needed_ms.div_ceil(1_000)),
-                display::bytes(limits.bandwidth),
+                display::bytes(
+                    limits
+                        .bandwidth
+                        .min(bytes.saturating_mul(1_100) / needed_ms.saturating_sub(1_100).max(1))
+                ),
                 display::seconds(left_ms / 1_000),
             ));
         }

@@ -115,7 +115,11 @@ impl<'a> View<'a> {
     }
 
     pub(super) fn has_space_for(self, change: &Move) -> bool {
-        let free = change.to.and_then(|to| self.free_bytes(to));
+        // A suspended copy already takes some of the space. It is discarded if the disk fills up.
+        let free = change
+            .to
+            .filter(|to| !self.meta.is_suspended_on(change.group, *to))
+            .and_then(|to| self.free_bytes(to));
         free.is_none_or(|free| {
             free.saturating_add(self.transfer(change).unwrap_or(0)) >= space_needed(change)
         })

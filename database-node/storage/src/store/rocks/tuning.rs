@@ -1,0 +1,91 @@
+//! Adapts a state store's table files to its size and its disk.
+
+use rocksdb::{DBCompressionType, Options};
+
+use super::{RocksStore, store_error};
+use crate::store::StoreError;
+
+/// Small files let a removed replica be dropped almost whole, and deleting one does not stall the disk.
+const MIN_FILE_BYTES: usize = 16 << 20;
+/// Files grow beyond this number, because only so many can stay open.
+const FILES: u64 = 256;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Tuning {
+    pub(super) file_bytes: usize,
+    /// Whether the last level uses Zstandard instead of LZ4. That saves space, and triples the cost of a compaction.
+    is_dense: bool,
+}
+
+impl Tuning {
+    /// The settings with which every store opens.
+    pub(super) fn initial(file_bytes: usize) -> Self {
+        Self {
+            file_bytes,
+            is_dense: true,
+        }
+    }
+
+    fn next(self, stored: u64, free: u64, max_file_bytes: usize) -> Self {
+        let file_bytes = usize::try_from((stored / FILES).next_power_of_two()).unwrap_or(usize::MAX);
+        Self {
+            file_bytes: file_bytes.max(MIN_FILE_BYTES).min(max_file_bytes),
+            // From a third of the disk, and until the store has shrunk to a fifth.
+            is_dense: stored >= free / if self.is_dense { 4 } else { 2 },
+        }
+    }
+
+    pub(super) fn set_compression(self, options: &mut Options) {
+        if !self.is_dense {
+            options.set_bottommost_compression_type(DBCompressionType::Lz4);
+        }
+    }
+}
+
+impl RocksStore {
+    /// Chooses the size and compression of new table files.
+    #[doc(hidden)]
+    pub fn tune(&self, free_bytes: u64) -> Result<(), StoreError> {
+        let before = *self.tuning.lock();
+        let tuning = before.next(self.stats().table_bytes, free_bytes, self.memory.table_file);
+        if tuning != before {
+            let compression = if tuning.is_dense {
+                "kZSTD"
+            } else {
+                "kLZ4Compression"
+            };
+            let options = [
+                ("target_file_size_base", &*tuning.file_bytes.to_string()),
+                ("bottommost_compression", compression),
+            ];
+            self.db.set_options(&options).map_err(store_error)?;
+            *self.tuning.lock() = tuning;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_filling_disk_gets_larger_and_denser_files() {
+        let mut tuning = Tuning::initial(64 << 20);
+        let steps = [1, 6, 25, 34, 25, 19].map(|gib: u64| {
+            tuning = tuning.next(gib << 30, (100 - gib) << 30, 64 << 20);
+            (tuning.file_bytes >> 20, tuning.is_dense)
+        });
+        assert_eq!(
+            steps,
+            [
+                (16, false),
+                (32, false),
+                (64, false),
+                (64, true),
+                (64, true),
+                (64, false)
+            ]
+        );
+    }
+}
