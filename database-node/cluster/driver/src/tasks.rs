@@ -24,6 +24,8 @@ use scheduler::Scheduler;
 
 /// How often an otherwise idle applier checks on a running sync or a postponed snapshot write.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// A backlog advances when no task waits, and at least once in this many tasks.
+const TURNS_PER_SLICE: u8 = 8;
 
 /// An input of the applier thread.
 pub(crate) enum Work {
@@ -48,13 +50,20 @@ pub(crate) fn run<L: OrderedStore, S: OrderedStore>(
     thread::scope(|scope| {
         let pool = bulk::start(scope, sender);
         let mut sync: Option<thread::ScopedJoinHandle<'_, _>> = None;
-        loop {
-            let received = if scheduler.is_idle() {
+        for turn in (0..TURNS_PER_SLICE).cycle() {
+            let received = if scheduler.has_backlog() {
+                tasks.recv_timeout(Duration::ZERO)
+            } else if scheduler.is_idle() {
                 tasks.recv().map_err(RecvTimeoutError::from)
             } else {
                 tasks.recv_timeout(POLL_INTERVAL)
             };
             let now = Instant::now();
+            let is_applying =
+                scheduler.has_backlog() || matches!(received, Ok(Work::Run(Task::Apply { .. })));
+            if turn == 0 || received.is_err() {
+                scheduler.apply_slice();
+            }
             match received {
                 Ok(Work::Run(task)) => scheduler.submit(task, now),
                 Ok(Work::Finished(group, done)) => scheduler.end_job(group, done),
@@ -69,7 +78,9 @@ pub(crate) fn run<L: OrderedStore, S: OrderedStore>(
                 scheduler.end_sync(&synced);
             }
             scheduler.resume(now);
-            busy_nanos.fetch_add(now.elapsed().as_nanos() as u64, Ordering::Relaxed);
+            if is_applying {
+                busy_nanos.fetch_add(now.elapsed().as_nanos() as u64, Ordering::Relaxed);
+            }
             if scheduler.jobs().any(|job| pool.send(job).is_err()) {
                 return inbox.fail(Failure::Panicked("bulk"));
             }

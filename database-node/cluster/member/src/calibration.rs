@@ -16,7 +16,7 @@ pub(crate) const MIN_SHARD_BYTES: u64 = 32 << 20;
 /// The cost of a real transfer relative to the rehearsal, which lacks the network.
 const NETWORK_FACTOR: f64 = 2.0;
 /// The part of the node's processors that both ends of its transfers may use.
-const CPU_SHARE: f64 = 0.35;
+const CPU_SHARE: f64 = 0.25;
 /// One transfer cannot keep more processors busy.
 const MAX_CORES: f64 = 1.5;
 

@@ -146,6 +146,7 @@ impl PendingMember {
             tokio::spawn(watch_disk_space(client.handle.clone(), disk_space.clone())),
             tokio::spawn(log_moves(client.handle.meta_view())),
             tokio::spawn(maintain_files(
+                client.handle.clone(),
                 Arc::downgrade(directory.state()),
                 disk_space.clone(),
             )),

@@ -26,11 +26,11 @@ use serde::{Deserialize, Serialize};
 
 pub use command::{Consent, Force, MetaCommand, MetaOutcome, MetaRejection};
 pub use placement::{MACHINE, Policy, Rule, ZONE};
+pub(crate) use rebalancing::MOVES_PER_NODE;
 pub use rebalancing::{
     KERNEL, MANAGED, Move, MoveEnd, MoveLimits, MoveRates, Permit, Plan, PlanEnd, PlannedNode,
     REBALANCING_VERSION, RebalanceCommand, Rebalancing, RunningMove, Step,
 };
-pub(crate) use rebalancing::MOVES_PER_NODE;
 
 pub use resharding::{
     DEFAULT_SHARD_SIZE, MAX_SHARDS_VERSION, MIN_SHARD_SIZE, ReshardCommand, Resharding, StepShard, Transfer,

@@ -36,8 +36,15 @@ pub(super) struct Bucket {
 impl Bucket {
     /// Reserves credit for a chunk, unless the bucket is in debt.
     pub(super) fn reserve(&mut self, now: Instant, rate: u64, bytes: usize) -> bool {
-        let earned = now.since(self.refilled).as_secs_f64() * rate as f64;
-        self.credit = (self.credit + earned).min(BURST.as_secs_f64() * rate as f64);
+        let elapsed = now.since(self.refilled);
+        // A new transfer must not start with a burst.
+        let saved = if elapsed > 2 * BURST {
+            Duration::ZERO
+        } else {
+            BURST
+        };
+        self.credit =
+            (self.credit + elapsed.as_secs_f64() * rate as f64).min(saved.as_secs_f64() * rate as f64);
         self.refilled = now;
         let is_granted = self.credit >= 0.0;
         if is_granted {

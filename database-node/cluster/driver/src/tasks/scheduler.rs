@@ -1,30 +1,37 @@
 //! Decides when each task runs. Tasks of one group run in order, and a group that waits does not delay the others.
 //!
 //! A group waits for one of two reasons: its last task needs a sync or a bulk thread, or its next task writes snapshot data while the store is
-//! close to a write stall.
+//! close to a write stall. A long run of entries, as from a replica that catches up, is applied in slices between the others' tasks.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::mem;
 use std::time::{Duration, Instant};
+use std::{mem, vec};
 
 use pliantdb_cluster::Applier;
 use pliantdb_cluster::applier::{BulkJob, PendingSync, Started, Task, TaskResult};
 use pliantdb_core::GroupId;
+use pliantdb_storage::shard::Entry;
 use pliantdb_storage::store::{OrderedStore, StoreError};
 
 /// The longest that a snapshot write is postponed. A move must finish even if foreground writes alone keep the store busy.
 pub(super) const MAX_BACKOFF: Duration = Duration::from_millis(250);
 
+/// A task with more entries is a backlog.
+const MAX_ENTRIES: usize = 128;
+const SLICE_ENTRIES: usize = 32;
+
 pub(super) struct Scheduler<S: OrderedStore> {
     applier: Applier<S>,
     /// Tasks that have not started, with their arrival times. No queue is empty.
     queues: BTreeMap<GroupId, VecDeque<(Task, Instant)>>,
-    /// The groups with a bulk job, or with a task in `in_sync` or `next_sync`.
+    /// The groups with a bulk job or a backlog, or with a task in `in_sync` or `next_sync`.
     blocked: BTreeSet<GroupId>,
     /// The tasks that the running sync covers, in start order. Empty if no sync runs.
     in_sync: Vec<(Option<GroupId>, PendingSync<S>)>,
     /// The tasks that started after the running sync began. They share the next one.
     next_sync: Vec<(Option<GroupId>, PendingSync<S>)>,
+    /// The remaining entries of each backlog, in the order of their turns.
+    backlogs: VecDeque<(GroupId, vec::IntoIter<Entry>)>,
     results: Vec<TaskResult>,
     jobs: Vec<BulkJob>,
 }
@@ -37,6 +44,7 @@ impl<S: OrderedStore> Scheduler<S> {
             blocked: BTreeSet::new(),
             in_sync: Vec::new(),
             next_sync: Vec::new(),
+            backlogs: VecDeque::new(),
             results: Vec::new(),
             jobs: Vec::new(),
         }
@@ -113,7 +121,32 @@ impl<S: OrderedStore> Scheduler<S> {
         self.blocked.contains(&group) || (may_back_off && self.applier.store().is_near_write_stall())
     }
 
+    pub(super) fn has_backlog(&self) -> bool {
+        !self.backlogs.is_empty()
+    }
+
+    pub(super) fn apply_slice(&mut self) {
+        let Some((group, mut rest)) = self.backlogs.pop_front() else {
+            return;
+        };
+        let entries = rest.by_ref().take(SLICE_ENTRIES).collect();
+        let done = self.applier.run(Task::Apply { group, entries });
+        if rest.len() > 0 && matches!(done, Some(TaskResult::Applied { .. })) {
+            self.backlogs.push_back((group, rest));
+        } else {
+            self.blocked.remove(&group);
+        }
+        self.results.extend(done);
+    }
+
     fn start(&mut self, task: Task) {
+        let task = match task {
+            Task::Apply { group, entries } if entries.len() > MAX_ENTRIES => {
+                self.blocked.insert(group);
+                return self.backlogs.push_back((group, entries.into_iter()));
+            }
+            task => task,
+        };
         let group = task.group();
         match self.applier.start(task) {
             Started::Finished(done) => self.results.extend(done),

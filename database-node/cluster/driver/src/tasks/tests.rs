@@ -326,3 +326,40 @@ fn snapshot_writes_back_off_near_a_write_stall_for_a_bounded_time() {
     assert_eq!(results(&mut scheduler), ["installing 1"]);
     assert!(scheduler.is_idle());
 }
+
+#[test]
+fn other_groups_are_applied_between_the_slices_of_a_backlog() {
+    let now = Instant::now();
+    let (mut scheduler, _store) = scheduler(now);
+    let entries = (1..=130)
+        .map(|index| {
+            LogEntry {
+                index,
+                term: 1,
+                command: None,
+                config: None,
+            }
+            .into()
+        })
+        .collect();
+    scheduler.submit(
+        Task::Apply {
+            group: MOVING,
+            entries,
+        },
+        now,
+    );
+    scheduler.submit(apply(MOVING, 131), now);
+    scheduler.apply_slice();
+    scheduler.submit(apply(NEIGHBOUR, 1), now);
+    while scheduler.has_backlog() {
+        scheduler.apply_slice();
+        scheduler.resume(now);
+    }
+    let results: Vec<_> = scheduler.results().map(|done| describe(&done)).collect();
+    let expected = [(1, 32), (2, 1), (1, 64), (1, 96), (1, 128), (1, 130), (1, 131)];
+    assert_eq!(
+        results,
+        expected.map(|(group, index)| format!("applied {group} at {index}"))
+    );
+}

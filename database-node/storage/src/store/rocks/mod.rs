@@ -327,6 +327,11 @@ impl RocksStore {
         Ok([last, &[0]].concat())
     }
 
+    fn level0_files(&self) -> u64 {
+        let files = self.db.property_int_value(properties::num_files_at_level(0));
+        files.ok().flatten().unwrap_or(0)
+    }
+
     /// Returns the current sizes and counters.
     #[must_use]
     pub fn stats(&self) -> RocksStats {
@@ -509,8 +514,8 @@ impl OrderedStore for RocksStore {
         // There are two memtables. Writes stop if the second fills up before the first is flushed.
         let is_filling_last_memtable = property(properties::NUM_IMMUTABLE_MEM_TABLE) > 0
             && property(properties::CUR_SIZE_ACTIVE_MEM_TABLE) >= self.memory.write_buffer as u64 / 2;
-        let level0 = self.db.property_int_value(properties::num_files_at_level(0));
-        is_filling_last_memtable || level0.ok().flatten().unwrap_or(0) >= BACKOFF_LEVEL0_FILES
+
+        is_filling_last_memtable || self.level0_files() >= BACKOFF_LEVEL0_FILES
     }
 
     /// A flush frees the WAL, and lets compaction process the deletions.

@@ -114,7 +114,11 @@ impl RocksStore {
         }
         if !has_blobs {
             let _exclusive = self.reclamation.file_changes.lock();
+            let is_deferred = self.tuning.lock().defers_compaction;
             let pause_compactions = |value| {
+                if is_deferred {
+                    return Ok(());
+                }
                 self.db
                     .set_options(&[("disable_auto_compactions", value)])
                     .map_err(store_error)

@@ -1,8 +1,8 @@
-//! Adapts a state store's table files to its size and its disk.
+//! Adapts a state store's table files to its size and its disk, and defers its compactions while shards move.
 
 use rocksdb::{DBCompressionType, Options};
 
-use super::{RocksStore, store_error};
+use super::{BACKOFF_LEVEL0_FILES, RocksStore, store_error};
 use crate::store::StoreError;
 
 /// Small files let a removed replica be dropped almost whole, and deleting one does not stall the disk.
@@ -15,6 +15,8 @@ pub(super) struct Tuning {
     pub(super) file_bytes: usize,
     /// Whether the last level uses Zstandard instead of LZ4. That saves space, and triples the cost of a compaction.
     is_dense: bool,
+    /// A compaction would compete with the moves, and rewrite data that is about to be dropped.
+    pub(super) defers_compaction: bool,
 }
 
 impl Tuning {
@@ -23,6 +25,7 @@ impl Tuning {
         Self {
             file_bytes,
             is_dense: true,
+            defers_compaction: false,
         }
     }
 
@@ -32,6 +35,7 @@ impl Tuning {
             file_bytes: file_bytes.max(MIN_FILE_BYTES).min(max_file_bytes),
             // From a third of the disk, and until the store has shrunk to a fifth.
             is_dense: stored >= free / if self.is_dense { 4 } else { 2 },
+            ..self
         }
     }
 
@@ -43,11 +47,17 @@ impl Tuning {
 }
 
 impl RocksStore {
-    /// Chooses the size and compression of new table files.
+    /// Chooses the size and compression of new table files. It must be called regularly, on the thread that reclaims space.
     #[doc(hidden)]
-    pub fn tune(&self, free_bytes: u64) -> Result<(), StoreError> {
+    pub fn tune(&self, free_bytes: u64, are_shards_moving: bool) -> Result<(), StoreError> {
         let before = *self.tuning.lock();
-        let tuning = before.next(self.stats().table_bytes, free_bytes, self.memory.table_file);
+        let stats = self.stats();
+        let mut tuning = before.next(stats.table_bytes, free_bytes, self.memory.table_file);
+        // Once level 0 has filled up, all compactions that are due run before the next deferral.
+        tuning.defers_compaction = are_shards_moving
+            && !tuning.is_dense
+            && self.level0_files() + 1 < BACKOFF_LEVEL0_FILES
+            && (before.defers_compaction || stats.running_compactions == 0);
         if tuning != before {
             let compression = if tuning.is_dense {
                 "kZSTD"
@@ -57,6 +67,7 @@ impl RocksStore {
             let options = [
                 ("target_file_size_base", &*tuning.file_bytes.to_string()),
                 ("bottommost_compression", compression),
+                ("disable_auto_compactions", &tuning.defers_compaction.to_string()),
             ];
             self.db.set_options(&options).map_err(store_error)?;
             *self.tuning.lock() = tuning;

@@ -152,10 +152,11 @@ async fn spread(
     let announced = progress::announcement(cluster, admin).await?;
     let before = Usage::read_all(cluster).await?;
     let moved = progress::balance(cluster, admin, &writers).await?;
-    let usage = before..Usage::read_all(cluster).await?;
 
     eprintln!("rebalance: balanced; waiting for the cleanup");
     progress::rest(cluster, admin, &writers, CLEANUP).await?;
+    // The costs include the compactions that the nodes have deferred.
+    let usage = before..Usage::read_all(cluster).await?;
     let disk_after = host::disk_use(&sources)?;
     eprintln!("disk use by source: {disk_before:?} MiB before, {disk_after:?} MiB after");
     let disk_ratio = disk_after.iter().sum::<u64>() as f64 / disk_before.iter().sum::<u64>() as f64;
@@ -168,7 +169,12 @@ async fn spread(
     };
     let (at_rest, during_move) = (p99(&rest)?, p99(&moved.period)?);
     let (mib, duration) = (moved.bytes as f64 / MIB as f64, seconds(&moved.period));
-    let cpu = extra_cpu_per_gib(&usage, &rest_usage, duration / seconds(&rest), mib / 1024.0);
+    let cpu = extra_cpu_per_gib(
+        &usage,
+        &rest_usage,
+        (duration + CLEANUP.as_secs_f64()) / seconds(&rest),
+        mib / 1024.0,
+    );
     let by_targets = |nodes: &[Usage]| nodes[SOURCES..].iter().map(|node| node.disk_bytes).sum::<u64>();
     let written = (by_targets(&usage.end) - by_targets(&usage.start)) as f64 / moved.bytes as f64;
     let (error, midway_error) = (error_percent(announced, duration), moved.midway_error_percent);

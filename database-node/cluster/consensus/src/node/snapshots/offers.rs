@@ -147,9 +147,21 @@ impl<L: OrderedStore> Node<L> {
         // A target that is restarting does not fetch, but will resume.
         let awaits_snapshot = target.is_some() && matched.is_none();
         let offer = self.snapshots.offers.get(&id);
-        let offer =
-            offer.filter(|offer| offer.is_taken && (awaits_snapshot || !offer.last_request.is_empty()));
-        matched.into_iter().chain(offer.map(|offer| offer.index)).min()
+        let group = self
+            .groups
+            .get(&id)
+            .filter(|group| group.leadership().is_some())?;
+        let needed = offer
+            .filter(|offer| offer.is_taken)
+            .into_iter()
+            .flat_map(|offer| {
+                let receivers = offer
+                    .last_request
+                    .keys()
+                    .map(|replica| group.matched(*replica).unwrap_or(0).max(offer.index));
+                receivers.chain(awaits_snapshot.then_some(offer.index))
+            });
+        needed.chain(matched).min()
     }
 
     /// Only a pipelined request has a number of `chunks`.
