@@ -1,5 +1,6 @@
 //! Rebalancing and placement on real nodes, through the admin API and the command line.
 
+use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
@@ -77,16 +78,7 @@ fn an_approved_plan_spreads_databases_over_new_nodes_and_a_drain_takes_them_back
         "{output}"
     );
 
-    // At this bandwidth, no move fits into a minute or finishes during the test.
-    text(&e, &["rebalance", "approve", "--for", "1m"]);
-    let waiting = json(&e, &["rebalance", "show"]);
-    assert!(
-        waiting["plan"]["message"]
-            .as_str()
-            .unwrap()
-            .contains("raise the bandwidth"),
-        "{waiting:#}"
-    );
+    // At this bandwidth, no move finishes during the test.
     text(&e, &["rebalance", "approve"]);
     until_rebalance(&a, |status| status["plan"]["bytesMoved"].as_u64() > Some(0));
     text(&e, &["rebalance", "defer", "--until", "2999-01-01T00:00:00Z"]);
@@ -291,4 +283,76 @@ fn a_balanced_cluster_warns_of_unequal_zones() {
         warning.contains("leaves a with") && warning.contains("Use 6 nodes"),
         "{warning}"
     );
+}
+
+#[test]
+fn encrypted_shards_move_across_a_pause_under_writes_and_kills() {
+    let cluster = TestCluster::new();
+    let key = cluster.path("key");
+    std::fs::write(&key, "ab".repeat(32)).unwrap();
+    std::fs::set_permissions(&key, std::fs::Permissions::from_mode(0o400)).unwrap();
+    let args = ["--master-key-file", key.to_str().unwrap()];
+    let [a, _b, _c] = cluster.three_with(&args);
+    text(&a, &["switch", "quorum"]);
+    text(
+        &a,
+        &[
+            "rebalance",
+            "configure",
+            "--approval",
+            "manual",
+            "--bandwidth",
+            "4Ki",
+        ],
+    );
+    text(&a, &["shards", "split", "default"]);
+    let document = json!({"text": "x".repeat(10_000)}).to_string();
+    let write = |ids: std::ops::Range<u32>| {
+        for id in ids {
+            assert_eq!(a.put(&format!("/v1/default/things/{id}"), &document).status, 201);
+        }
+    };
+    write(0..150);
+    let mut d = cluster.join("d", &token(&a), &args);
+    until(&a, |status| names(status).len() == 4 && is_settled(status));
+    text(
+        &a,
+        &["placement", "set", "default", "--filter", "node.name != 'c'"],
+    );
+    until_rebalance(&a, |status| {
+        status["plan"]["bytesTotal"].as_u64() > Some(1_400_000)
+    });
+    text(&a, &["rebalance", "approve"]);
+    until_rebalance(&a, |status| status["plan"]["bytesMoved"].as_u64() > Some(0));
+    text(&a, &["rebalance", "defer", "--until", "2999-01-01T00:00:00Z"]);
+    until_rebalance(&a, |status| {
+        status["plan"]["phase"] == "Paused" && status["plan"]["bytesMoved"].as_u64() > Some(0)
+    });
+    write(150..160);
+    d.kill();
+    let mut d = cluster.start("d", &args);
+    text(&a, &["rebalance", "approve"]);
+    text(
+        &a,
+        &[
+            "rebalance",
+            "configure",
+            "--approval",
+            "automatic",
+            "--bandwidth",
+            "auto",
+        ],
+    );
+    write(160..170);
+    assert_eq!(
+        replica_counts(&json(&a, &["rebalance", "watch", "--timeout", "2m"])),
+        [2, 2, 0, 2]
+    );
+    d.kill();
+    let d = cluster.start("d", &args);
+    until(&d, is_settled);
+    assert_eq!(d.get("/v1/default/things/_count").json()["count"], 170);
+    for id in 0..170 {
+        assert_eq!(d.get(&format!("/v1/default/things/{id}")).status, 200);
+    }
 }

@@ -11,7 +11,7 @@ use pliantdb_core::{
     Subscriber, TakeSnapshot, View,
 };
 use pliantdb_storage::group::{self, GroupState, LogEntry};
-use pliantdb_storage::store::{EncryptedStore, RocksStore};
+use pliantdb_storage::store::{Batch, Durability, EncryptedStore, OrderedStore, RocksStore};
 use pliantdb_storage::{AsyncDatabase, Database, Done, Error, Found, Proposer, StorageError};
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
@@ -673,4 +673,47 @@ fn partial_shard_cannot_open_database() {
         matches!(refused, Err(StorageError::InvalidShard(_))),
         "{refused:?}"
     );
+}
+
+#[test]
+fn counters_are_rebuilt_after_an_older_release_has_written() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = store(&directory);
+    let insert = |database: &Database, ids: std::ops::Range<u64>| {
+        for id in ids {
+            database.collection::<Shape>().insert_as(&id, shape(id)).unwrap();
+        }
+    };
+    let count = |database: &Database| database.collection::<Shape>().list().count().unwrap();
+    let delete_uncounted = || {
+        let (key, _) = everything(&*store)
+            .into_iter()
+            .find(|(key, _)| key[3] == 1 && key[6..].starts_with(b"\x01shapes"))
+            .unwrap();
+        let mut batch = Batch::default();
+        batch.delete(key);
+        store.write(&batch, Durability::Buffered).unwrap();
+    };
+    let replica = SingleReplica::new(create(&store, GROUP, shard(0, 8)));
+    insert(&replica.database(), 0..50);
+    delete_uncounted();
+    assert_eq!(count(&replica.database()), 50, "counting reads no documents");
+    replica.close();
+
+    // An older release writes the position without its last byte.
+    let (key, mut batch) = (b"\0\0\0\0\x03\0\0\0\0\0\0\0\x07\x03", Batch::default());
+    store
+        .get(key, |position| batch.put(key, &position[..position.len() - 1]))
+        .unwrap()
+        .unwrap();
+    store.write(&batch, Durability::Buffered).unwrap();
+    group::recover(&*store).unwrap();
+    let replica = SingleReplica::new(GroupState::open(&store, GROUP).unwrap().unwrap());
+    let database = replica.database();
+    insert(&database, 50..60);
+    assert_eq!(count(&database), 59);
+    database.complete_counts(&|| true).unwrap();
+    insert(&database, 60..70);
+    delete_uncounted();
+    assert_eq!(count(&database), 69);
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use pliantdb_storage::store::{
-    Batch, BatchNumber, Durability, Holds, MemorySnapshot, MemoryStore, OrderedStore, StoreError,
+    Batch, BatchNumber, Durability, Holds, MemorySnapshot, MemoryStore, OrderedStore, StoreError, Tables,
 };
 
 /// Allows a set number of writes and syncs, then fails them all until it is restarted.
@@ -67,6 +67,10 @@ impl OrderedStore for InterruptibleStore {
     fn sync(&self) -> Result<BatchNumber, StoreError> {
         self.consume_write()?;
         self.store.sync()
+    }
+
+    fn tables(&self) -> Option<&dyn Tables> {
+        self.store.tables()
     }
 
     fn written(&self) -> BatchNumber {

@@ -3,6 +3,7 @@
 mod backup;
 mod backup_shards;
 mod database;
+mod ingestion;
 mod interrupted;
 mod locks;
 mod log;

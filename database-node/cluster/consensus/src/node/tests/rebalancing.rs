@@ -1,10 +1,12 @@
 //! Plans, permits, moves and the throttle, on clusters of whole nodes.
 
 use pliantdb_core::admin::rebalance::{Approval, MoveState, PlannerState};
+use pliantdb_storage::group::Chunk;
 use pliantdb_storage::store::Fault;
 
 use super::*;
 use crate::meta::{Consent, Permit, Plan, PlanEnd, Policy, RebalanceCommand, Rule};
+use crate::wire::ChunkData;
 
 /// The logical size of a database after `fill`.
 const SIZE: u64 = 200_000;
@@ -86,13 +88,17 @@ impl Cluster {
 
     /// Writes about `SIZE` bytes to a database.
     fn fill(&mut self, group: GroupId) {
-        for number in 0..SIZE / 2_000 {
+        self.fill_with(group, SIZE / 2_000, 1_900);
+    }
+
+    fn fill_with(&mut self, group: GroupId, documents: u64, bytes: usize) {
+        for number in 0..documents {
             let change = DocumentChange {
                 collection: collection(),
                 id: format!("filler-{number}").parse().unwrap(),
                 precondition: Precondition::None,
                 action: DocumentAction::Put {
-                    body: Body::parse(format!("\"{}\"", "x".repeat(1_900)).into_bytes()).unwrap(),
+                    body: Body::parse(format!("\"{}\"", "x".repeat(bytes)).into_bytes()).unwrap(),
                     emitted: Vec::new(),
                 },
             };
@@ -114,7 +120,11 @@ impl Cluster {
         let sizes: BTreeMap<GroupId, u64> = self.databases().into_iter().map(|group| (group, size)).collect();
         for host in self.up().collect::<Vec<_>>() {
             let (free_bytes, sizes) = (Some(free_bytes), sizes.clone());
-            self.node_mut(host).set_usage(Usage { free_bytes, sizes });
+            self.node_mut(host).set_usage(Usage {
+                free_bytes,
+                sizes,
+                ..Usage::default()
+            });
         }
     }
 
@@ -126,12 +136,19 @@ impl Cluster {
             Message::Chunk(fetched) if fetched.group != META => fetched.chunk.as_ref(),
             _ => None,
         });
-        chunks.map(|chunk| chunk.bytes.len() as u64).sum()
+        chunks
+            .cloned()
+            .map(|ChunkData { bytes, next }| Chunk { bytes, next }.size() as u64)
+            .sum()
     }
 
     /// Four nodes and one full database, with a plan that moves it from the first node to the last.
     fn with_one_planned_move() -> Self {
-        let mut cluster = Self::quiescent(3, 1, true);
+        Self::with_one_planned_move_at(pliantdb_core::APPLY_VERSION)
+    }
+
+    fn with_one_planned_move_at(version: u16) -> Self {
+        let mut cluster = Self::quiescent_at(version, 3, 1, true);
         cluster.configure(Approval::Manual, 600);
         cluster.fill(GROUP);
         cluster.add_nodes(1);
@@ -157,6 +174,14 @@ impl Cluster {
             policy,
             is_refresh: false,
         }));
+    }
+
+    /// Runs the plan for some seconds and then rests. Returns the bytes transferred.
+    fn window(&mut self, seconds: u32) -> u64 {
+        self.permit(0, Some(seconds.into()));
+        let transferred = self.transferred_in(10 * seconds + 5);
+        assert_eq!(self.transferred_in(700), 0);
+        transferred
     }
 
     fn until_plan_ends(&mut self) -> PlanEnd {
@@ -196,7 +221,15 @@ fn new_nodes_get_their_share_and_drained_nodes_return_it() {
     cluster.add_nodes(2);
     cluster.measure(1_000, 1 << 30);
     cluster.until(1_000, |cluster| {
-        assert!(cluster.meta().rebalancing().moves.len() <= 2);
+        for host in [3, 4] {
+            let moves = cluster.meta().rebalancing().moves.values();
+            assert!(
+                moves
+                    .filter(|running| running.change.to == Some(node(host)))
+                    .count()
+                    <= 2
+            );
+        }
         cluster.progress().state == PlannerState::Balanced
     });
     assert_eq!(cluster.replica_counts(), [6; 5]);
@@ -243,8 +276,8 @@ fn a_plan_waits_for_its_permit_and_copies_at_the_bandwidth() {
 }
 
 #[test]
-fn a_move_that_cannot_finish_in_the_window_does_not_start() {
-    let mut cluster = Cluster::with_one_planned_move();
+fn before_version_8_a_move_that_cannot_finish_in_the_window_does_not_start() {
+    let mut cluster = Cluster::with_one_planned_move_at(7);
     cluster.permit(0, Some(8));
     assert_eq!(cluster.transferred_in(20), 0);
     let obstacle = &cluster.progress().obstacles[&0];
@@ -255,8 +288,8 @@ fn a_move_that_cannot_finish_in_the_window_does_not_start() {
 }
 
 #[test]
-fn the_close_rolls_a_transfer_back_and_the_next_permit_resumes_it() {
-    let mut cluster = Cluster::with_one_planned_move();
+fn before_version_8_the_close_rolls_a_transfer_back() {
+    let mut cluster = Cluster::with_one_planned_move_at(7);
     cluster.permit(0, None);
     assert!(cluster.transferred_in(30) > 0);
     cluster.permit(0, Some(1));
@@ -575,4 +608,96 @@ fn repair_preempts_a_planned_move_of_the_same_database() {
         let running = cluster.meta().rebalancing().moves.get(&GROUP);
         running.is_some_and(|running| running.change.from == Some(node(2)))
     });
+}
+
+#[test]
+fn a_move_continues_across_windows_and_a_restart_of_its_target() {
+    let mut cluster = Cluster::with_one_planned_move();
+    let mut transferred = cluster.window(4);
+    assert!(cluster.progress().copied[&GROUP] > SIZE / 5);
+    cluster.write_to_all();
+    cluster.stop(3);
+    cluster.start(3);
+    cluster.advance(100);
+    transferred += cluster.window(4);
+    // The copy has taken space on the target.
+    cluster.node_mut(3).set_usage(Usage {
+        free_bytes: Some(SIZE),
+        ..Usage::default()
+    });
+    cluster.advance(50);
+    transferred += cluster.window(8);
+    assert_eq!(cluster.replica_counts(), [0, 1, 1, 1]);
+    assert!(transferred < SIZE * 5 / 4, "{transferred}");
+    cluster.assert_documents_are_readable();
+}
+
+#[test]
+fn a_move_that_keeps_losing_its_suspended_copy_asks_for_a_longer_window() {
+    let mut cluster = Cluster::with_one_planned_move();
+    for free_bytes in [1 << 28, 1 << 26] {
+        assert!(cluster.window(4) > 0 && cluster.node(3).groups.contains_key(&GROUP));
+        cluster.measure(SIZE, free_bytes);
+        cluster.until(800, |cluster| !cluster.node(3).groups.contains_key(&GROUP));
+    }
+    cluster.permit(0, Some(4));
+    assert_eq!(cluster.transferred_in(20), 0);
+    assert!(cluster.progress().obstacles[&0].contains("lengthen the window"));
+    cluster.permit(0, Some(60));
+    assert_eq!(cluster.until_plan_ends(), PlanEnd::Completed);
+}
+
+#[test]
+fn a_suspended_copy_is_removed_after_eight_days() {
+    let mut cluster = Cluster::with_one_planned_move();
+    cluster.window(4);
+    for (days, is_kept) in [(7, true), (9, false)] {
+        cluster.wall_offset_ms = days * 86_400_000;
+        cluster.advance(50);
+        assert_eq!(cluster.node(3).groups.contains_key(&GROUP), is_kept);
+    }
+}
+
+#[test]
+fn the_estimate_follows_the_senders_measured_rate() {
+    let mut cluster = Cluster::with_one_planned_move();
+    for host in 0..3 {
+        cluster.node_mut(host).usage.usage.send_rate = Some(BANDWIDTH / 4);
+    }
+    cluster.advance(20);
+    let step = &cluster.plan().unwrap().steps[0];
+    let announced = cluster
+        .meta()
+        .duration(&cluster.progress().rates, [(step.change, &step.database)]);
+    let start = cluster.now().monotonic;
+    cluster.permit(0, None);
+    assert_eq!(cluster.until_plan_ends(), PlanEnd::Completed);
+    let ratio = cluster.now().monotonic.since(start).div_duration_f64(announced);
+    assert!(
+        announced.as_secs() >= 40 && (0.8..1.2).contains(&ratio),
+        "{ratio} of {announced:?}"
+    );
+}
+
+#[test]
+fn a_sender_that_needs_minutes_for_one_document_keeps_its_receiver() {
+    let mut cluster = Cluster::with_one_planned_move();
+    for host in 0..3 {
+        cluster.node_mut(host).usage.usage.send_rate = Some(10);
+    }
+    cluster.permit(0, None);
+    cluster.advance(600);
+    assert!(cluster.progress().copied[&GROUP] > SIZE / 10);
+}
+
+#[test]
+fn a_log_of_large_entries_is_compacted_right_after_a_transfer() {
+    let mut cluster = Cluster::with_one_planned_move();
+    cluster.permit(0, None);
+    cluster.until_plan_ends();
+    cluster.fill_with(GROUP, 70, 1 << 20);
+    cluster.advance(5);
+    for host in 1..4 {
+        assert!(cluster.node(host).groups[&GROUP].log().len() < 50);
+    }
 }

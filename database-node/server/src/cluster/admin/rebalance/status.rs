@@ -1,6 +1,7 @@
 //! Builds the rebalancing status from the meta group's state and the meta leader's observations. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use jiff::Timestamp;
 use pliantdb_cluster::meta::{Move, Permit, Plan, PlanEnd, RunningMove};
@@ -112,6 +113,15 @@ impl Source<'_> {
             .ceil() as u64
     }
 
+    /// The current size of slots that may become a shard only after a split.
+    fn size_of(self, database: &DatabaseName, slots: &Range<u16>) -> Option<u64> {
+        let (group, _, shard) = self
+            .meta
+            .shards_of(database)
+            .find(|(.., shard)| shard.slots().contains(&slots.start))?;
+        Some(self.progress.sizes.get(&group)? * slots.len() as u64 / shard.slots().len() as u64)
+    }
+
     fn describe_move(
         self,
         change: &Move,
@@ -127,18 +137,18 @@ impl Source<'_> {
                 .map(|node| &node.name);
             current.or(planned).cloned().unwrap_or_else(|| node.to_string())
         };
-        let current = self.meta.slot_range(change.group);
-        let slots = match step.and_then(|(plan, index)| self.meta.step_shard(plan.id, index)) {
-            Some(shard) => shard
-                .slots
-                .as_ref()
-                .map(|slots| display::slots(slots.start, slots.end - 1)),
-            None => current.clone(),
+        let planned = step.and_then(|(plan, index)| self.meta.step_shard(plan.id, index));
+        let range = planned.and_then(|shard| shard.slots.as_ref());
+        let slots = match planned {
+            Some(_) => range.map(|slots| display::slots(slots.start, slots.end - 1)),
+            None => self.meta.slot_range(change.group),
         };
-        // Until an earlier split has run, the measured size is that of other slots.
-        let is_open = state == MoveState::Pending && change.copy_target().is_some() && slots == current;
-        let measured = self.progress.sizes.get(&change.group).filter(|_| is_open);
-        let bytes = measured.copied().unwrap_or(change.bytes);
+        let measured = match range {
+            _ if state != MoveState::Pending || change.copy_target().is_none() => None,
+            Some(slots) => self.size_of(database, slots),
+            None => self.progress.sizes.get(&change.group).copied(),
+        };
+        let bytes = measured.unwrap_or(change.bytes);
         let copied = self
             .progress
             .copied

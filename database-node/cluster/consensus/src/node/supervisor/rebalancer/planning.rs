@@ -20,6 +20,8 @@ const MAX_PLAN_MOVES: usize = 1_000;
 const MIN_DRIFT_BYTES: u64 = 64 << 20;
 /// How long compaction is given to reclaim the space of removed replicas.
 const COMPACTION_DELAY: Duration = Duration::from_secs(600);
+/// Applies instead from apply version 8, when nodes drop the files of a removed replica.
+const RECLAMATION_DELAY: Duration = Duration::from_secs(5);
 /// The most databases that a refused drain names.
 const MAX_NAMED: usize = 10;
 
@@ -286,7 +288,12 @@ impl View<'_> {
     /// planner would take that disk for a smaller one.
     fn awaits_compaction(self) -> bool {
         let last_move = self.supervisor.rebalancer.last_move;
-        let is_recent = last_move.is_some_and(|at| self.now.monotonic.since(at) < COMPACTION_DELAY);
+        let delay = if self.meta.is_paced() {
+            RECLAMATION_DELAY
+        } else {
+            COMPACTION_DELAY
+        };
+        let is_recent = last_move.is_some_and(|at| self.now.monotonic.since(at) < delay);
         let Some((plan, PlanEnd::Completed)) = self.meta.rebalancing().history.last().filter(|_| is_recent)
         else {
             return false;
