@@ -35,6 +35,8 @@ pub struct Host {
     pub process: Option<Process>,
     /// The time until which its process is stalled.
     pub stalled_until: Time,
+    /// Whether its current process was told to shut down.
+    pub(super) is_signalled: bool,
     /// Whether its disks are low on space.
     pub is_low_on_space: bool,
     /// How many times slower than usual its disk is.
@@ -131,6 +133,7 @@ impl Host {
             started: 0,
             process: None,
             stalled_until: 0,
+            is_signalled: false,
             is_low_on_space: false,
             disk_slowness: 1,
             disks: 1,
@@ -157,6 +160,7 @@ impl Host {
     ) -> anyhow::Result<()> {
         self.generation += 1;
         self.stalled_until = 0;
+        self.is_signalled = false;
         self.started = now;
         let settings = Settings {
             name: self.name(),

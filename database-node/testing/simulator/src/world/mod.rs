@@ -243,6 +243,10 @@ impl World {
                 } => self.disk_done(host, generation, number),
                 SimEvent::Apply { host, generation } => self.apply(host, generation),
                 SimEvent::FlushOutputs { host, generation } => self.flush_outputs(host, generation),
+                // A signal to a stalled process does not reach its successor.
+                SimEvent::Request { host, request, .. }
+                    if matches!(*request, NodeRequest::TransferLeadership { .. })
+                        && self.hosts.get(host).is_some_and(|machine| !machine.is_signalled) => {}
                 SimEvent::Request { host, token, request } => {
                     self.step(
                         host,
@@ -288,6 +292,9 @@ impl World {
 
     /// Sends a client request to a host.
     pub fn request(&mut self, host: usize, token: u64, request: NodeRequest) {
+        if let Some(machine) = self.hosts.get_mut(host) {
+            machine.is_signalled |= matches!(request, NodeRequest::TransferLeadership { .. });
+        }
         let delay = self.rng.random_range(100_000..2 * MS);
         self.schedule(
             delay,
