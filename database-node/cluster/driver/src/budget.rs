@@ -151,39 +151,6 @@ impl Pacer {
 mod tests {
     use super::*;
 
-    fn share_after(budget: &mut Budget, is_working: bool, milliseconds: &[u64]) -> f64 {
-        for _ in 0..100 {
-            for latency in milliseconds {
-                budget.record(Duration::from_millis(*latency));
-            }
-            budget.tick(is_working);
-        }
-        budget.share
-    }
-
-    #[test]
-    fn work_yields_only_while_writes_are_slower_than_at_rest() {
-        let mut budget = Budget::new();
-        assert_eq!(share_after(&mut budget, false, &[10, 80]), 1.0);
-        assert_eq!(share_after(&mut budget, true, &[10, 100]), 1.0);
-        assert_eq!(share_after(&mut budget, true, &[10, 200]), MIN_SHARE);
-        assert_eq!(
-            share_after(&mut budget, true, &[]),
-            1.0,
-            "an idle node works at full speed"
-        );
-        assert_eq!(
-            share_after(&mut budget, true, &[10, 200]),
-            MIN_SHARE,
-            "latency under work is not learned"
-        );
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
     /// Runs for ten seconds, with these latencies in every tick.
     fn share_after(budget: &mut Budget, is_working: bool, millis: &[u64]) -> f64 {
         for _ in 0..100 {

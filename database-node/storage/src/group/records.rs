@@ -181,7 +181,9 @@ mod tests {
             config: b"ab".to_vec(),
         };
         let bytes = b"\x01\xac\x02\x02\x05\x02ab";
-        assert_eq!(encode_position(&position).unwrap(), bytes);
+        let marked = [&bytes[..], &[1]].concat();
+        assert_eq!(encode_position(&position).unwrap(), marked);
+        assert_eq!(decode_position(&marked).as_ref(), Ok(&position));
         assert_eq!(decode_position(bytes), Ok(position));
         let installing = Installing { shards: vec![shard] };
         let bytes = b"\x01\x01\x04shop\x01\x10\x04\xac\x02";

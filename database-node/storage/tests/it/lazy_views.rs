@@ -10,7 +10,7 @@ use pliantdb_storage::store::{Batch, Durability, OrderedStore};
 use pliantdb_storage::{AsyncDatabase, Database, DatabaseSnapshot, Error, Options};
 use serde::{Deserialize, Serialize};
 
-use crate::store::{everything, rocks};
+use crate::store::{everything, is_counter, rocks};
 
 const DOCUMENTS: u64 = 300;
 const LOCAL: u16 = u16::MAX;
@@ -56,7 +56,7 @@ fn entries(path: &Path) -> (usize, usize) {
     let all = everything(&rocks(&path.join("state")));
     let of_views = all
         .iter()
-        .filter(|(key, _)| key[3] == 1 && (4..=8).contains(&key[6]));
+        .filter(|(key, _)| key[3] == 1 && (4..=8).contains(&key[6]) && !is_counter(key));
     let (local, in_slots): (Vec<_>, Vec<_>) = of_views.partition(|(key, _)| key[4..6] == LOCAL.to_be_bytes());
     (in_slots.len(), local.len())
 }

@@ -67,6 +67,10 @@ pub(crate) fn entries(snapshot: &impl Snapshot, range: KeyRange) -> Entries {
     entries
 }
 
+pub(crate) fn is_counter(key: &[u8]) -> bool {
+    key[..4] != [0; 4] && key[6..].starts_with(&[8, 0, 0, 0, 0])
+}
+
 pub(crate) fn everything(store: &impl OrderedStore) -> Entries {
     entries(&store.snapshot(), KeyRange::prefixed(b""))
 }

@@ -283,6 +283,8 @@ proptest! {
         for _ in 0..count {
             harness.append(0, &[5]);
         }
+        // Entries of the last term need no read.
+        harness.append(1, &[5]);
         harness.sync();
         harness.apply(count);
         if is_reopened {

@@ -1,6 +1,7 @@
 //! Complete nodes, wired as in a server: stores, a driver and a network.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
@@ -420,7 +421,11 @@ async fn a_snapshot_streams_while_heartbeats_keep_their_pace() {
         (stopped.address, stopped)
     };
     stopped.stop().await;
-    let value = "x".repeat(64 << 10);
+    // Chunks are compressed, so the value is random and longer than the compressor's window.
+    let hasher = BuildHasherDefault::<DefaultHasher>::default();
+    let value: String = (0..72 << 10)
+        .map(|at: u32| char::from(b'a' + (hasher.hash_one(at) % 26) as u8))
+        .collect();
     for number in 0..256 {
         cluster.set(group, &format!("{number}"), &value).await;
     }

@@ -18,7 +18,7 @@ use tempfile::TempDir;
 
 use super::transfer::chunks;
 use super::{GROUP, create, replicated, shard};
-use crate::store::{Kind, encrypted, everything};
+use crate::store::{Kind, encrypted, everything, is_counter};
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Collection)]
 #[collection(name = "shapes", id = u64, views = [ByCorners, ByColour, ByName])]
@@ -579,7 +579,13 @@ fn dropped_views_leave_no_local_entries() {
         database.collection::<Shape>().insert_as(&id, shape(id)).unwrap();
     }
     assert_has_shapes(&database, 20);
-    let local_entries = || everything(&*store).len() - replicated(&*store).len();
+    let local_entries = || {
+        everything(&*store)
+            .iter()
+            .filter(|(key, _)| !is_counter(key))
+            .count()
+            - replicated(&*store).len()
+    };
     assert!(local_entries() > 20);
     // Another node defines a schema without views.
     let define = Operation::DefineSchema {

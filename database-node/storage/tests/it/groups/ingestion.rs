@@ -5,11 +5,12 @@ use std::sync::Arc;
 use pliantdb_core::{
     Body, DocumentAction, DocumentChange, GroupId, Operation, Precondition, Response, WriteAction,
 };
+use pliantdb_storage::encryption::SecretKey;
 use pliantdb_storage::group::{
     GroupSnapshot, GroupState, Receiver, estimate_size, install, is_installing, recover,
 };
 use pliantdb_storage::memory::MemoryPlan;
-use pliantdb_storage::store::{KeyRange, MemoryStore, OrderedStore, RocksStore, Tables};
+use pliantdb_storage::store::{EncryptedStore, KeyRange, MemoryStore, OrderedStore, RocksStore, Tables};
 use pliantdb_storage::{DatabaseId, StorageError};
 use rand::SeedableRng;
 use rand::distr::{Alphanumeric, SampleString};
@@ -20,7 +21,7 @@ use super::log::apply;
 use super::script::log_entry;
 use super::transfer::{chunks, sample_log};
 use super::{GROUP, create, data, read_all, shard};
-use crate::store::{encrypted, entries};
+use crate::store::entries;
 
 const MARKER: &str = "a plaintext marker";
 
@@ -117,6 +118,8 @@ fn ingestion_survives_a_crash_at_every_write() {
 fn ingested_tables_are_encrypted_and_large_values_move_to_blob_files() {
     let (source, state) = filled(8, 300_000);
     let directory = tempfile::tempdir().unwrap();
+    let key = SecretKey::generate().unwrap();
+    let encrypted = |store| EncryptedStore::open(store, key.clone()).unwrap();
     let target = Arc::new(encrypted(rocks(&directory)));
     drop(receive(&target, &state.snapshot()).unwrap());
     for file in std::fs::read_dir(directory.path()).unwrap() {
