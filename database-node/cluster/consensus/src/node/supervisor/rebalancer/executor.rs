@@ -24,6 +24,8 @@ const MAX_SUSPENSION_MS: u64 = 8 * 24 * 3_600_000;
 const MAX_LOST_COPIES: u8 = 2;
 /// The most log entries by which a target may lag when it is promoted. The group's leader waits for the rest.
 const PROMOTION_LAG: u64 = 4_096;
+/// The most entries that it may have received and not applied, beyond the leader's own. If it becomes leader, writes wait for them.
+const PROMOTION_BACKLOG: u64 = 256;
 
 /// A value that changes whenever a move makes progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -101,9 +103,12 @@ impl View<'_> {
         let is_caught_up = target
             .zip(self.leader(change.group))
             .is_some_and(|(target, leader)| {
+                let [backlog, usual] =
+                    [target, leader].map(|replica| replica.last.index.saturating_sub(replica.applied));
                 !target.is_installing
                     && target.applied > 0
                     && target.applied + PROMOTION_LAG >= leader.applied
+                    && backlog <= usual + PROMOTION_BACKLOG
             });
         is_caught_up || has(SeededBug::PromoteEmptyTarget)
     }
