@@ -32,6 +32,7 @@ mod services;
 mod start;
 mod start_error;
 mod status;
+mod table_files;
 mod usage;
 
 pub use certificates::has_certificate;

@@ -37,7 +37,8 @@ use crate::options::{ADDRESS, Options, Startup};
 use crate::renewal::{renew, replicate_authority};
 use crate::services::Services;
 use crate::start_error::StartError;
-use crate::usage::{maintain_files, measure_usage};
+use crate::table_files::maintain_files;
+use crate::usage::measure_usage;
 
 /// How often the certificate files are checked for changes.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(5);

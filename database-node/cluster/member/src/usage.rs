@@ -1,4 +1,4 @@
-//! Measures free space, the sizes of the shards that this node leads and its send rate, and frees the space of removed shards.
+//! Measures free space, the sizes of the shards that this node leads and its send rate.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -24,8 +24,6 @@ const FIRST_ESTIMATES: Duration = Duration::from_millis(500);
 const LATER_ESTIMATES: Duration = Duration::from_millis(10);
 /// The send rate is measured again after this long, or when the largest shard has doubled.
 const CALIBRATION_INTERVAL: Duration = Duration::from_secs(3600);
-/// Within this time after a move, its source has dropped the files and the next move has started.
-const MOVE_AFTERMATH: Duration = Duration::from_secs(4);
 /// A node with a lower apply load has hardly any writes to disturb, and sends twice as fast.
 const IDLE_LOAD: f64 = 0.004;
 /// The weight of each interval in the apply load.
@@ -161,34 +159,7 @@ pub(crate) async fn measure_usage(
     }
 }
 
-fn usable_space(disk_space: &DiskSpaceMonitor) -> Option<u64> {
+pub(crate) fn usable_space(disk_space: &DiskSpaceMonitor) -> Option<u64> {
     let (free, reserve) = disk_space.measure().ok()?;
     Some(free.saturating_sub(reserve))
-}
-
-/// Runs until the store closes.
-pub(crate) async fn maintain_files(
-    handle: Handle<StateStore>,
-    store: Weak<StateStore>,
-    disk_space: DiskSpaceMonitor,
-) {
-    let mut last_move = None;
-    while let Some(store) = store.upgrade() {
-        let meta = handle.meta_view().borrow().meta.clone();
-        if meta.is_some_and(|meta| !meta.rebalancing().moves.is_empty()) {
-            last_move = Some(Instant::now());
-        }
-        let are_shards_moving = last_move.is_some_and(|at| at.elapsed() < MOVE_AFTERMATH);
-        let disk_space = disk_space.clone();
-        let maintain = move || {
-            store
-                .inner()
-                .tune(usable_space(&disk_space).unwrap_or(0), are_shards_moving)?;
-            store.inner().reclaim()
-        };
-        if let Ok(Err(error)) = spawn_blocking(maintain).await {
-            tracing::warn!(%error, "Maintenance of the table files failed");
-        }
-        sleep(INTERVAL).await;
-    }
 }

@@ -16,6 +16,8 @@ pub use encrypted::{EncryptedCursor, EncryptedSnapshot, EncryptedStore, KeptEncr
 pub use memory::{Counters, Fault, MemorySnapshot, MemoryStore};
 pub(crate) use overlaid::{Overlaid, Overlay};
 use pliantdb_core::Order;
+#[doc(hidden)]
+pub use rocks::Workload;
 pub use rocks::{KeptRocksSnapshot, RocksStats, RocksStore};
 pub(crate) use sequential::SequentialReader;
 #[doc(hidden)]

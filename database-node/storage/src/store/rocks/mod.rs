@@ -17,12 +17,13 @@ use pliantdb_core::sync::Mutex;
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{Cache, DB, ErrorKind, Options, ReadOptions, ReadTier, WriteBatch, WriteOptions, properties};
 pub use snapshot::{KeptRocksSnapshot, RocksSnapshot};
+pub use tuning::Workload;
 
 use super::wal::{self, SyncedFile, TornLog};
 use super::{Batch, BatchNumber, Change, Durability, Holds, OrderedStore, StoreError, Tables};
 use crate::memory::MemoryPlan;
 
-/// The number of level 0 files at which bulk writers back off. RocksDB delays all writes from 20 files on.
+/// The number of level 0 files at which bulk writers back off. RocksDB delays all writes from 20 files on, or 28 once tuned.
 const BACKOFF_LEVEL0_FILES: u64 = 12;
 
 /// Batches with this many changes are written in key order, so that each memtable insert starts its search near the

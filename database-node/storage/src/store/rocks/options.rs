@@ -52,7 +52,8 @@ pub(super) fn options(cache: &Cache, memory: MemoryPlan, kind: Kind) -> Result<O
     // A log is read by range and truncated soon, so filters and compression would only cost time.
     let is_log = kind == Kind::Log;
     if !is_log {
-        blocks.set_bloom_filter(10.0, false);
+        // Every insert misses in each level, and a false positive reads a block into the cache.
+        blocks.set_bloom_filter(14.0, false);
     }
     let compressed = |compression| {
         if is_log {

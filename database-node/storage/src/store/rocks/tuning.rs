@@ -1,4 +1,4 @@
-//! Adapts a state store's table files to its size and its disk, and defers its compactions while shards move.
+//! Adapts a state store's table files and compactions to its size, its disk and its workload.
 
 use rocksdb::{DBCompressionType, Options};
 
@@ -10,13 +10,24 @@ const MIN_FILE_BYTES: usize = 16 << 20;
 /// Files grow beyond this number, because only so many can stay open.
 const FILES: u64 = 256;
 
+/// What a node has done in the last seconds.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Workload {
+    /// Whether any shard of the cluster is moving.
+    pub has_moves: bool,
+    /// Whether writes arrive at megabytes per second.
+    pub has_bulk_writes: bool,
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Tuning {
     pub(super) file_bytes: usize,
-    /// Whether the last level uses Zstandard instead of LZ4. That saves space, and triples the cost of a compaction.
+    /// Whether to save space rather than processor time, with Zstandard instead of LZ4 and with smaller upper levels.
     is_dense: bool,
     /// A compaction would compete with the moves, and rewrite data that is about to be dropped.
     pub(super) defers_compaction: bool,
+    /// Whether level 0 collects more files before they are compacted. Writes then cost less, and scans more.
+    batches_compaction: bool,
 }
 
 impl Tuning {
@@ -26,6 +37,7 @@ impl Tuning {
             file_bytes,
             is_dense: true,
             defers_compaction: false,
+            batches_compaction: false,
         }
     }
 
@@ -49,28 +61,38 @@ impl Tuning {
 impl RocksStore {
     /// Chooses the size and compression of new table files. It must be called regularly, on the thread that reclaims space.
     #[doc(hidden)]
-    pub fn tune(&self, free_bytes: u64, are_shards_moving: bool) -> Result<(), StoreError> {
+    pub fn tune(&self, free_bytes: u64, workload: Workload) -> Result<(), StoreError> {
         let before = *self.tuning.lock();
         let stats = self.stats();
         let mut tuning = before.next(stats.table_bytes, free_bytes, self.memory.table_file);
         // Once level 0 has filled up, all compactions that are due run before the next deferral.
-        tuning.defers_compaction = are_shards_moving
+        tuning.defers_compaction = workload.has_moves
             && !tuning.is_dense
             && self.level0_files() + 1 < BACKOFF_LEVEL0_FILES
             && (before.defers_compaction || stats.running_compactions == 0);
+        tuning.batches_compaction = workload.has_bulk_writes && !tuning.is_dense;
         if tuning != before {
-            let compression = if tuning.is_dense {
-                "kZSTD"
+            let (compression, multiplier, base_files) = if tuning.is_dense {
+                ("kZSTD", "10", 4)
             } else {
-                "kLZ4Compression"
+                ("kLZ4Compression", "5", 8)
             };
+            let trigger = if tuning.batches_compaction { "11" } else { "4" };
             let options = [
-                ("target_file_size_base", &*tuning.file_bytes.to_string()),
                 ("bottommost_compression", compression),
+                ("max_bytes_for_level_multiplier", multiplier),
+                (
+                    "max_bytes_for_level_base",
+                    &(base_files * self.memory.table_file).to_string(),
+                ),
+                ("target_file_size_base", &tuning.file_bytes.to_string()),
+                ("level0_file_num_compaction_trigger", trigger),
+                ("level0_slowdown_writes_trigger", "28"),
                 ("disable_auto_compactions", &tuning.defers_compaction.to_string()),
             ];
-            self.db.set_options(&options).map_err(store_error)?;
+            // RocksDB applies valid options even if it cannot save them.
             *self.tuning.lock() = tuning;
+            self.db.set_options(&options).map_err(store_error)?;
         }
         Ok(())
     }

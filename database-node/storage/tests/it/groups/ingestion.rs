@@ -10,7 +10,9 @@ use pliantdb_storage::group::{
     GroupSnapshot, GroupState, Receiver, estimate_size, install, is_installing, recover,
 };
 use pliantdb_storage::memory::MemoryPlan;
-use pliantdb_storage::store::{EncryptedStore, KeyRange, MemoryStore, OrderedStore, RocksStore, Tables};
+use pliantdb_storage::store::{
+    EncryptedStore, KeyRange, MemoryStore, OrderedStore, RocksStore, Tables, Workload,
+};
 use pliantdb_storage::{DatabaseId, StorageError};
 use rand::SeedableRng;
 use rand::distr::{Alphanumeric, SampleString};
@@ -140,7 +142,15 @@ fn a_removed_replica_frees_its_space_once_no_snapshot_reads_it() {
     let directory = tempfile::tempdir().unwrap();
     let store = Arc::new(rocks(&directory));
     // No regular compaction frees the space.
-    store.tune(u64::MAX, true).unwrap();
+    store
+        .tune(
+            u64::MAX,
+            Workload {
+                has_moves: true,
+                has_bulk_writes: true,
+            },
+        )
+        .unwrap();
     let (_, state) = filled(300, 20_000);
     drop(receive(&store, &state.snapshot()).unwrap());
     let mut elsewhere = shard(0, 8);

@@ -1,0 +1,55 @@
+//! Tunes the state store to the node's workload, and frees the space of removed shards.
+
+use std::sync::Weak;
+use std::time::{Duration, Instant};
+
+use pliantdb_cluster_driver::Handle;
+use pliantdb_storage::StateStore;
+use pliantdb_storage::store::Workload;
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+
+use crate::disk_space::DiskSpaceMonitor;
+use crate::usage::usable_space;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+/// How long an activity counts after its end. Meanwhile the source of a move drops its files, and the next move starts.
+const HOLD: Duration = Duration::from_secs(4);
+/// More log bytes in one interval are bulk writes.
+const BULK_BYTES: u64 = 4 << 20;
+
+/// Runs until the store closes.
+pub(crate) async fn maintain_files(
+    handle: Handle<StateStore>,
+    store: Weak<StateStore>,
+    disk_space: DiskSpaceMonitor,
+) {
+    let (mut last_move, mut last_bulk_write, mut logged) = (None, None, 0);
+    let hold = |last: &mut Option<Instant>, is_active: bool| {
+        *last = is_active.then(Instant::now).or(*last);
+        last.is_some_and(|at| at.elapsed() < HOLD)
+    };
+    while let Some(store) = store.upgrade() {
+        let meta = handle.meta_view().borrow().meta.clone();
+        let before = std::mem::replace(&mut logged, handle.log_counters().bytes);
+        let workload = Workload {
+            has_moves: hold(
+                &mut last_move,
+                meta.is_some_and(|meta| !meta.rebalancing().moves.is_empty()),
+            ),
+            has_bulk_writes: hold(&mut last_bulk_write, logged > before + BULK_BYTES),
+        };
+        let disk_space = disk_space.clone();
+        let maintain = move || {
+            // Tuning writes a file. On a full disk that fails, and space must still be reclaimed.
+            let tuned = store
+                .inner()
+                .tune(usable_space(&disk_space).unwrap_or(0), workload);
+            store.inner().reclaim().and(tuned)
+        };
+        if let Ok(Err(error)) = spawn_blocking(maintain).await {
+            tracing::warn!(%error, "Maintenance of the table files failed");
+        }
+        sleep(INTERVAL).await;
+    }
+}
