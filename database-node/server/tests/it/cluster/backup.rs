@@ -62,6 +62,10 @@ impl Cluster {
             cluster.add_node(name).await;
         }
         cluster.settled_status().await;
+        // The test relies on where the replicas are.
+        cluster
+            .admin("PATCH", "/rebalance/settings", r#"{"approval": "Manual"}"#)
+            .await;
         cluster.admin("PUT", "/mode", r#"{"mode": "Quorum"}"#).await;
         assert_eq!(cluster.settled_status().await["mode"], "Quorum");
         let databases = cluster.nodes[0].databases();
@@ -231,6 +235,8 @@ async fn any_node_backs_up_the_databases_that_it_does_not_hold() {
         .unwrap();
     cluster.nodes.remove(second).stop().await;
     let second = running.remove(second);
+    // Until its lease of under a second expires, the last replica may still serve a backup.
+    sleep(Duration::from_secs(2)).await;
     // A node that does not hold such a database fails while it imports, after it has begun its copy.
     let held = |node: &usize| {
         leaderless(second)
