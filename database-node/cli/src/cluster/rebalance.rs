@@ -7,8 +7,8 @@ use clap::Subcommand;
 use jiff::Timestamp;
 use pliantdb_core::admin::display;
 use pliantdb_core::admin::rebalance::{
-    AUTOMATIC_BANDWIDTH, AUTOMATIC_MOVES, Approval, Move, MoveKind, Permit, Phase, Plan, PlannerState,
-    RebalanceReport, RebalanceStatus, Settings, SettingsPatch,
+    AUTOMATIC_BANDWIDTH, AUTOMATIC_MOVES, Approval, Move, MoveKind, MoveState, Permit, Phase, Plan,
+    PlannerState, RebalanceReport, RebalanceStatus, Settings, SettingsPatch,
 };
 use pliantdb_core::{shorten, units};
 use serde_json::json;
@@ -294,7 +294,12 @@ fn move_row(change: &Move) -> Result<Row, Failure> {
         change.to.clone().unwrap_or_default(),
         display::bytes(change.bytes),
         format!("{:?}", change.reason),
-        format!("{:?}", change.state),
+        match change.state {
+            MoveState::Pending if change.bytes_moved > 0 => {
+                format!("Pending, suspended at {}", display::bytes(change.bytes_moved))
+            }
+            state => format!("{state:?}"),
+        },
     ];
     Row::new(cells, change)
 }

@@ -328,6 +328,7 @@ fn encrypted_shards_move_across_a_pause_under_writes_and_kills() {
     until_rebalance(&a, |status| {
         status["plan"]["phase"] == "Paused" && status["plan"]["bytesMoved"].as_u64() > Some(0)
     });
+    until(&a, |_| text(&a, &["rebalance", "show"]).contains("suspended at"));
     write(150..160);
     d.kill();
     let mut d = cluster.start("d", &args);

@@ -618,7 +618,8 @@ fn a_move_continues_across_windows_and_a_restart_of_its_target() {
     cluster.write_to_all();
     cluster.stop(3);
     cluster.start(3);
-    cluster.advance(100);
+    cluster.advance(700);
+    assert!(cluster.progress().copied[&GROUP] > SIZE / 5);
     transferred += cluster.window(4);
     // The copy has taken space on the target.
     cluster.node_mut(3).set_usage(Usage {
@@ -645,6 +646,16 @@ fn a_move_that_keeps_losing_its_suspended_copy_asks_for_a_longer_window() {
     assert!(cluster.progress().obstacles[&0].contains("lengthen the window"));
     cluster.permit(0, Some(60));
     assert_eq!(cluster.until_plan_ends(), PlanEnd::Completed);
+}
+
+#[test]
+fn a_restart_of_the_sender_counts_as_a_lost_copy() {
+    let mut cluster = Cluster::with_one_planned_move();
+    cluster.window(4);
+    let sender = cluster.leader(GROUP).unwrap();
+    cluster.stop(sender);
+    cluster.start(sender);
+    cluster.until(700, |cluster| cluster.plan().unwrap().steps[0].failures == 1);
 }
 
 #[test]
