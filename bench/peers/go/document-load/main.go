@@ -23,7 +23,7 @@ const corpusBytes = 4 << 20
 // The number of documents in one write of bulk-fill.
 const batchSize = 64
 
-const operations = "fill, bulk-fill, insert, get, get-all or overwrite; for MongoDB also initiate, initiate-empty, shard or add-shard"
+const operations = "fill, bulk-fill, insert, replace, get, get-all or overwrite; for MongoDB also initiate, initiate-empty, shard, shard-evenly or add-shard"
 
 // A document's JSON has no ID, because PliantDB takes the ID from the URL.
 type document struct {
@@ -41,14 +41,15 @@ type collection interface {
 }
 
 var (
-	url          = flag.String("url", "", "http://LEADER for PliantDB, or mongodb://MEMBER,.../?replicaSet=NAME")
+	url          = flag.String("url", "", "http://LEADER[/v1/DATABASE] for PliantDB, or mongodb://MEMBER,.../?replicaSet=NAME")
 	operation    = flag.String("operation", "insert", operations)
 	clients      = flag.Int("clients", 64, "number of concurrent clients")
 	milliseconds = flag.Int("milliseconds", 2000, "measurement duration in milliseconds; for overwrite, the warm-up")
 	documents    = flag.Int("documents", 20000, "number of documents that fill inserts and get reads")
+	first        = flag.Int("first", 0, "number of the first document of bulk-fill")
 	size         = flag.Int("size", 256, "text size in bytes")
 	rate         = flag.Int("rate", 200, "writes per second of overwrite")
-	shard        = flag.String("shard", "", "NAME/MEMBER,... of the replica set that shard or add-shard adds")
+	shard        = flag.String("shard", "", "NAME/MEMBER,... of the replica set that shard or add-shard adds; for shard-evenly, several with spaces between them")
 )
 
 func main() {
@@ -68,6 +69,8 @@ func run() error {
 		return initiateReplicaSet(*url, "admin", bson.D{{Key: "appendOplogNote", Value: 1}, {Key: "data", Value: bson.M{"initiated": true}}})
 	case "shard":
 		return shardCollection(*url, *shard)
+	case "shard-evenly":
+		return shardEvenly(*url, strings.Fields(*shard), *documents)
 	case "add-shard":
 		return addShardAndBalance(*url, *shard)
 	}
@@ -78,6 +81,7 @@ func run() error {
 	corpus := closedloop.Text(corpusBytes + *size)
 	generate := func(id string) document { return document{ID: id, Text: corpus[rand.N(corpusBytes):][:*size]} }
 	insert := func(id string) error { return target.insert(generate(id)) }
+	overwrite := func() error { return target.overwrite(generate(filledID(rand.N(*documents)))) }
 	get := func(number int) error {
 		id := filledID(number)
 		found, err := target.get(id)
@@ -97,12 +101,14 @@ func run() error {
 		return closedloop.Fill(*clients, (*documents+batchSize-1)/batchSize, func(_, index int) error {
 			var batch []document
 			for number := index * batchSize; number < min((index+1)*batchSize, *documents); number++ {
-				batch = append(batch, generate(filledID(number)))
+				batch = append(batch, generate(filledID(*first+number)))
 			}
 			return target.load(batch)
 		})
 	case "overwrite":
-		return runOpenLoop(*rate, duration, func() error { return target.overwrite(generate(filledID(rand.N(*documents)))) })
+		return runOpenLoop(*rate, duration, overwrite)
+	case "replace":
+		return closedloop.Run(*clients, duration, func(int) error { return overwrite() })
 	case "insert":
 		// IDs ascend like generated ObjectIds, which is the best case for MongoDB's B-tree. They start at the current
 		// time in nanoseconds, so no run repeats an earlier run's IDs.

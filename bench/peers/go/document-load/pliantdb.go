@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"strings"
 	"time"
 )
 
@@ -18,7 +19,10 @@ type pliantDB struct {
 func connectPliantDB(url string, clients int) pliantDB {
 	// By default, net/http keeps only two idle connections per host, and most requests would open a new one.
 	transport := &http.Transport{MaxIdleConnsPerHost: clients, ResponseHeaderTimeout: time.Minute}
-	return pliantDB{client: &http.Client{Transport: transport}, database: url + "/v1/default", prefix: url + "/v1/default/documents/"}
+	if !strings.Contains(url, "/v1/") {
+		url += "/v1/default"
+	}
+	return pliantDB{client: &http.Client{Transport: transport}, database: url, prefix: url + "/documents/"}
 }
 
 func (db pliantDB) insert(doc document) error {

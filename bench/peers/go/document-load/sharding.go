@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
+	"strings"
 	"time"
 
 	"go.mongodb.org/mongo-driver/v2/bson"
@@ -41,6 +42,37 @@ func shardCollection(url, shard string) error {
 		return err
 	}
 	return admin.RunCommand(ctx, bson.D{{Key: "shardCollection", Value: namespace}, {Key: "key", Value: bson.M{"_id": 1}}}).Err()
+}
+
+// shardEvenly adds all shards, gives each an equal range of the IDs that bulk-fill writes, and stops the balancer. No
+// migration then competes with a dump or a restore.
+func shardEvenly(url string, shards []string, documents int) error {
+	if len(shards) < 2 {
+		return fmt.Errorf("-shard lists %d replica sets: shard-evenly needs at least two", len(shards))
+	}
+	if err := shardCollection(url, shards[0]); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), initiateTimeout)
+	defer cancel()
+	for number := 1; number < len(shards); number++ {
+		admin, err := addShard(ctx, url, shards[number])
+		if err != nil {
+			return err
+		}
+		name, _, _ := strings.Cut(shards[number], "/")
+		start := bson.M{"_id": filledID(number * documents / len(shards))}
+		for _, command := range []bson.D{
+			{{Key: "balancerStop", Value: 1}},
+			{{Key: "split", Value: namespace}, {Key: "middle", Value: start}},
+			{{Key: "moveChunk", Value: namespace}, {Key: "find", Value: start}, {Key: "to", Value: name}},
+		} {
+			if err := admin.RunCommand(ctx, command).Err(); err != nil {
+				return fmt.Errorf("%v: %w", command, err)
+			}
+		}
+	}
+	return nil
 }
 
 // addShardAndBalance adds a shard, and waits until the balancer has nothing left to move. It prints each shard's bytes as

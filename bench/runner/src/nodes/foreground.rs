@@ -36,9 +36,13 @@ struct Writes {
 }
 
 impl Workload<'_> {
+    pub fn documents(&self) -> u64 {
+        (self.mib << 20) / DOCUMENT_BYTES
+    }
+
     pub fn client(&self, url: &str) -> LoadProgram {
         let size = DOCUMENT_BYTES.to_string();
-        let documents = ((self.mib << 20) / DOCUMENT_BYTES).to_string();
+        let documents = self.documents().to_string();
         let arguments = ["-url", url, "-size", &size, "-documents", &documents];
         LoadProgram::new(self.go_programs.join("document-load"), &arguments)
     }

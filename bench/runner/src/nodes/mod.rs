@@ -35,7 +35,7 @@ use crate::data_directory;
 const USAGE: &str = "usage: benchmarks nodes quorum PLIANT-NODE GO-PROGRAMS POSTGRES-PROGRAMS, \
      benchmarks nodes documents|scale-out PLIANT-NODE GO-PROGRAMS MONGOD, \
      benchmarks nodes application PLIANT-NODE GO-PROGRAMS [MONGOD], \
-     benchmarks nodes backup|sharded-backup PLIANT-NODE GO-PROGRAMS MONGOD MONGO-TOOLS, \
+     benchmarks nodes standalone-backup|sharded-backup PLIANT-NODE GO-PROGRAMS [MONGOD MONGO-TOOLS], \
      benchmarks nodes spread PLIANT-NODE [BASELINE-NODE], \
      benchmarks nodes windows PLIANT-NODE KUBECTL, \
      benchmarks nodes load PLIANT-NODE GO-PROGRAMS MONGOD MONGO-TOOLS, \
@@ -67,18 +67,11 @@ pub fn run(arguments: &[&str]) -> Result<(), Failure> {
         }
         ("stalls", [node]) => shards::stalls::run(&runtime, node, directory),
         ("scale-out", [node, go, mongod]) => shards::scale_out::run(&runtime, node, go, mongod, directory),
-        ("backup" | "sharded-backup", &[node, go, mongod, mongo_tools]) => {
-            let layout = match *part {
-                "backup" => backup::Layout::Standalone,
-                _ => backup::Layout::Sharded,
-            };
-            let programs = backup::Programs {
-                node,
-                go,
-                mongod,
-                mongo_tools,
-            };
-            backup::run(&runtime, layout, &programs, directory)
+        ("standalone-backup", [node, go, peer @ ..]) => {
+            backup::run(&runtime, backup::Layout::Standalone, node, go, peer, directory)
+        }
+        ("sharded-backup", [node, go, peer @ ..]) => {
+            backup::run(&runtime, backup::Layout::Sharded, node, go, peer, directory)
         }
         _ => Err(USAGE.into()),
     }?;

@@ -4,7 +4,7 @@
 //! client library. Each round runs every job once, so that the two sides of a comparison alternate.
 
 pub mod application;
-mod database;
+pub mod database;
 pub mod scale_out;
 pub mod stalls;
 mod workload;

@@ -5,7 +5,7 @@
 
 mod contender;
 mod report;
-mod setup;
+pub mod setup;
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -89,7 +89,7 @@ pub fn run(
         )
         .into());
     }
-    let cluster = setup::cluster(runtime, node, &directory.join("pliantdb"), nodes)?;
+    let cluster = setup::cluster(runtime, node, &directory.join("pliantdb"), nodes, None)?;
     let mut sharded = Contender::pliantdb(EIGHT_SHARDS, &cluster);
     let mongodb = mongod
         .map(|mongod| setup::ShardedMongoDb::start(mongod, go_programs, directory, nodes))

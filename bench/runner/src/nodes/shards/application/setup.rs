@@ -14,12 +14,17 @@ use crate::nodes::peer::LoadProgram;
 use crate::nodes::shards::database::create_over_http;
 
 pub const REPLICAS: usize = 3;
-const DEFAULT_BANDWIDTH: u64 = 32 << 20;
 
-pub fn cluster(runtime: &Runtime, node: &Path, directory: &Path, nodes: usize) -> Result<Cluster, Failure> {
-    let mut cluster = Cluster::bootstrap(node, directory, Mode::Quorum)?;
+pub fn cluster(
+    runtime: &Runtime,
+    node: &Path,
+    directory: &Path,
+    nodes: usize,
+    memory_limit: Option<u64>,
+) -> Result<Cluster, Failure> {
+    let mut cluster = Cluster::with_memory_limit(node, directory, Mode::Quorum, memory_limit)?;
     // Without a permit, the planner neither splits nor moves a shard during the runs.
-    runtime.block_on(Admin::new(cluster.admin()?).require_permits(Some(DEFAULT_BANDWIDTH)))?;
+    runtime.block_on(Admin::new(cluster.admin()?).require_permits(None))?;
     for _ in cluster.nodes().count()..nodes {
         cluster.add_node()?;
     }
@@ -37,7 +42,7 @@ pub fn cluster(runtime: &Runtime, node: &Path, directory: &Path, nodes: usize) -
 }
 
 /// Creates a database, checks that its replicas and leaders are spread, and returns its name.
-pub fn database(
+pub(super) fn database(
     runtime: &Runtime,
     cluster: &Cluster,
     schema: Schema,
