@@ -1,4 +1,4 @@
-//! `PliantBackup`: one backup of a cluster. Also where backups are stored, and restoring from one.
+//! `PliantBackup`: one backup of a cluster. Also where backups are stored.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::{CustomResource, KubeSchema};
@@ -42,6 +42,10 @@ pub struct PliantBackupSpec {
     /// The backup fails if it has not completed this long after its creation.
     #[serde(default = "default_timeout")]
     pub timeout: Duration,
+
+    /// If true, the backup completes only after all its objects have been read back and their checksums verified.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub verify: bool,
 }
 
 pub(crate) fn default_timeout() -> Duration {
@@ -55,6 +59,7 @@ impl PliantBackupSpec {
             cluster,
             destination,
             timeout: default_timeout(),
+            verify: false,
         }
     }
 }
@@ -120,7 +125,8 @@ pub struct BackupLocation {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BackupVolume {
-    /// A PersistentVolumeClaim in the same namespace. Only Jobs mount it, so ReadWriteOnce is enough.
+    /// A PersistentVolumeClaim in the same namespace. ReadWriteOnce is enough, because the pods that mount it then
+    /// share a Kubernetes node.
     #[schemars(
         length(min = 1, max = 253),
         regex(pattern = r"^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$")
@@ -190,25 +196,7 @@ pub struct PliantBackupStatus {
     /// The bytes that the last attempt uploaded, because the destination lacked them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub uploaded_bytes: Option<i64>,
-}
-
-/// The initial data of a new cluster.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct Bootstrap {
-    /// The backup to restore. It must fit on the first node's volume.
-    pub backup: BackupSource,
-}
-
-/// A stored backup.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct BackupSource {
-    /// The destination that the backup was written to.
-    pub source: BackupLocation,
-
-    /// The status.id of its PliantBackup. Defaults to the newest backup in the source.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(length(max = 64), regex(pattern = r"^[A-Za-z0-9][A-Za-z0-9._-]*$"))]
-    pub id: Option<String>,
+    /// Whether the stored backup has passed the check of spec.verify.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub verified: bool,
 }

@@ -1,11 +1,11 @@
-//! `PliantBackupSchedule`: recurring backups and their retention.
+//! `PliantBackupSchedule`: recurring backups, their retention and the continuous archive.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::{CustomResource, KubeSchema};
 use serde::{Deserialize, Serialize};
 
 use crate::backup::default_timeout;
-use crate::{BackupLocation, Duration, PliantBackupStatus};
+use crate::{BackupLocation, Duration, PliantBackupStatus, Quantity};
 
 /// The label with which a schedule marks its backups. Retention applies only to those.
 pub const SCHEDULE_LABEL: &str = "pliantdb.dev/schedule";
@@ -30,6 +30,8 @@ pub const SCHEDULE_LABEL: &str = "pliantdb.dev/schedule";
     printcolumn(name = "Last success", type_ = "date", json_path = ".status.lastSuccess.finishedAt", description = "The age of the newest completed backup"),
     printcolumn(name = "Size", type_ = "string", json_path = ".status.lastSuccess.size", description = "Its size"),
     printcolumn(name = "Duration", type_ = "string", json_path = ".status.lastSuccess.duration", description = "How long it took"),
+    printcolumn(name = "Recoverable from", type_ = "string", json_path = ".status.recoverable.from", description = "The earliest recoverable time", priority = 1),
+    printcolumn(name = "Recoverable until", type_ = "string", json_path = ".status.recoverable.until", description = "The latest recoverable time", priority = 1),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
     validation = Rule::new("size(self.metadata.name) <= 43")
         .message("metadata.name must have at most 43 characters, because the names of backups and Jobs are derived from it")
@@ -69,9 +71,47 @@ pub struct PliantBackupScheduleSpec {
     #[serde(default = "default_timeout")]
     pub timeout: Duration,
 
-    /// If true, no backup is created or deleted.
+    /// If true, each backup is read back and its checksums are verified. A damaged backup fails, and expires no other.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub verify: bool,
+
+    /// Archives every write to the destination, for point-in-time recovery. Only one schedule of a cluster can do so.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub continuous: Option<Continuous>,
+
+    /// If true, no backup is created or deleted. Continuous archiving is unaffected.
     #[serde(default)]
     pub suspend: bool,
+}
+
+impl PliantBackupScheduleSpec {
+    /// The settings of the continuous archive, if it is enabled.
+    pub fn archive(&self) -> Option<&Continuous> {
+        self.continuous.as_ref().filter(|continuous| continuous.enabled)
+    }
+}
+
+/// The continuous archive.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Continuous {
+    /// Whether writes are archived. Disabling it keeps the stored archive.
+    pub enabled: bool,
+
+    /// How often new writes are uploaded, from 1s to 5m. A disaster loses about this much.
+    #[serde(default = "default_interval")]
+    #[x_kube(validation = Rule::new("duration(self) >= duration('1s') && duration(self) <= duration('5m')")
+        .message("interval must be between 1s and 5m"))]
+    pub interval: Duration,
+
+    /// The size of unarchived writes that the nodes keep for each database. Beyond it, the archive gets a gap. Defaults
+    /// to 1Gi.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_backlog: Option<Quantity>,
+}
+
+fn default_interval() -> Duration {
+    Duration("10s".into())
 }
 
 fn default_time_zone() -> String {
@@ -106,7 +146,8 @@ pub struct PliantBackupScheduleStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
 
-    /// Ready, BackupMissed, ForeignBackups and, with spec.retention, RetentionFailed. docs/reference/conditions.md lists their reasons.
+    /// Ready, BackupMissed, ForeignBackups, RetentionFailed with spec.retention, and Archiving with spec.continuous.
+    /// docs/reference/conditions.md lists their reasons.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,
@@ -126,4 +167,38 @@ pub struct PliantBackupScheduleStatus {
     /// The status of the newest completed backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_success: Option<PliantBackupStatus>,
+
+    /// The newest unbroken range of times to which the whole cluster can be restored, as the archiver last reported it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recoverable: Option<RecoverableRange>,
+
+    /// How many seconds the archive is behind the cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub archive_lag_seconds: Option<i64>,
+
+    /// The latest break in the archive.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_gap: Option<ArchiveGap>,
+}
+
+/// A range of recoverable times, including both ends.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RecoverableRange {
+    /// The earliest time.
+    pub from: Time,
+    /// The latest time.
+    pub until: Time,
+}
+
+/// A break in the archive of a database, which lasts until its next base backup.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ArchiveGap {
+    /// The last archived time before it.
+    pub at: Time,
+    /// The name of the database.
+    pub database: String,
+    /// The cause.
+    pub reason: String,
 }

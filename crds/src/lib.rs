@@ -15,6 +15,7 @@ mod duration;
 mod quantity;
 mod raw_object;
 mod rebalance;
+mod restore;
 mod yaml;
 
 pub use accounts::{
@@ -22,12 +23,11 @@ pub use accounts::{
     PliantUserStatus, Rotation,
 };
 pub use backup::{
-    BackupLocation, BackupPhase, BackupSource, BackupVolume, Bootstrap, PliantBackup, PliantBackupSpec,
-    PliantBackupStatus,
+    BackupLocation, BackupPhase, BackupVolume, PliantBackup, PliantBackupSpec, PliantBackupStatus,
 };
 pub use backup_schedule::{
-    BackupRetention, PliantBackupSchedule, PliantBackupScheduleSpec, PliantBackupScheduleStatus,
-    SCHEDULE_LABEL,
+    ArchiveGap, BackupRetention, Continuous, PliantBackupSchedule, PliantBackupScheduleSpec,
+    PliantBackupScheduleStatus, RecoverableRange, SCHEDULE_LABEL,
 };
 pub use cluster::maintenance::{
     Apply, ApplyPolicy, Decision, Exclusion, Maintenance, MaintenanceWindow, OperationKind,
@@ -58,6 +58,9 @@ pub use raw_object::RawObject;
 pub use rebalance::{
     Approval, BlockedDatabase, Move, NodeBytes, PliantRebalance, PliantRebalanceSpec, PliantRebalanceStatus,
     Rebalance, RebalancePhase, RebalanceSummary,
+};
+pub use restore::{
+    BackupSource, Bootstrap, DatabaseBootstrap, DatabaseSource, IfMissing, RestorePhase, RestoreStatus,
 };
 pub use yaml::{MANIFEST_FOLDERS, Manifest, manifests};
 

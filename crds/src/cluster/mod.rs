@@ -173,7 +173,7 @@ pub struct PliantClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service_account: Option<ServiceAccountTemplate>,
 
-    /// Creates the cluster from a backup. It is ignored once the nodes exist.
+    /// Creates the cluster from a backup. It is ignored once the restore has finished, and in an existing cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bootstrap: Option<Bootstrap>,
 

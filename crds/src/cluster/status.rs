@@ -7,7 +7,7 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{Mode, OperationKind, Quantity, RebalanceSummary, RolesStatus};
+use crate::{Mode, OperationKind, Quantity, RebalanceSummary, RestoreStatus, RolesStatus};
 
 /// The observed state of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
@@ -55,6 +55,10 @@ pub struct PliantClusterStatus {
     /// The progress or result of spec.promotion.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub promotion: Option<PromotionStatus>,
+
+    /// The progress or result of spec.bootstrap.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore: Option<RestoreStatus>,
 
     /// The state of rebalancing, in Quorum mode.
     #[serde(default, skip_serializing_if = "Option::is_none")]

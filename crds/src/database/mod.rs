@@ -8,7 +8,9 @@ use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{Function, FunctionStatus, RawObject, SchemaStatus, SchemaVersion};
+use crate::{
+    DatabaseBootstrap, Function, FunctionStatus, RawObject, RestoreStatus, SchemaStatus, SchemaVersion,
+};
 
 /// The desired state of the database.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, CustomResource, KubeSchema)]
@@ -93,6 +95,10 @@ pub struct PliantDatabaseSpec {
     #[schemars(length(max = 100), extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"]))]
     pub functions: Vec<Function>,
 
+    /// Restores the database from a backup if it is missing, instead of creating it empty. It never overwrites a database.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bootstrap: Option<DatabaseBootstrap>,
+
     /// What happens to the data when this resource is deleted.
     #[serde(default)]
     pub deletion_policy: DeletionPolicy,
@@ -154,6 +160,10 @@ pub struct PliantDatabaseStatus {
     /// The status.cluster of the PliantCluster in which the database was last seen.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_id: Option<String>,
+
+    /// The progress or result of spec.bootstrap.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore: Option<RestoreStatus>,
 
     /// The number of shards that the database has.
     #[serde(default, skip_serializing_if = "Option::is_none")]

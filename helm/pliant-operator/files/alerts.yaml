@@ -262,6 +262,30 @@ groups:
           description: The last backup of the schedule {{ $labels.schedule }} of ${cluster} failed or missed its deadline.
           runbook_url: failed-backup.md
 
+      - alert: PliantDBArchiveLagging
+        expr: |
+          max by (cluster_namespace, cluster_name, schedule) (
+            pliant_operator_archive_lag_seconds{job="${operatorJob}"} and pliant_operator_archive_failing{job="${operatorJob}"} == 1
+          )
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The continuous archive is failing or lagging.
+          description: >-
+            The last {{ $value | humanizeDuration }} of ${cluster} may not be recoverable. Show the recoverable range with
+            `kubectl pliant backup {{ $labels.cluster_name }} --status -n {{ $labels.cluster_namespace }}`.
+          runbook_url: archive-lag.md
+
+      - alert: PliantDBArchiveGap
+        expr: |
+          max by (cluster_namespace, cluster_name, schedule) (pliant_operator_archive_last_gap_timestamp_seconds{job="${operatorJob}"} > 0)
+          > time() - 3600
+        labels: {severity: warning}
+        annotations:
+          summary: The continuous archive has a gap.
+          description: The recoverable range of ${cluster} was interrupted at {{ $value | humanizeTimestamp }}.
+          runbook_url: archive-lag.md
+
       - alert: PliantDBDiskFillsBeforeWindow
         expr: max by (cluster_namespace, cluster_name) (pliant_operator_disk_full_timestamp_seconds{job="${operatorJob}"}) > 0
         for: 15m

@@ -30,10 +30,10 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- merge (dict) (index . 1 | default dict) (include "pliant-operator.labels" (first .) | fromYaml) | toYaml -}}
 {{- end -}}
 
-{{/* Selects the nodes, servers and workers of all clusters, but not the pods of their Jobs. */}}
+{{/* Selects the nodes, servers, workers and archivers of all clusters, but not the pods of their Jobs. */}}
 {{- define "pliant-operator.databasePods" -}}
 matchLabels:
   app.kubernetes.io/name: pliantdb
 matchExpressions:
-  - {key: app.kubernetes.io/component, operator: In, values: [node, server, worker]}
+  - {key: app.kubernetes.io/component, operator: In, values: [node, server, worker, archiver]}
 {{- end -}}

@@ -29,7 +29,7 @@ spec:
   podSelector: {{- include "pliant-operator.databasePods" $ | nindent 4 }}
   policyTypes: [Ingress]
   ingress:
-    # Replication and the admin API: nodes, servers, workers and backup Jobs of this namespace, and the operator.
+    # Replication, the admin API and the status of an archiver: the PliantDB pods of this namespace, and the operator.
     - ports:
         - {protocol: UDP, port: 6482}
         - {protocol: TCP, port: 6483}

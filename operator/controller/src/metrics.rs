@@ -3,6 +3,8 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use pliant_crds::PliantBackupScheduleStatus;
 use pliantdb_core::sync::Mutex;
 use prometheus_client::encoding::{EncodeLabelSet, EncodeLabelValue, text::encode};
 use prometheus_client::metrics::counter::Counter;
@@ -11,6 +13,35 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::{Registry, Unit};
+
+/// The names and descriptions of the values in [`Metrics::record_schedule`].
+const SCHEDULE_GAUGES: [(&str, &str); 7] = [
+    (
+        "backup_missed",
+        "1 if the schedule's last backup failed or a backup is overdue, else 0",
+    ),
+    (
+        "backup_last_success_timestamp_seconds",
+        "When the schedule's newest backup completed",
+    ),
+    (
+        "archive_failing",
+        "1 if the schedule's archive is failing or lagging, else 0",
+    ),
+    ("archive_lag_seconds", "How far the archive is behind its cluster"),
+    (
+        "archive_recoverable_from_timestamp_seconds",
+        "The start of the newest recoverable range",
+    ),
+    (
+        "archive_recoverable_until_timestamp_seconds",
+        "The end of the newest recoverable range",
+    ),
+    (
+        "archive_last_gap_timestamp_seconds",
+        "When the archive last had a gap, or 0",
+    ),
+];
 
 /// The operator's metrics.
 pub struct Metrics {
@@ -26,8 +57,7 @@ pub struct Metrics {
     disk_full: Family<ClusterLabels, Gauge>,
     ready: Family<ClusterLabels, Gauge>,
     hibernated: Family<ClusterLabels, Gauge>,
-    backup_missed: Family<ScheduleLabels, Gauge>,
-    backup_success: Family<ScheduleLabels, Gauge>,
+    schedule_gauges: [Family<ScheduleLabels, Gauge>; SCHEDULE_GAUGES.len()],
     /// The labels of each schedule, by namespace and name.
     schedules: Mutex<HashMap<(String, String), ScheduleLabels>>,
 }
@@ -204,16 +234,7 @@ impl Metrics {
                 "cluster_hibernated",
                 "1 if spec.hibernated is true, else 0",
             ),
-            backup_missed: gauges(
-                &mut registry,
-                "backup_missed",
-                "1 if the schedule's last backup failed or a backup is overdue, else 0",
-            ),
-            backup_success: gauges(
-                &mut registry,
-                "backup_last_success_timestamp_seconds",
-                "When the schedule's newest backup completed",
-            ),
+            schedule_gauges: SCHEDULE_GAUGES.map(|(name, help)| gauges(&mut registry, name, help)),
             schedules: Mutex::default(),
             registry,
             reconciliations,
@@ -297,23 +318,40 @@ impl Metrics {
         }
     }
 
-    /// Records the state of a backup schedule. `last_success` is in seconds since the Unix epoch.
+    /// Records the state of a backup schedule. An unknown value has no series.
     pub fn record_schedule(
         &self,
         namespace: &str,
         cluster: &str,
         name: &str,
         is_missed: bool,
-        last_success: Option<i64>,
+        is_archive_failing: Option<bool>,
+        status: &PliantBackupScheduleStatus,
     ) {
         let labels = ScheduleLabels {
             cluster_namespace: namespace.into(),
             cluster_name: cluster.into(),
             schedule: name.into(),
         };
-        self.backup_missed.get_or_create(&labels).set(is_missed.into());
-        if let Some(time) = last_success {
-            self.backup_success.get_or_create(&labels).set(time);
+        let (range, seconds) = (status.recoverable.as_ref(), |time: &Time| time.0.as_second());
+        let last_success = status.last_success.as_ref();
+        let values = [
+            Some(i64::from(is_missed)),
+            last_success
+                .and_then(|backup| backup.finished_at.as_ref())
+                .map(seconds),
+            is_archive_failing.map(i64::from),
+            status.archive_lag_seconds,
+            range.map(|range| seconds(&range.from)),
+            range.map(|range| seconds(&range.until)),
+            is_archive_failing.map(|_| status.last_gap.as_ref().map_or(0, |gap| seconds(&gap.at))),
+        ];
+        for (family, value) in self.schedule_gauges.iter().zip(values) {
+            if let Some(value) = value {
+                family.get_or_create(&labels).set(value);
+            } else {
+                family.remove(&labels);
+            }
         }
         let replaced = self
             .schedules
@@ -332,8 +370,9 @@ impl Metrics {
 
     fn remove_schedule(&self, labels: Option<ScheduleLabels>) {
         if let Some(labels) = labels {
-            self.backup_missed.remove(&labels);
-            self.backup_success.remove(&labels);
+            for family in &self.schedule_gauges {
+                family.remove(&labels);
+            }
         }
     }
 
@@ -376,8 +415,14 @@ mod tests {
         };
         metrics.record_cluster("default", "shop", health);
         metrics.record_disk_forecast("default", "shop", Some(1));
+        let time = "1970-01-01T00:00:01Z";
+        let status = serde_json::json!({
+            "lastSuccess": {"phase": "Completed", "finishedAt": time}, "recoverable": {"from": time, "until": time},
+            "archiveLagSeconds": 3, "lastGap": {"at": time, "database": "", "reason": ""},
+        });
+        let status: PliantBackupScheduleStatus = serde_json::from_value(status).expect("a status");
         for name in ["nightly", "deleted"] {
-            metrics.record_schedule("default", "shop", name, false, Some(1));
+            metrics.record_schedule("default", "shop", name, false, Some(false), &status);
         }
         metrics.forget_resource("PliantBackupSchedule", "default", "deleted");
         let text = metrics.text().replace(env!("CARGO_PKG_VERSION"), "VERSION");

@@ -68,7 +68,7 @@ enum Command {
     Defer(decision::DeferArgs),
     /// Cancel a pending operation, a running rebalance or a mode switch
     Cancel(decision::OperationArgs),
-    /// Back up a cluster now, and show the progress
+    /// Back up a cluster now, or show the times that it can be restored to
     Backup(backup::BackupArgs),
     /// Open the dashboard in a browser
     #[command(after_help = dashboard::ABOUT)]

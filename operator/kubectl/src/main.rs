@@ -6,6 +6,7 @@
 //! - `output`, `failure`, `times`: output, errors, and parsing and formatting of times
 
 mod access;
+mod backups;
 mod cli;
 mod commands;
 mod failure;

@@ -196,6 +196,22 @@
       pliant_operator_backup_missed{schedule="nightly"}: 0 1x5 0 0
   firing: {5m: [], 6m: [PliantDBBackupFailed a/db schedule=nightly], 7m: []}
 
+- name: one archive fails and recovers, while another takes its first base
+  targets:
+    - cluster: a/db
+      pliant_operator_archive_failing{schedule="nightly"}: 0 1x5 0 0
+      pliant_operator_archive_lag_seconds{schedule="nightly"}: 5+60x6 5 5
+    - cluster: a/new
+      pliant_operator_archive_failing{schedule="nightly"}: "0x9"
+      pliant_operator_archive_lag_seconds{schedule="nightly"}: 0+60x9
+  firing: {5m: [], 6m: [PliantDBArchiveLagging a/db schedule=nightly], 7m: []}
+
+- name: a gap in the archive is reported for an hour
+  targets:
+    - cluster: a/db
+      pliant_operator_archive_last_gap_timestamp_seconds{schedule="nightly"}: 0 0 120x62
+  firing: {1m: [], 2m: [PliantDBArchiveGap a/db schedule=nightly], 61m: [PliantDBArchiveGap a/db schedule=nightly], 62m: []}
+
 - name: a disk fills before the next window
   targets:
     - {cluster: a/filling, pliant_operator_disk_full_timestamp_seconds: 7200x15 0}

@@ -3,7 +3,8 @@
 //! - `cluster`: `PliantCluster`, and its `PliantRebalance` records
 //! - `database`: `PliantDatabase`
 //! - `accounts`: `PliantUser` and `PliantRole`
-//! - `backup`: `PliantBackup`, and restores
+//! - `backup`: `PliantBackup`
+//! - `restore`: `spec.bootstrap`
 //! - `backup_schedule`: `PliantBackupSchedule`, which creates and prunes backups
 
 mod accounts;
@@ -11,6 +12,7 @@ mod backup;
 mod backup_schedule;
 pub(crate) mod cluster;
 mod database;
+mod restore;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;

@@ -208,13 +208,25 @@ impl NodeClient {
     ) -> Result<Response, TransportError> {
         // Serializing these request types cannot fail.
         let body = body.map(|body| serde_json::to_vec(body).unwrap_or_default());
+        self.send_bytes(node, method, path, body.unwrap_or_default(), timeout)
+            .await
+    }
+
+    pub(super) async fn send_bytes(
+        &self,
+        node: &Address,
+        method: Method,
+        path: &str,
+        body: Vec<u8>,
+        timeout: Duration,
+    ) -> Result<Response, TransportError> {
         let request = Request::builder()
             .method(method)
             .uri(path)
             .header(HOST, &node.host)
             .header(AUTHORIZATION, &self.authorization)
             .header(CONNECTION, "close")
-            .body(Full::new(Bytes::from(body.unwrap_or_default())))
+            .body(Full::new(Bytes::from(body)))
             .map_err(|error| TransportError::NotSent(error.to_string()))?;
         exchange(&self.tls, node, request, timeout).await
     }

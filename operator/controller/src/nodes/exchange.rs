@@ -9,6 +9,7 @@ use hyper::client::conn::http1;
 use hyper::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
@@ -72,7 +73,10 @@ async fn connect(tls: &TlsConnector, node: &Address) -> Result<TlsStream<TcpStre
     tls.connect(name, stream).await.map_err(|error| error.to_string())
 }
 
-async fn send(stream: TlsStream<TcpStream>, request: Request<Full<Bytes>>) -> Result<Response, String> {
+pub(super) async fn send(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    request: Request<Full<Bytes>>,
+) -> Result<Response, String> {
     let opened = http1::handshake(TokioIo::new(stream)).await;
     let (mut sender, connection) = opened.map_err(|error| error.to_string())?;
     let receive = async move {

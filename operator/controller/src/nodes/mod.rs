@@ -14,6 +14,7 @@ mod error;
 mod exchange;
 mod queue;
 mod rebalance;
+mod recovery;
 mod report;
 #[cfg(test)]
 pub mod samples;
@@ -26,5 +27,6 @@ pub use client::{InvalidCredentials, NodeClient};
 pub use error::{NodeError, single_line};
 pub use exchange::Address;
 pub use rebalance::Layout;
+pub use recovery::{ArchiverReport, archiver_report};
 pub use report::NodeReport;
 pub use schema::SchemaDiagnostics;

@@ -14,6 +14,9 @@ use crate::controllers::cluster::execute::steps::Nodes;
 use crate::controllers::cluster::observe::pods;
 use crate::nodes::{Address, NodeClient, NodeReport};
 
+/// The apply version that introduced the archive and restores into a running cluster.
+const RECOVERY_VERSION: u16 = 10;
+
 /// A node that accepts changes.
 pub struct Connection {
     pub client: NodeClient,
@@ -77,4 +80,22 @@ pub fn hibernated(cluster: &str) -> NotReady {
         "ClusterHibernated",
         format!("spec.hibernated of the PliantCluster {cluster} is true"),
     )
+}
+
+pub fn restoring(cluster: &str) -> NotReady {
+    (
+        "ClusterRestoring",
+        format!("waiting for the restore of the PliantCluster {cluster}; see its status.restore"),
+    )
+}
+
+/// The refusal of `field` if the nodes can neither archive nor restore.
+pub fn recovery_unsupported(field: &str, cluster: &str, apply_version: u16) -> Option<NotReady> {
+    (apply_version < RECOVERY_VERSION).then(|| {
+        let message = format!(
+            "{field} needs apply version {RECOVERY_VERSION}, but the PliantCluster {cluster} has {apply_version}: upgrade all \
+             nodes, and remove PLIANT_MAX_APPLY_VERSION from spec.podTemplate.env if it is set"
+        );
+        ("UpgradeRequired", message)
+    })
 }

@@ -34,9 +34,14 @@ impl AdminCredentials {
         Ok(Self { admin, certificate })
     }
 
+    /// The CA bundle of the nodes.
+    pub fn authority(&self) -> Option<String> {
+        value(self.certificate.as_ref()?, AUTHORITY_KEY)
+    }
+
     /// A client for the nodes, or `None` until both the certificate and the token exist.
     pub fn client(&self, cluster: &str) -> Option<NodeClient> {
-        let authority = value(self.certificate.as_ref()?, AUTHORITY_KEY)?;
+        let authority = self.authority()?;
         let token = value(self.admin.as_ref()?, TOKEN_KEY)?;
         NodeClient::new(&authority, &token)
             .inspect_err(|error| tracing::warn!(cluster, %error, "Cannot create a client for the nodes"))

@@ -28,6 +28,8 @@ pub const MAX_AUXILIARY_BACKOFF: Duration = Duration::from_secs(60);
 
 pub const RESOURCE_REQUEUE_PENDING: Duration = Duration::from_secs(5);
 pub const RESOURCE_REQUEUE_IDLE: Duration = Duration::from_secs(60);
+/// A schedule reports the progress of its archiver.
+pub const REQUEUE_ARCHIVE: Duration = Duration::from_secs(10);
 /// A backup or prune Job is running.
 pub const REQUEUE_JOB: Duration = Duration::from_secs(3);
 /// A refused schema can become valid without an edit, when the user fixes the stored documents.

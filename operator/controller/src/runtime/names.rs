@@ -129,6 +129,27 @@ pub fn job_labels(cluster: &str) -> BTreeMap<String, String> {
     labels
 }
 
+/// The Deployment that archives a cluster's writes.
+pub fn archiver(cluster: &str) -> String {
+    format!("{cluster}-archiver")
+}
+
+/// The labels of that Deployment and its pod.
+pub fn archiver_labels(cluster: &str) -> BTreeMap<String, String> {
+    let mut labels = job_labels(cluster);
+    labels.insert(COMPONENT_LABEL.to_string(), "archiver".to_string());
+    labels
+}
+
+pub fn archiver_selector(cluster: &str) -> String {
+    format!("{NAME_LABEL}={NAME},{INSTANCE_LABEL}={cluster},{COMPONENT_LABEL}=archiver")
+}
+
+/// The Job that restores into the object with this UID. The Job of a deleted object is thus not taken for its successor's.
+pub fn restore_job(cluster: &str, uid: &str) -> String {
+    format!("{cluster}-restore-{}", uid.get(..8).unwrap_or(uid))
+}
+
 /// Annotations for objects that can be without an owner. With label tracking, Argo CD takes such an object for part of the
 /// Application that its instance label names, and would prune it.
 pub fn no_prune_annotations() -> BTreeMap<String, String> {

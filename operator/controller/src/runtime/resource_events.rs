@@ -10,13 +10,19 @@ use super::resources::Namespaced;
 /// The conditions that are healthy when false.
 const NEGATIVE_CONDITIONS: [&str; 3] = ["BackupMissed", "RetentionFailed", "ForeignBackups"];
 /// Unhealthy states that end by themselves, or that the owner has requested.
-const EXPECTED_REASONS: [&str; 7] = [
+const EXPECTED_REASONS: [&str; 13] = [
     "Building",
     "ClusterHibernated",
     "ClusterPaused",
+    "ClusterRestoring",
     "Deploying",
     "MovesPending",
+    "Restoring",
+    "Starting",
+    "Stopping",
     "Suspended",
+    "TakingBase",
+    "WaitingForArchive",
     "WaitingForQuorum",
 ];
 /// Also expected, if a resource is applied together with its cluster.

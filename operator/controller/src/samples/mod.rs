@@ -39,3 +39,19 @@ pub fn cluster() -> PliantCluster {
 pub fn valid_cluster() -> ValidCluster {
     validate(&cluster(), &settings()).expect("valid")
 }
+
+/// Ends the Job at `path` with one pod.
+pub fn end_job(api: &Api, path: &str, exit_code: i32, message: &str) {
+    let mut objects = api.objects();
+    let job = objects.by_path.get_mut(path).expect("the Job");
+    let type_ = if exit_code == 0 { "Complete" } else { "Failed" };
+    job["status"] = json!({"conditions": [{"type": type_, "status": "True"}]});
+    let state = json!({"terminated": {"exitCode": exit_code, "message": message}});
+    let pod = json!({
+        "metadata": {"name": "attempt", "labels": {"batch.kubernetes.io/controller-uid": job["metadata"]["uid"]}},
+        "status": {"containerStatuses": [{"name": "node", "image": "", "imageID": "", "ready": false, "restartCount": 0, "state": state}]},
+    });
+    objects
+        .by_path
+        .insert("/api/v1/namespaces/store/pods/attempt".into(), pod);
+}

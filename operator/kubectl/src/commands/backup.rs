@@ -1,16 +1,15 @@
-//! `kubectl pliant backup`: creates a PliantBackup and follows it.
+//! `kubectl pliant backup`: creates a PliantBackup and follows it, or shows the recoverable times.
 
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use kube::api::{ListParams, LogParams, PostParams};
-use pliant_crds::{
-    BackupLocation, BackupPhase, BackupVolume, PliantBackup, PliantBackupSchedule, PliantBackupSpec,
-};
+use pliant_crds::{BackupLocation, BackupPhase, BackupVolume, PliantBackup, PliantBackupSpec};
 use serde_json::json;
 
 use crate::access::Access;
+use crate::backups;
 use crate::failure::{Failure, Kind};
 use crate::output::Output;
 
@@ -50,6 +49,14 @@ pub(crate) struct BackupArgs {
     /// Return once the PliantBackup is created
     #[arg(long)]
     no_wait: bool,
+
+    /// Read the stored backup back, and verify its checksums
+    #[arg(long)]
+    verify: bool,
+
+    /// Take no backup; show the last backup, the recoverable range and the archive's lag of each schedule
+    #[arg(long, conflicts_with_all = ["destination", "no_wait", "verify"])]
+    status: bool,
 }
 
 /// Requests a backup.
@@ -58,6 +65,13 @@ pub(crate) struct BackupArgs {
 /// If there is no destination, the request cannot be written, or the backup fails.
 pub(crate) async fn run(args: &BackupArgs, access: &Access, out: Output) -> Result<(), Failure> {
     let cluster = &args.name;
+    // This also works after the cluster is lost.
+    if args.status {
+        let schedules = backups::read(access, cluster).await?;
+        let text = backups::text(&schedules)
+            .ok_or_else(|| Failure::failed(format!("{cluster} has no PliantBackupSchedule")))?;
+        return out.result(&text, &json!({"schedules": schedules}));
+    }
     if access.cluster(cluster).await?.spec.hibernated {
         return Err(Failure::failed(format!(
             "{cluster} is hibernated; set spec.hibernated to false first"
@@ -67,6 +81,7 @@ pub(crate) async fn run(args: &BackupArgs, access: &Access, out: Output) -> Resu
         "",
         PliantBackupSpec::new(cluster.clone(), destination(args, access).await?),
     );
+    backup.spec.verify = args.verify;
     (backup.metadata.name, backup.metadata.generate_name) = (None, Some(format!("{cluster}-")));
     let backup = access.api().create(&PostParams::default(), &backup).await?;
     let name = backup.name_any();
@@ -90,7 +105,14 @@ pub(crate) async fn run(args: &BackupArgs, access: &Access, out: Output) -> Resu
         text(&status.size),
         text(&status.duration)
     );
-    out.result(&message, &json!({"name": name, "status": status}))
+    let schedules = backups::read(access, cluster).await.unwrap_or_default();
+    if let Some(text) = backups::text(&schedules) {
+        out.note(&text);
+    }
+    out.result(
+        &message,
+        &json!({"name": name, "status": status, "schedules": schedules}),
+    )
 }
 
 async fn destination(args: &BackupArgs, access: &Access) -> Result<BackupLocation, Failure> {
@@ -106,12 +128,7 @@ async fn destination(args: &BackupArgs, access: &Access) -> Result<BackupLocatio
             }),
         });
     }
-    let mut schedules = access
-        .api::<PliantBackupSchedule>()
-        .list(&ListParams::default())
-        .await?
-        .items;
-    schedules.retain(|schedule| schedule.spec.cluster == args.name);
+    let mut schedules = backups::schedules(access, &args.name).await?;
     let names: Vec<_> = schedules.iter().map(ResourceExt::name_any).collect();
     schedules.retain(|schedule| {
         args.schedule

@@ -97,3 +97,24 @@ fn exit_code_identifies_the_failure() {
         "{output:?}"
     );
 }
+
+#[test]
+fn status_and_backup_show_the_recoverable_range_and_the_lag() {
+    const SCHEDULES: &str = "/apis/pliantdb.dev/v1alpha1/namespaces/sales/pliantbackupschedules";
+    let api = cluster();
+    for (name, cluster) in [("nightly", "shop"), ("other", "blog")] {
+        let schedule = json!({
+            "metadata": {"name": name}, "spec": {"cluster": cluster, "schedule": "@daily", "destination": {}},
+            "status": {"recoverable": {"from": "2027-01-01T00:00:00Z", "until": "2027-01-02T03:04:05Z"}, "archiveLagSeconds": 7},
+        });
+        api.put(&format!("{SCHEDULES}/{name}"), schedule);
+    }
+    let expected = "\
+SCHEDULE  LAST BACKUP  RECOVERABLE FROM      UNTIL                 LAG
+nightly   -            2027-01-01T00:00:00Z  2027-01-02T03:04:05Z  7s
+";
+    assert_eq!(api.run(&["backup", "shop", "--status"]).stdout, expected);
+    assert!(api.run(&["status", "shop"]).stdout.ends_with(expected));
+    api.deny(SCHEDULES);
+    assert!(api.run(&["status", "shop"]).stdout.contains("led by shop-0"));
+}

@@ -1,10 +1,12 @@
 //! Creates and deletes Jobs, and interprets their pods.
 
+use std::time::Duration;
+
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::{Job, JobCondition};
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, Pod};
 use kube::ResourceExt;
-use kube::api::{DeleteParams, ListParams, PostParams, PropagationPolicy};
+use kube::api::{DeleteParams, ListParams, LogParams, PostParams, PropagationPolicy};
 
 use crate::controllers::cluster::build;
 use crate::controllers::cluster::observe::pods;
@@ -17,21 +19,30 @@ use crate::runtime::resources::{Namespaced, created_at};
 
 /// A Job has failed if its pod cannot start for this long, as with a missing Secret or PVC.
 const START_TIMEOUT: SignedDuration = SignedDuration::from_mins(10);
+/// A log comes from the kubelet, which may be unreachable.
+const LOG_TIMEOUT: Duration = Duration::from_secs(3);
+/// The flags that images up to 0.1.1 refuse, with the fields that they come from.
+const NEWER_FLAGS: [(&str, &str); 4] = [
+    ("--time", "spec.bootstrap.backup.time"),
+    ("--cluster", "spec.bootstrap.backup.clusterId"),
+    ("--if-missing", "spec.bootstrap.backup.ifMissing"),
+    ("--verify", "spec.verify"),
+];
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum JobState {
     /// With the reason why its pod cannot start, or why its last attempt failed.
     Running(Option<String>),
-    /// With the termination message, unless the pod is gone. A sidecar may still keep the Job active.
+    /// With the termination message, which may be empty, unless the pod is gone. A sidecar may still keep the Job active.
     Succeeded(Option<String>),
     Failed(String),
     /// It is still active, but should be deleted.
     Stuck(String),
 }
 
-/// Whether `owner` created the Job. Another one may be left from a deleted resource of the same name.
-pub fn is_owned_by(job: &Job, owner: &impl Namespaced) -> bool {
-    let mut owners = job.owner_references().iter();
+/// Whether `owner` created the object. Another one may be left from a deleted resource of the same name.
+pub fn is_owned_by(object: &impl Namespaced, owner: &impl Namespaced) -> bool {
+    let mut owners = object.owner_references().iter();
     owners.any(|found| Some(&found.uid) == owner.meta().uid.as_ref())
 }
 
@@ -64,17 +75,32 @@ pub async fn delete<K: Namespaced>(context: &Context, object: &K) -> Result<(), 
 }
 
 pub async fn state(context: &Context, job: &Job, now: Timestamp) -> Result<JobState, Error> {
+    Ok(interpret(job, attempts(context, job).await?, now))
+}
+
+/// The end of the running attempt's log, if it can be read.
+pub async fn log_tail(context: &Context, job: &Job) -> Option<String> {
+    let attempts = attempts(context, job).await.ok()?;
+    let name = attempts.into_iter().find(pods::is_running)?.name_any();
+    let params = LogParams {
+        container: Some(build::CONTAINER.into()),
+        tail_lines: Some(5),
+        limit_bytes: Some(16 << 10),
+        ..LogParams::default()
+    };
+    let api = context.api::<Pod>(&job.namespace()?);
+    let log = tokio::time::timeout(LOG_TIMEOUT, api.logs(&name, &params)).await;
+    log.ok()?.ok()
+}
+
+async fn attempts(context: &Context, job: &Job) -> Result<Vec<Pod>, Error> {
     let selector = format!(
         "batch.kubernetes.io/controller-uid={}",
         job.uid().unwrap_or_default()
     );
     let api = context.api::<Pod>(&job.namespace().unwrap_or_default());
     let listed = api.list(&ListParams::default().labels(&selector)).await;
-    Ok(interpret(
-        job,
-        listed.map_err(Error::api("list the Pods"))?.items,
-        now,
-    ))
+    Ok(listed.map_err(Error::api("list the Pods"))?.items)
 }
 
 pub fn has_ended(job: &Job) -> bool {
@@ -89,10 +115,11 @@ fn condition<'a>(job: &'a Job, type_: &str) -> Option<&'a JobCondition> {
 
 fn interpret(job: &Job, mut attempts: Vec<Pod>, now: Timestamp) -> JobState {
     attempts.sort_by_key(created_at);
+    let message = |ended: &ContainerStateTerminated| ended.message.clone().unwrap_or_default();
     let ended = || attempts.iter().rev().filter_map(termination);
     if condition(job, "Complete").is_some() {
         let succeeded = ended().find(|ended| ended.exit_code == 0);
-        return JobState::Succeeded(succeeded.and_then(|ended| ended.message.clone()));
+        return JobState::Succeeded(succeeded.map(message));
     }
     let error = ended().find(|ended| ended.exit_code != 0).map(error_message);
     if let Some(failed) = condition(job, "Failed") {
@@ -104,7 +131,7 @@ fn interpret(job: &Job, mut attempts: Vec<Pod>, now: Timestamp) -> JobState {
         .filter(|pod| has_running_container(pod))
         .and_then(termination)
     {
-        Some(ended) if ended.exit_code == 0 => return JobState::Succeeded(ended.message.clone()),
+        Some(ended) if ended.exit_code == 0 => return JobState::Succeeded(Some(message(ended))),
         Some(ended) => return JobState::Stuck(error_message(ended)),
         None => {}
     }
@@ -148,7 +175,11 @@ fn termination(pod: &Pod) -> Option<&ContainerStateTerminated> {
 fn error_message(ended: &ContainerStateTerminated) -> String {
     let log = ended.message.as_deref().unwrap_or_default();
     if log.contains("unexpected argument") || log.contains("unrecognized subcommand") {
-        return "the cluster's image is too old for this operation; upgrade the cluster".into();
+        let refused = NEWER_FLAGS
+            .into_iter()
+            .find(|(flag, _)| log.contains(&format!("unexpected argument '{flag}")));
+        let subject = refused.map_or("this operation", |(_, field)| field);
+        return format!("the cluster's image is too old for {subject}; upgrade the cluster");
     }
     match log.rsplit_once("pliant-node: ") {
         Some((_, error)) => single_line(error),

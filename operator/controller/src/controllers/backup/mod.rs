@@ -1,20 +1,16 @@
-//! The controller of `PliantBackup`, and restores. The data moves in Jobs, and every Job can be repeated without harm.
+//! The controller of `PliantBackup`. The data moves in Jobs, and every Job can be repeated without harm.
 //!
 //! - `reconcile`: the phases of a backup
-//! - `restore`: `spec.bootstrap` of a `PliantCluster`
 //! - `template`: the pod template that Jobs derive from
 //! - `jobs`: creating Jobs and reading their results
 
 pub(super) mod jobs;
 mod reconcile;
-mod restore;
 pub(super) mod template;
 
 use std::sync::Arc;
 
 use tokio_util::sync::CancellationToken;
-
-pub use restore::reconcile as restore;
 
 use crate::runtime::context::Context;
 use crate::runtime::resource_loop;

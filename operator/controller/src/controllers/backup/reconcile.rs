@@ -25,8 +25,6 @@ use crate::runtime::resource_loop::KindContext;
 use crate::runtime::resources::{self, created_at, has_elapsed};
 use crate::runtime::{connection, intervals, resource_events};
 
-/// How many nodes a Job tries.
-const MAX_SOURCES: usize = 3;
 /// The annotation of a Job with the id of the cluster that it backs up.
 const CLUSTER_ID_ANNOTATION: &str = "pliantdb.dev/cluster-id";
 
@@ -160,11 +158,13 @@ async fn start(
     if cluster.spec.hibernated {
         return Ok(pending(connection::hibernated(name).1));
     }
+    if cluster.is_restoring() {
+        return Ok(pending(connection::restoring(name).1));
+    }
     let ready = connection::ready_pods(shared, &cluster).await?;
     let mut nodes: Vec<_> = ready.iter().map(ResourceExt::name_any).collect();
     let leader = cluster.status.as_ref().and_then(|status| status.leader.as_ref());
     nodes.sort_by_key(|node| Some(node) == leader);
-    nodes.truncate(MAX_SOURCES);
     let (Some(template), Some(cluster_id), Some(owner)) = (
         template::running(shared, &cluster, &ready).await?,
         cluster.status.as_ref().and_then(|status| status.cluster.clone()),
@@ -176,6 +176,7 @@ async fn start(
     let task = Task::Backup {
         id: &id,
         nodes: &nodes,
+        verify: backup.spec.verify,
     };
     let base = template::job_base(shared, &cluster, template, &backup.spec.destination).await?;
     let mut job = build::job(&base, backup.job_name(), owner, &backup.spec.destination, &task);
@@ -226,5 +227,6 @@ fn of_job(backup: &PliantBackup, job: &Job, state: JobState, now: Timestamp) -> 
             .as_ref()
             .map(|report| display::bytes(report.bytes.unsigned_abs())),
         uploaded_bytes: report.map(|report| report.sent_bytes),
+        verified: backup.spec.verify && phase == BackupPhase::Completed,
     }
 }

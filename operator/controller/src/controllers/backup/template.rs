@@ -1,6 +1,6 @@
 //! The pod template that Jobs derive from.
 
-use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec, Secret};
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, PodTemplateSpec, Secret};
 use kube::ResourceExt;
 use pliant_crds::{BackupLocation, PliantCluster};
 
@@ -41,12 +41,20 @@ pub async fn job_base(
         None => None,
     };
     let data = secret.and_then(|secret| secret.data).unwrap_or_default();
+    let pvc = match &location.volume {
+        Some(volume) => {
+            resources::read::<PersistentVolumeClaim>(context, cluster, &volume.claim_name).await?
+        }
+        None => None,
+    };
+    let modes = pvc.and_then(|pvc| pvc.spec?.access_modes).unwrap_or_default();
     Ok(JobBase {
         cluster: cluster.name_any(),
         namespace: cluster.namespace().unwrap_or_default(),
         domain: context.settings.cluster_domain.clone(),
         template,
         secret_keys: data.into_keys().collect(),
+        is_volume_shared: modes.iter().any(|mode| mode.ends_with("Many")),
     })
 }
 

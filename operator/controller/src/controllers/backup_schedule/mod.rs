@@ -2,7 +2,9 @@
 //!
 //! - `planner`: which backup is due, and which have expired
 //! - `pruning`: deleting the expired backups
+//! - `archive`: the continuous archive
 
+mod archive;
 mod planner;
 mod pruning;
 
@@ -15,6 +17,7 @@ use kube::{Resource, ResourceExt};
 use pliant_crds::{PliantBackup, PliantBackupSchedule, PliantBackupSpec, SCHEDULE_LABEL};
 use tokio_util::sync::CancellationToken;
 
+use self::archive::Archive;
 use self::pruning::{Pruning, prune};
 use super::backup::jobs;
 use crate::metrics::Verb;
@@ -37,31 +40,41 @@ async fn reconcile(
         cached.namespace().unwrap_or_default(),
     );
     let schedule = resources::read::<PliantBackupSchedule>(context, &*cached, &name).await?;
-    let Some(schedule) = schedule.filter(|schedule| schedule.metadata.deletion_timestamp.is_none()) else {
+    let forget = || {
         context
             .metrics
             .forget_resource(&PliantBackupSchedule::kind(&()), &namespace, &name);
+    };
+    let Some(schedule) = schedule else {
+        forget();
         return Ok(Action::await_change());
     };
+    let cluster = resources::read_cluster(context, &schedule, &schedule.spec.cluster).await?;
+    let archive = Box::pin(archive::reconcile(context, &schedule, cluster.as_ref())).await;
+    if schedule.metadata.deletion_timestamp.is_some() {
+        forget();
+        return Ok(match archive? {
+            Archive::Disabled => Action::await_change(),
+            _ => Action::requeue(intervals::RESOURCE_REQUEUE_PENDING),
+        });
+    }
+    // A failure of the archive must not hold up backups.
+    let archive =
+        archive.unwrap_or_else(|error| Archive::Inactive(("ArchiverUnavailable", error.to_string())));
     let own = ListParams::default().labels(&format!("{SCHEDULE_LABEL}={name}"));
     let backups = context.api::<PliantBackup>(&namespace).list(&own).await;
     let backups = backups.map_err(Error::api("list the PliantBackups"))?.items;
-    let cluster = resources::read_cluster(context, &schedule, &schedule.spec.cluster).await?;
     let now = resources::now();
     let mut plan = planner::plan(&schedule, &backups, cluster.as_ref(), now);
     let before = schedule.status.clone().unwrap_or_default();
-    let last_success = plan
-        .status
-        .last_success
-        .as_ref()
-        .and_then(|status| status.finished_at.as_ref());
-    let last_success = last_success.map(|time| time.0.as_second());
+    let is_archive_failing = archive::status::add(&mut plan.status, &schedule, archive, now);
     context.metrics.record_schedule(
         &namespace,
         &schedule.spec.cluster,
         &name,
         plan.is_missed,
-        last_success,
+        is_archive_failing,
+        &plan.status,
     );
 
     let pruning = match &cluster {
@@ -85,6 +98,7 @@ async fn reconcile(
         let update = match &pruning {
             Pruning::Idle => ("False", "UpToDate", "no deletion is in progress"),
             Pruning::Running => ("False", "Pruning", "deleting expired backups"),
+            Pruning::Deferred(message) => ("False", "WaitingForRestore", message.as_str()),
             Pruning::Failed(error) => ("True", "PruneFailed", error.as_str()),
         };
         let condition = resources::condition(&schedule, &before.conditions, "RetentionFailed", update, now);
@@ -92,6 +106,15 @@ async fn reconcile(
     }
     resources::write_status(context, &schedule, schedule.status.as_ref(), &plan.status).await?;
     resource_events::conditions(context, &schedule, &before.conditions, &plan.status.conditions).await;
+    if plan.status.last_gap != before.last_gap
+        && let Some(gap) = &plan.status.last_gap
+    {
+        let note = format!(
+            "the archive of database {} has a gap at {}: {}",
+            gap.database, gap.at.0, gap.reason
+        );
+        resource_events::warning(context, &schedule, "ArchiveGap", &note).await;
+    }
     created?;
     for failed in &plan.discarded {
         jobs::delete(context, *failed).await?;
@@ -102,6 +125,8 @@ async fn reconcile(
         || backups.iter().any(|backup| !backup.phase().is_finished());
     let longest = if is_busy {
         intervals::RESOURCE_REQUEUE_PENDING
+    } else if is_archive_failing.is_some() {
+        intervals::REQUEUE_ARCHIVE
     } else {
         intervals::RESOURCE_REQUEUE_IDLE
     };
@@ -126,6 +151,7 @@ async fn create_backup(
         cluster: schedule.spec.cluster.clone(),
         destination: schedule.spec.destination.clone(),
         timeout: schedule.spec.timeout.clone(),
+        verify: schedule.spec.verify,
     };
     let mut backup = PliantBackup::new(&name, spec);
     backup

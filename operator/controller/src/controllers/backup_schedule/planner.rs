@@ -4,8 +4,8 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt;
 use pliant_crds::{
-    BackupLocation, BackupPhase, PliantBackup, PliantBackupSchedule, PliantBackupScheduleStatus,
-    PliantCluster,
+    BackupLocation, BackupPhase, BackupVolume, PliantBackup, PliantBackupSchedule,
+    PliantBackupScheduleStatus, PliantCluster,
 };
 use pliant_maintenance::{CronSchedule, WindowError};
 
@@ -55,6 +55,7 @@ pub(super) fn plan<'a>(
     let paused = match cluster {
         _ if spec.suspend => Some(("Suspended", "spec.suspend is true".to_owned())),
         Some(cluster) if cluster.spec.hibernated => Some(connection::hibernated(&spec.cluster)),
+        Some(cluster) if cluster.is_restoring() => Some(connection::restoring(&spec.cluster)),
         _ => None,
     };
     let missing = cluster
@@ -138,6 +139,7 @@ pub(super) fn plan<'a>(
             last_schedule_time: due.map(Time).or(before.last_schedule_time),
             next_schedule_time: running.and_then(|cron| cron.after(now)).map(Time),
             last_success,
+            ..PliantBackupScheduleStatus::default()
         },
     }
 }
@@ -175,6 +177,15 @@ fn parse(schedule: &PliantBackupSchedule) -> Result<CronSchedule, NotReady> {
     })
 }
 
+/// Identifies a location, whatever its credentials.
+pub(super) fn address(location: &BackupLocation) -> (Option<&str>, Option<&str>, Option<&BackupVolume>) {
+    (
+        location.url.as_deref(),
+        location.endpoint.as_deref(),
+        location.volume.as_ref(),
+    )
+}
+
 /// Backups in an earlier destination are left alone, because the schedule no longer has its credentials.
 fn expired<'a>(
     schedule: &PliantBackupSchedule,
@@ -183,13 +194,6 @@ fn expired<'a>(
 ) -> Vec<&'a PliantBackup> {
     let Some(retention) = &schedule.spec.retention else {
         return Vec::new();
-    };
-    let address = |location: &BackupLocation| {
-        (
-            location.url.clone(),
-            location.endpoint.clone(),
-            location.volume.clone(),
-        )
     };
     let own = newest_first
         .iter()
@@ -308,7 +312,10 @@ mod tests {
 
     #[test]
     fn pauses_miss_nothing_but_errors_do() {
+        let mut restoring = awake();
+        restoring.status.get_or_insert_default().restore = Some(Default::default());
         for (changes, cluster, expected) in [
+            (json!({}), Some(&restoring), ["ClusterRestoring"; 2]),
             (
                 json!({"suspend": true}),
                 Some(&awake()),

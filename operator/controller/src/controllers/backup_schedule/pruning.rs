@@ -2,9 +2,11 @@
 
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::Job;
+use kube::api::ListParams;
 use kube::{Resource, ResourceExt};
 use pliant_crds::{PliantBackup, PliantBackupSchedule, PliantCluster};
 
+use super::planner::address;
 use crate::controllers::backup::jobs::{self, JobState};
 use crate::controllers::backup::template;
 use crate::controllers::cluster::build::{self, Task};
@@ -21,6 +23,8 @@ const PRUNE_BATCH: usize = 100;
 pub(super) enum Pruning {
     Idle,
     Running,
+    /// It waits for a restore, as the message says.
+    Deferred(String),
     Failed(String),
 }
 
@@ -37,6 +41,9 @@ pub(super) async fn prune(
     let Some(job) = resources::read::<Job>(context, schedule, &name).await? else {
         if expired.is_empty() {
             return Ok(Pruning::Idle);
+        }
+        if let Some(name) = restoring_cluster(context, schedule).await? {
+            return Ok(Pruning::Deferred(connection::restoring(&name).1));
         }
         let ready = connection::ready_pods(context, cluster).await?;
         // A cluster without a ready node may need its backups.
@@ -93,4 +100,23 @@ pub(super) async fn prune(
             Ok(Pruning::Running)
         }
     }
+}
+
+/// A cluster of the namespace that is restoring from the destination. It holds no lock between its Jobs.
+async fn restoring_cluster(
+    context: &Context,
+    schedule: &PliantBackupSchedule,
+) -> Result<Option<String>, Error> {
+    let api = context.api::<PliantCluster>(&schedule.namespace().unwrap_or_default());
+    let clusters = api.list(&ListParams::default()).await;
+    let clusters = clusters.map_err(Error::api("list the PliantClusters"))?.items;
+    let found = clusters.iter().find(|cluster| {
+        let source = cluster
+            .spec
+            .bootstrap
+            .as_ref()
+            .map(|bootstrap| address(&bootstrap.backup.source));
+        cluster.is_restoring() && source == Some(address(&schedule.spec.destination))
+    });
+    Ok(found.map(ResourceExt::name_any))
 }

@@ -18,9 +18,9 @@ pub(super) fn warning(
     let is_new_cluster = before.cluster_id.as_ref().is_some_and(|before| before != id);
     let problem = if is_missing && (before.cluster_id.is_some() || was_ready) {
         "is missing, and is being created again empty"
-    } else if is_new_cluster && cluster.spec.bootstrap.is_none() {
+    } else if is_new_cluster && !cluster.is_from_backup() && database.spec.bootstrap.is_none() {
         // The nodes create the default database themselves, and an application can create others.
-        "is now in a new cluster that was created without spec.bootstrap, so it may be empty"
+        "is now in a new cluster that was not restored from a backup, so it may be empty"
     } else {
         return None;
     };

@@ -8,6 +8,7 @@ use pliantdb_core::admin::{self, ClusterStatus};
 
 use super::status::Outcome;
 use crate::nodes::Layout;
+use crate::runtime::connection::NotReady;
 
 /// The apply version that introduced shards.
 const APPLY_VERSION: u16 = 3;
@@ -101,7 +102,6 @@ pub(super) fn creation_obstacle(
     desired_mode: Mode,
     status: &ClusterStatus,
 ) -> Option<Outcome> {
-    let cluster = &spec.cluster;
     if requested(spec, Mode::Quorum) != Layout::default() && status.apply_version < APPLY_VERSION {
         return Some(upgrade_required(
             spec,
@@ -112,12 +112,16 @@ pub(super) fn creation_obstacle(
     requested(spec, desired_mode)
         .shards
         .filter(|shards| *shards > 1)?;
-    // A new cluster bootstraps in one-leader mode.
+    await_quorum(&spec.cluster, status).map(Outcome::from)
+}
+
+/// The obstacle until a cluster is in quorum mode. A new one bootstraps in one-leader mode.
+pub(super) fn await_quorum(cluster: &str, status: &ClusterStatus) -> Option<NotReady> {
     (status.mode != admin::Mode::Quorum || status.switch.is_some()).then(|| {
         let message = format!(
             "waiting for the PliantCluster {cluster} to reach Quorum mode; see its ModeReached condition"
         );
-        Outcome::NotReady("WaitingForQuorum", message)
+        ("WaitingForQuorum", message)
     })
 }
 

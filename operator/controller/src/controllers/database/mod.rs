@@ -1,12 +1,14 @@
 //! The controller of `PliantDatabase`.
 //!
 //! - `reconcile`: creation, placement and deletion
+//! - `bootstrap`: restoring a missing database
 //! - `layout`: whether the database can have the spec's shards and slots
 //! - `schema`: the declared schema and its migrations
 //! - `functions`: the WebAssembly functions
 //! - `data_loss`: the warning for a database that is created again
 //! - `status`: the conditions
 
+mod bootstrap;
 mod data_loss;
 mod functions;
 mod layout;
@@ -19,6 +21,7 @@ use std::sync::Arc;
 use pliant_crds::PliantDatabase;
 use tokio_util::sync::CancellationToken;
 
+pub(super) use self::reconcile::desired;
 use crate::runtime::context::Context;
 use crate::runtime::resource_loop::{self, KindContext};
 

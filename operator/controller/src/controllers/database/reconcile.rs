@@ -11,7 +11,7 @@ use pliantdb_core::DatabaseName;
 use pliantdb_core::admin::placement::{Explanation, Placement};
 
 use super::status::{Outcome, status};
-use super::{DatabaseContext, data_loss, functions, layout, schema};
+use super::{DatabaseContext, bootstrap, data_loss, functions, layout, schema};
 use crate::controllers::cluster::rebalance;
 use crate::controllers::cluster::status::health;
 use crate::nodes::{Layout, NodeError};
@@ -22,15 +22,16 @@ use crate::runtime::resources::{self, has_finalizer, read_cluster, set_finalizer
 use crate::runtime::{intervals, ownership, resource_events};
 
 const KIND: &str = "PliantDatabase";
-/// Only the resource that manages a database has this finalizer, and only with the deletion policy `Delete`.
-const FINALIZER: &str = "pliantdb.dev/delete-database";
+/// Only the resource that manages a database has this finalizer, and only with the deletion policy `Delete` or during
+/// its restore.
+pub(super) const FINALIZER: &str = "pliantdb.dev/delete-database";
 
 /// A database that this resource manages, in a reachable cluster. It may not exist yet.
 pub(super) struct Target {
     pub(super) cluster: PliantCluster,
     pub(super) connection: Connection,
     pub(super) name: DatabaseName,
-    rule: Placement,
+    pub(super) rule: Placement,
 }
 
 /// How a database compares with its spec.
@@ -52,17 +53,34 @@ pub(super) async fn reconcile(
         return Ok(Action::await_change());
     };
     let (mut functions, mut seen_in) = (None, None);
+    let mut restore = database.restore().cloned();
     let (outcome, schema) = if database.metadata.deletion_timestamp.is_some() {
-        let Some(blocked) = delete(shared, &database).await? else {
+        let blocked = match bootstrap::cancel(shared, &database).await? {
+            None => delete(shared, &database).await?.map(|blocked| {
+                format!("{blocked}. To delete only this resource, set spec.deletionPolicy to Retain")
+            }),
+            blocked => blocked,
+        };
+        let Some(message) = blocked else {
             set_finalizer(shared, &database, FINALIZER, false).await?;
             return Ok(Action::await_change());
         };
-        let message = format!("{blocked}. To delete only this resource, set spec.deletionPolicy to Retain");
         (Outcome::NotReady("DeletionBlocked", message), None)
     } else {
         let all = context.cached.state();
         let owner = ownership::other_owner(&database, all.iter().map(AsRef::as_ref));
-        match prepare(shared, &database, owner).await? {
+        let target = match prepare(shared, &database, owner).await? {
+            Ok(target) => {
+                let restoring =
+                    Box::pin(bootstrap::reconcile(shared, &database, &target, &mut restore)).await;
+                match restoring {
+                    Some(restoring) => Err(Outcome::from(restoring)),
+                    None => Ok(target),
+                }
+            }
+            blocked => blocked,
+        };
+        match target {
             Ok(target) => {
                 let outcome = apply(shared, &database, &target).await?;
                 seen_in =
@@ -80,6 +98,7 @@ pub(super) async fn reconcile(
         functions.as_ref(),
         Timestamp::now(),
     );
+    status.restore = restore;
     status.cluster_id = seen_in.or(status.cluster_id);
     resources::write_status(shared, &database, database.status.as_ref(), &status).await?;
     let before = database
@@ -105,7 +124,7 @@ async fn prepare(
     other_owner: Option<String>,
 ) -> Result<Result<Target, Outcome>, Error> {
     let deletes = other_owner.is_none() && database.spec.deletion_policy == DeletionPolicy::Delete;
-    if !deletes {
+    if !deletes && !database.is_restoring() {
         set_finalizer(context, database, FINALIZER, false).await?;
     }
     if let Some(owner) = other_owner {
@@ -144,6 +163,12 @@ async fn apply(context: &Context, database: &PliantDatabase, target: &Target) ->
     let (spec, mode) = (&database.spec, cluster.spec.mode);
     let (current, layout) = match check(connection, spec, mode, name, rule).await {
         Ok(Checked::Applied(current)) => (Some(current), None),
+        Ok(Checked::Applicable(Some(_))) if spec.bootstrap.is_some() => {
+            return Ok(Outcome::NotReady(
+                "Restoring",
+                format!("the database {name} was just deleted"),
+            ));
+        }
         Ok(Checked::Applicable(layout)) => (None, layout),
         Ok(Checked::Blocked(refused)) => return Ok(refused),
         Err(error) => return Ok(failed(error)),
@@ -195,16 +220,21 @@ async fn apply(context: &Context, database: &PliantDatabase, target: &Target) ->
 }
 
 fn failed(error: NodeError) -> Outcome {
+    node_failure(error).into()
+}
+
+pub(super) fn node_failure(error: NodeError) -> NotReady {
     match error {
-        NodeError::Refused(message) => Outcome::NotReady("Refused", message),
-        error => Outcome::NotReady(
+        NodeError::Refused(message) => ("Refused", message),
+        error => (
             "ClusterUnavailable",
             format!("cannot configure the database; retrying: {error}"),
         ),
     }
 }
 
-fn desired(database: &PliantDatabase) -> Result<(DatabaseName, Placement), String> {
+/// The name and the placement rule.
+pub fn desired(database: &PliantDatabase) -> Result<(DatabaseName, Placement), String> {
     let name = database
         .database_name()
         .parse()
@@ -288,6 +318,9 @@ async fn delete(context: &Context, database: &PliantDatabase) -> Result<Option<S
 }
 
 async fn connect(context: &Context, cluster: &PliantCluster) -> Result<Result<Connection, NotReady>, Error> {
+    if cluster.is_restoring() {
+        return Ok(Err(connection::restoring(&cluster.name_any())));
+    }
     Ok(match connection::connect(context, cluster).await? {
         Ok(connection) if !rebalance::is_supported(&connection.status) => {
             let message = format!("PliantCluster {}: {}", cluster.name_any(), rebalance::UNAVAILABLE);

@@ -7,6 +7,7 @@ use pliant_crds::{NodePlacement, PliantDatabase, PliantDatabaseStatus};
 use pliantdb_core::admin::placement::Explanation;
 
 use super::{functions, layout, schema};
+use crate::runtime::connection::NotReady;
 use crate::runtime::{intervals, resources};
 
 /// The result of a reconciliation.
@@ -20,6 +21,12 @@ pub(super) enum Outcome {
     LayoutMismatch { shards: i32, message: String },
     /// The rule was not applied, for this reason and with this message.
     NotReady(&'static str, String),
+}
+
+impl From<NotReady> for Outcome {
+    fn from((reason, message): NotReady) -> Self {
+        Self::NotReady(reason, message)
+    }
 }
 
 impl Outcome {
@@ -129,6 +136,7 @@ pub(super) fn status(
     PliantDatabaseStatus {
         observed_generation: database.metadata.generation,
         conditions,
+        restore: database.restore().cloned(),
         max_shards: match outcome {
             Outcome::Applied(_) => database.spec.max_shards,
             _ => database.status.as_ref().and_then(|status| status.max_shards),

@@ -8,12 +8,12 @@ use futures::stream::select;
 use futures::{StreamExt, TryStreamExt};
 use k8s_openapi::api::core::v1::Pod;
 use kube::runtime::{WatchStreamExt, watcher};
-use pliant_crds::PliantCluster;
+use pliant_crds::{PliantBackupSchedule, PliantCluster};
 
 use crate::access::Access;
 use crate::failure::{Failure, Kind};
-use crate::objects;
 use crate::output::Output;
+use crate::{backups, objects};
 use view::StatusView;
 
 /// The maximum number of watch events that are handled with one refresh.
@@ -40,7 +40,12 @@ pub(crate) async fn run(args: &StatusArgs, access: &Access, out: Output) -> Resu
     let nodes = watcher(access.api::<Pod>(), nodes).default_backoff().map_ok(drop);
     let cluster = watcher::watch_object(access.api::<PliantCluster>(), &args.name);
     let cluster = cluster.default_backoff().map_ok(drop);
-    let mut changes = pin!(select(cluster, nodes).ready_chunks(MAX_BATCH));
+    let schedules = watcher(access.api::<PliantBackupSchedule>(), watcher::Config::default());
+    let schedules = schedules
+        .default_backoff()
+        .map_ok(drop)
+        .filter(|change| std::future::ready(change.is_ok()));
+    let mut changes = pin!(select(select(cluster, nodes), schedules).ready_chunks(MAX_BATCH));
     while let Some(changes) = changes.next().await {
         let latest = match changes.into_iter().collect::<watcher::Result<()>>() {
             Ok(()) => read(access, &args.name).await,
@@ -62,5 +67,7 @@ pub(crate) async fn run(args: &StatusArgs, access: &Access, out: Output) -> Resu
 
 async fn read(access: &Access, name: &str) -> Result<StatusView, Failure> {
     let (cluster, pods) = tokio::try_join!(access.cluster(name), access.pods(name))?;
-    Ok(StatusView::new(cluster, &pods))
+    // The caller may lack the permission to list schedules.
+    let schedules = backups::read(access, name).await.unwrap_or_default();
+    Ok(StatusView::new(cluster, &pods, schedules))
 }

@@ -8,10 +8,11 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::ResourceExt;
 use pliant_crds::{
     ConditionType, Member, MemberState, ModeStatus, PastWindow, PendingOperation, PliantCluster,
-    PromotionPhase, PromotionStatus, RebalanceSummary, Role, UpcomingWindow,
+    PromotionPhase, PromotionStatus, RebalanceSummary, RestoreStatus, Role, UpcomingWindow,
 };
 use serde::Serialize;
 
+use crate::backups::{self, ScheduleView};
 use crate::commands::{decision, rebalance, switch};
 use crate::output::table;
 use crate::{objects, times};
@@ -38,6 +39,8 @@ pub(super) struct StatusView {
     pending_operations: Vec<PendingOperation>,
     next_window: Option<UpcomingWindow>,
     last_window: Option<PastWindow>,
+    restore: Option<RestoreStatus>,
+    schedules: Vec<ScheduleView>,
 }
 
 /// A node's pod state combined with its membership state.
@@ -86,7 +89,7 @@ impl Node {
 }
 
 impl StatusView {
-    pub(super) fn new(cluster: PliantCluster, pods: &[Pod]) -> Self {
+    pub(super) fn new(cluster: PliantCluster, pods: &[Pod], schedules: Vec<ScheduleView>) -> Self {
         let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
         let status = cluster.status.unwrap_or_default();
         let is_unhealthy = |condition: &Condition| {
@@ -120,6 +123,8 @@ impl StatusView {
             pending_operations: status.pending_operations,
             next_window: status.next_window,
             last_window: status.last_window,
+            restore: status.restore,
+            schedules,
         }
     }
 
@@ -154,6 +159,7 @@ impl StatusView {
             parts.push(table(headings, self.pending_operations.iter().map(row)));
         }
         parts.extend(self.rebalance.iter().flat_map(rebalance::unplanned));
+        parts.extend(backups::text(&self.schedules));
         parts.join("\n\n")
     }
 
@@ -170,6 +176,13 @@ impl StatusView {
         });
         let promotion = self.promotion.as_ref();
         let promotion = promotion.filter(|promotion| promotion.phase != PromotionPhase::Done);
+        let restore = self.restore.as_ref().filter(|restore| restore.is_unfinished());
+        let restore = restore.map(|restore| {
+            restore
+                .progress
+                .clone()
+                .unwrap_or_else(|| format!("{:?}", restore.phase))
+        });
         let lines = [
             (
                 "mode",
@@ -180,6 +193,7 @@ impl StatusView {
                 "promotion",
                 promotion.map(|promotion| format!("{:?}: {}", promotion.phase, promotion.message)),
             ),
+            ("restore", restore),
             ("endpoint", self.endpoint.clone()),
             ("next window", self.next_window.as_ref().map(upcoming)),
             ("last window", self.last_window.as_ref().map(past)),
@@ -233,7 +247,11 @@ mod tests {
 
     fn view(status: Value, pods: Value) -> StatusView {
         let cluster = samples::cluster(json!({"mode": "Quorum"}), status);
-        StatusView::new(cluster, &serde_json::from_value::<Vec<_>>(pods).expect("pods"))
+        StatusView::new(
+            cluster,
+            &serde_json::from_value::<Vec<_>>(pods).expect("pods"),
+            Vec::new(),
+        )
     }
 
     fn pod(name: &str, ready: &str) -> Value {

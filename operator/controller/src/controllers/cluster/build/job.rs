@@ -1,22 +1,27 @@
-//! The Jobs that back up, prune and restore. Their pods derive from a node's, so they get its ServiceAccount, scheduling
-//! rules, variables and added volumes. Only they get the credentials of the backup location.
+//! The Jobs that back up, prune and restore, and the archiver's Deployment. Their pods derive from a node's, so they get its
+//! ServiceAccount, scheduling rules, variables and added volumes. Only they get the credentials of the backup location.
 
 use std::collections::BTreeMap;
 
+use k8s_openapi::api::apps::v1::{Deployment, DeploymentSpec, DeploymentStrategy, RollingUpdateDeployment};
 use k8s_openapi::api::batch::v1::{Job, JobSpec};
 use k8s_openapi::api::core::v1::{
-    ConfigMapKeySelector, Container, EnvFromSource, EnvVar, EnvVarSource, PersistentVolumeClaimVolumeSource,
-    PodSpec, PodTemplateSpec, ResourceRequirements, SecretEnvSource, Volume,
+    Container, EnvFromSource, PersistentVolumeClaimVolumeSource, PodAffinityTerm, PodSpec, PodTemplateSpec,
+    ResourceRequirements, SecretEnvSource, Volume,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
-use pliant_crds::{BackupLocation, RESERVED_LABEL_PREFIXES, RESERVED_VARIABLES};
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use pliant_crds::{BackupLocation, RESERVED_LABEL_PREFIXES};
 
-use super::names;
-use super::pod::{self, ADMIN_VOLUME, CONFIG_VOLUME, MASTER_KEY_VOLUME, NODES_VOLUME, TLS_VOLUME, variable};
+use super::pod::{self, ADMIN_VOLUME, CONFIG_VOLUME, MASTER_KEY_VOLUME, NODES_VOLUME, TLS_VOLUME};
+use super::task::{BACKUP_FOLDER, Task, arguments, environment};
+use super::{names, selector};
+use crate::runtime::fingerprint::fingerprint;
 
 const BACKUP_VOLUME: &str = "pliantdb-backups";
-const BACKUP_FOLDER: &str = "/var/lib/pliantdb-backups";
+/// The label of the pods that mount a PVC with backups. Its value is a fingerprint of the name, which may be too long.
+const VOLUME_LABEL: &str = "pliantdb.dev/backup-volume";
 /// A retry uploads only the files that are still missing.
 const RETRIES: i32 = 2;
 /// How long a finished backup Job keeps its log, in seconds.
@@ -37,33 +42,6 @@ const NO_INJECTION_ANNOTATIONS: [(&str, &str); 2] = [
     ("consul.hashicorp.com/connect-inject", "false"),
 ];
 
-/// An object store's variable selects or holds credentials if its name contains one of these.
-const CREDENTIAL_WORDS: [&str; 15] = [
-    "ACCESS_KEY",
-    "ACCOUNT_KEY",
-    "AUTHORITY_ID",
-    "AZURE_CLI",
-    "CLIENT_ID",
-    "CREDENTIAL",
-    "MASTER_KEY",
-    "ROLE_",
-    "SAS_",
-    "SECRET",
-    "SERVICE_ACCOUNT",
-    "SKIP_SIGNATURE",
-    "TENANT_ID",
-    "TOKEN",
-    "USE_EMULATOR",
-];
-/// The variables that can set an object store's endpoint.
-const ENDPOINT_VARIABLES: [&str; 5] = [
-    "AWS_ENDPOINT",
-    "AWS_ENDPOINT_URL",
-    "AWS_ENDPOINT_URL_S3",
-    "AZURE_ENDPOINT",
-    "AZURE_STORAGE_ENDPOINT",
-];
-
 /// What a Job derives from.
 pub struct JobBase {
     /// The name of the PliantCluster.
@@ -75,23 +53,8 @@ pub struct JobBase {
     pub template: PodTemplateSpec,
     /// The keys of the location's `credentialsSecret`.
     pub secret_keys: Vec<String>,
-}
-
-/// What a Job does.
-pub enum Task<'a> {
-    /// Stores the backup `id` from the first available of `nodes`.
-    Backup {
-        id: &'a str,
-        nodes: &'a [String],
-    },
-    Prune {
-        ids: &'a [String],
-    },
-    /// Restores the backup `id`, or the newest, into a PVC.
-    Restore {
-        id: Option<&'a str>,
-        pvc: &'a str,
-    },
+    /// Whether several Kubernetes nodes can mount the location's volume at once.
+    pub is_volume_shared: bool,
 }
 
 /// `None` only if the template has no container.
@@ -102,8 +65,74 @@ pub fn job(
     location: &BackupLocation,
     task: &Task<'_>,
 ) -> Option<Job> {
-    let mut template = base.template.clone();
     let labels = names::job_labels(&base.cluster);
+    let mut template = pod_template(base, &labels, location, task)?;
+    template.spec.as_mut()?.restart_policy = Some("Never".into());
+    let is_backup = matches!(task, Task::Backup { .. });
+    Some(Job {
+        metadata: metadata(base, name, labels, owner),
+        spec: Some(JobSpec {
+            backoff_limit: Some(RETRIES),
+            active_deadline_seconds: matches!(task, Task::Prune { .. }).then_some(PRUNE_DEADLINE),
+            ttl_seconds_after_finished: Some(if is_backup { BACKUP_TTL } else { RETRY_TTL }),
+            template,
+            ..JobSpec::default()
+        }),
+        status: None,
+    })
+}
+
+/// `None` only if the template has no container.
+pub fn archiver(
+    base: &JobBase,
+    owner: OwnerReference,
+    location: &BackupLocation,
+    task: &Task<'_>,
+) -> Option<Deployment> {
+    let labels = names::archiver_labels(&base.cluster);
+    Some(Deployment {
+        metadata: metadata(base, names::archiver(&base.cluster), labels.clone(), owner),
+        spec: Some(DeploymentSpec {
+            replicas: Some(1),
+            revision_history_limit: Some(1),
+            // An archive has one writer. `Recreate` would wait forever for a pod on a lost Kubernetes node.
+            strategy: Some(DeploymentStrategy {
+                type_: Some("RollingUpdate".into()),
+                rolling_update: Some(RollingUpdateDeployment {
+                    max_surge: Some(IntOrString::Int(0)),
+                    max_unavailable: Some(IntOrString::Int(1)),
+                }),
+            }),
+            template: pod_template(base, &labels, location, task)?,
+            selector: selector(labels),
+            ..DeploymentSpec::default()
+        }),
+        status: None,
+    })
+}
+
+fn metadata(
+    base: &JobBase,
+    name: String,
+    labels: BTreeMap<String, String>,
+    owner: OwnerReference,
+) -> ObjectMeta {
+    ObjectMeta {
+        name: Some(name),
+        namespace: Some(base.namespace.clone()),
+        labels: Some(labels),
+        owner_references: Some(vec![owner]),
+        ..ObjectMeta::default()
+    }
+}
+
+fn pod_template(
+    base: &JobBase,
+    labels: &BTreeMap<String, String>,
+    location: &BackupLocation,
+    task: &Task<'_>,
+) -> Option<PodTemplateSpec> {
+    let mut template = base.template.clone();
     let metadata = template.metadata.get_or_insert_default();
     let owned = |(key, value): (&str, &str)| (key.to_owned(), value.to_owned());
     let pod_labels = metadata.labels.get_or_insert_default();
@@ -140,155 +169,50 @@ pub fn job(
         ..Container::default()
     }];
     spec.init_containers = None;
-    spec.restart_policy = Some("Never".into());
     spec.termination_grace_period_seconds = Some(1);
     // The spec's rules for spreading pods are about the nodes.
     spec.topology_spread_constraints = None;
     spec.affinity.get_or_insert_default().pod_anti_affinity = None;
     set_volumes(spec, location, task);
-    Some(Job {
-        metadata: ObjectMeta {
-            name: Some(name),
-            namespace: Some(base.namespace.clone()),
-            labels: Some(labels),
-            owner_references: Some(vec![owner]),
-            ..ObjectMeta::default()
-        },
-        spec: Some(JobSpec {
-            backoff_limit: Some(RETRIES),
-            active_deadline_seconds: matches!(task, Task::Prune { .. }).then_some(PRUNE_DEADLINE),
-            ttl_seconds_after_finished: Some(match task {
-                Task::Backup { .. } => BACKUP_TTL,
-                Task::Prune { .. } | Task::Restore { .. } => RETRY_TTL,
-            }),
-            template,
-            ..JobSpec::default()
-        }),
-        status: None,
-    })
+    if let Some(volume) = location.volume.as_ref().filter(|_| !base.is_volume_shared) {
+        colocate(&mut template, &volume.claim_name);
+    }
+    Some(template)
 }
 
-fn arguments(base: &JobBase, location: &BackupLocation, task: &Task<'_>) -> Vec<String> {
-    let path = location.volume.as_ref().and_then(|volume| volume.path.as_deref());
-    let location = location
-        .url
-        .clone()
-        .unwrap_or_else(|| format!("{BACKUP_FOLDER}/{}", path.unwrap_or_default()));
-    match task {
-        Task::Backup { id, nodes } => {
-            let urls: Vec<_> = nodes
-                .iter()
-                .map(|node| pod::admin_url(&base.cluster, &base.namespace, &base.domain, node))
-                .collect();
-            vec![
-                "backup".into(),
-                format!("--to={location}"),
-                format!("--name={id}"),
-                format!("--pull={}", urls.join(",")),
-                "--report-file=/dev/termination-log".into(),
-            ]
-        }
-        Task::Prune { ids } => vec![
-            "prune".into(),
-            format!("--from={location}"),
-            format!("--backup={}", ids.join(",")),
-        ],
-        Task::Restore { id, .. } => {
-            let always = [
-                "restore".into(),
-                format!("--from={location}"),
-                format!("--data={}", pod::DATA_FOLDER),
-                "--skip-existing".into(),
-                "--check-master-key".into(),
-            ];
-            always
-                .into_iter()
-                .chain(id.map(|id| format!("--backup={id}")))
-                .collect()
-        }
-    }
-}
-
-fn environment(
-    node: &Container,
-    secret_keys: &[String],
-    location: &BackupLocation,
-    task: &Task<'_>,
-) -> Vec<EnvVar> {
-    let mut own = match task {
-        Task::Backup { .. } => vec![
-            variable("PLIANT_TOKEN_FILE", pod::TOKEN_FILE.into()),
-            variable("PLIANT_ADMIN_AUTHORITY", pod::NODES_AUTHORITY_FILE.into()),
-        ],
-        Task::Prune { .. } => Vec::new(),
-        // Older images ignore these variables, but would refuse the flags.
-        Task::Restore { .. } => vec![
-            variable("PLIANT_REPORT_FILE", "/dev/termination-log".into()),
-            revoked_keys(),
-        ],
-    };
-    let (prefix, endpoint_variable) = match location.url.as_deref().and_then(|url| url.split_once(':')) {
-        Some(("gs", _)) => ("GOOGLE_", "GOOGLE_BASE_URL"),
-        Some(("az", _)) => ("AZURE_", "AZURE_STORAGE_ENDPOINT"),
-        _ => ("AWS_", "AWS_ENDPOINT"),
-    };
-    if let Some(endpoint) = &location.endpoint {
-        own.push(variable(endpoint_variable, endpoint.clone()));
-        own.push(variable(
-            &format!("{prefix}ALLOW_HTTP"),
-            endpoint.starts_with("http:").to_string(),
-        ));
-    }
-    own.extend(
-        location
-            .region
-            .clone()
-            .map(|region| variable("AWS_REGION", region)),
-    );
-    let is_credential =
-        |name: &str| name.starts_with(prefix) && CREDENTIAL_WORDS.iter().any(|word| name.contains(word));
-    // An inherited variable would take precedence over the Secret.
-    let is_set = |name: &str| {
-        own.iter()
-            .map(|own| &own.name)
-            .chain(secret_keys)
-            .any(|set| set == name)
-    };
-    let is_dropped = |name: &str| {
-        is_set(name)
-            || RESERVED_VARIABLES.contains(&name)
-            || (ENDPOINT_VARIABLES.contains(&name) && ENDPOINT_VARIABLES.into_iter().any(is_set))
-            || (location.credentials_secret.is_some() && is_credential(name))
-    };
-    let inherited = node.env.iter().flatten().filter(|found| !is_dropped(&found.name));
-    own.iter().chain(inherited).cloned().collect()
-}
-
-fn revoked_keys() -> EnvVar {
-    EnvVar {
-        name: "PLIANT_REVOKE_API_KEYS".into(),
-        value: None,
-        value_from: Some(EnvVarSource {
-            config_map_key_ref: Some(ConfigMapKeySelector {
-                name: names::REVOKED_KEYS.into(),
-                key: names::REVOKED_KEYS_ENTRY.into(),
-                optional: Some(true),
-            }),
-            ..EnvVarSource::default()
-        }),
-    }
+/// Keeps all pods that mount a PVC on one Kubernetes node, because the archiver never releases it. The first pod matches
+/// its own term, which lets the scheduler place it anywhere.
+fn colocate(template: &mut PodTemplateSpec, pvc: &str) {
+    let label = BTreeMap::from([(VOLUME_LABEL.to_owned(), fingerprint(&pvc))]);
+    let metadata = template.metadata.get_or_insert_default();
+    metadata.labels.get_or_insert_default().extend(label.clone());
+    let affinity = template
+        .spec
+        .get_or_insert_default()
+        .affinity
+        .get_or_insert_default();
+    // That exception needs the pod to match all its terms, so this one replaces the inherited ones.
+    affinity
+        .pod_affinity
+        .get_or_insert_default()
+        .required_during_scheduling_ignored_during_execution = Some(vec![PodAffinityTerm {
+        topology_key: "kubernetes.io/hostname".into(),
+        label_selector: Some(selector(label)),
+        ..PodAffinityTerm::default()
+    }]);
 }
 
 fn set_volumes(spec: &mut PodSpec, location: &BackupLocation, task: &Task<'_>) {
     pod::remove_volumes(spec, &[CONFIG_VOLUME, TLS_VOLUME]);
-    if !matches!(task, Task::Backup { .. }) {
+    if !task.calls_nodes() {
         pod::remove_volumes(spec, &[ADMIN_VOLUME, NODES_VOLUME]);
     }
     match task {
-        Task::Restore { pvc, .. } => spec
+        Task::Seed { pvc, .. } => spec
             .volumes
             .get_or_insert_default()
             .push(claim(names::DATA_VOLUME, pvc)),
+        Task::Load { .. } => pod::remove_volumes(spec, &[names::DATA_VOLUME]),
         _ => pod::remove_volumes(spec, &[names::DATA_VOLUME, MASTER_KEY_VOLUME]),
     }
     let volumes = spec.volumes.get_or_insert_default();
@@ -298,7 +222,8 @@ fn set_volumes(spec: &mut PodSpec, location: &BackupLocation, task: &Task<'_>) {
     }
     if let (Some(volume), Some(container)) = (&location.volume, spec.containers.first_mut()) {
         volumes.push(claim(BACKUP_VOLUME, &volume.claim_name));
-        let mount = pod::mount(BACKUP_VOLUME, BACKUP_FOLDER, matches!(task, Task::Restore { .. }));
+        // A restore writes a lock, which holds off retention.
+        let mount = pod::mount(BACKUP_VOLUME, BACKUP_FOLDER, false);
         container.volume_mounts.get_or_insert_default().push(mount);
     }
 }
@@ -317,7 +242,7 @@ fn claim(name: &str, pvc: &str) -> Volume {
 /// A Job's memory does not depend on the size of the data. It has the nodes' CPU limit, which a quota may require.
 fn resources(node: &Container) -> ResourceRequirements {
     let amount = |name: &str, amount: &str| (name.to_owned(), Quantity(amount.into()));
-    let mut limits = BTreeMap::from([amount("memory", "256Mi")]);
+    let mut limits = BTreeMap::from([amount("memory", "512Mi")]);
     let cpu = node
         .resources
         .as_ref()
@@ -338,9 +263,15 @@ mod tests {
     use crate::samples;
 
     fn pod(additions: Value, location: Value, secret_keys: &[&str]) -> Value {
+        pod_of(&Task::Prune { ids: &[] }, additions, location, secret_keys)
+    }
+
+    fn pod_of(task: &Task<'_>, additions: Value, location: Value, secret_keys: &[&str]) -> Value {
         let mut cluster = samples::valid_cluster();
         cluster.pod_template = serde_json::from_value(additions).expect("a podTemplate");
+        cluster.encryption = serde_json::from_value(json!({"secretName": "key"})).expect("a key");
         let base = JobBase {
+            is_volume_shared: false,
             template: pod::template(&cluster, &cluster.groups[0], "config"),
             cluster: cluster.name,
             namespace: cluster.namespace,
@@ -348,13 +279,7 @@ mod tests {
             secret_keys: secret_keys.iter().map(ToString::to_string).collect(),
         };
         let location = serde_json::from_value(location).expect("a location");
-        let job = job(
-            &base,
-            "a".into(),
-            cluster.owner,
-            &location,
-            &Task::Prune { ids: &[] },
-        );
+        let job = job(&base, "a".into(), cluster.owner, &location, task);
         json!(job)["spec"]["template"].take()
     }
 
@@ -392,6 +317,37 @@ mod tests {
                 Vec::from_iter(names.filter(|name| name.starts_with("AWS_"))),
                 all[..inherited]
             );
+        }
+    }
+
+    #[test]
+    fn pods_mount_only_the_secrets_of_their_task_and_share_the_host_of_their_volume() {
+        let (selection, nodes): (&[String], &[String]) = (&[], &[]);
+        for (task, expected) in [
+            (
+                Task::Backup {
+                    id: "a",
+                    nodes,
+                    verify: false,
+                },
+                [true, false],
+            ),
+            (Task::Prune { ids: &[] }, [false, false]),
+            (Task::Seed { selection, pvc: "a" }, [false, true]),
+            (Task::Load { selection, nodes }, [true, true]),
+        ] {
+            let pod = pod_of(&task, json!({}), json!({"volume": {"claimName": "b"}}), &[]);
+            let volumes = pod["spec"]["volumes"].as_array().expect("a list");
+            let is_mounted = |name: &str| volumes.iter().any(|volume| volume["name"] == name);
+            assert_eq!([ADMIN_VOLUME, MASTER_KEY_VOLUME].map(is_mounted), expected);
+            let terms =
+                &pod["spec"]["affinity"]["podAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"];
+            for labels in [
+                &terms[0]["labelSelector"]["matchLabels"],
+                &pod["metadata"]["labels"],
+            ] {
+                assert_eq!(labels[VOLUME_LABEL], fingerprint(&"b"));
+            }
         }
     }
 }

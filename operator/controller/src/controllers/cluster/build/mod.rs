@@ -12,6 +12,7 @@ mod security;
 mod service_account;
 mod services;
 mod stateful_set;
+mod task;
 #[cfg(test)]
 mod tests;
 
@@ -23,12 +24,13 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 
 pub use config_map::{RECORD_KEY, config_map, record};
 pub use deployment::deployment;
-pub use job::{JobBase, Task, job};
+pub use job::{JobBase, archiver, job};
 pub use pod::{CONTAINER, RESERVED_FOLDERS, RESERVED_VOLUMES, is_storage};
 pub use pod_disruption_budget::{max_unavailable, node_budget, server_budget};
 pub use secret::{TOKEN_KEY, admin_secret};
 pub use services::{awaits_address, client_urls, endpoint};
 pub use stateful_set::{StatefulSetParams, first_pvc, stateful_set};
+pub use task::Task;
 
 use super::plan::release::Release;
 use super::validate::{Group, ValidCluster};

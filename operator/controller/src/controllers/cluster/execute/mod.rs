@@ -24,7 +24,7 @@ use super::reconcile_result::{Activity, ClusterReport, Problem, ReconcileResult}
 use super::status::members;
 use super::validate::ValidCluster;
 use super::{Reconciliation, certificates, hibernation, rebalance};
-use crate::controllers::backup;
+use crate::controllers::restore::{databases, seed};
 use crate::maintenance::window_permits::Operations;
 use crate::maintenance::window_status;
 use crate::metrics::Verb;
@@ -47,7 +47,10 @@ impl Reconciliation<'_> {
         let auxiliary = auxiliary::reconcile(context, cluster, valid, &self.observed, label_error).await?;
         token::ensure(context, valid, self.credentials.admin.as_ref()).await?;
         let issued = certificates::ensure(context, valid, self.credentials.certificate.as_ref(), now).await?;
-        if let Some(restoring) = backup::restore(context, cluster, valid, &self.observed).await? {
+        let mut restore = self.observed.restore.clone();
+        let seeding = seed::reconcile(context, cluster, valid, &self.observed, &mut restore).await;
+        self.observed.restore = restore;
+        if let Some(restoring) = seeding? {
             return Ok(restoring);
         }
         if let Some(starting) = hibernation::leave(context, valid, &mut self.observed, now).await? {
@@ -82,6 +85,7 @@ impl Reconciliation<'_> {
         }
         stateful_sets::prune(context, valid, &self.observed).await?;
 
+        self.restore_databases(&plan, &mut result).await?;
         result.add_problems(
             issued.obstacle,
             set_problem.or(refusal),
@@ -108,6 +112,35 @@ impl Reconciliation<'_> {
             recheck_at: issued.recheck_at,
         });
         Ok(result)
+    }
+
+    /// Continues an unfinished restore. The result reports it unless the cluster itself is changing.
+    async fn restore_databases(&mut self, plan: &Plan, result: &mut ReconcileResult) -> Result<(), Error> {
+        let Some(restore) = self
+            .observed
+            .restore
+            .as_mut()
+            .filter(|restore| restore.is_unfinished())
+        else {
+            return Ok(());
+        };
+        let is_idle = matches!(result.activity, Activity::Idle | Activity::UpdateHeld);
+        let members = plan::cluster_status(&self.observed.nodes).map_or(0, |status| {
+            status
+                .nodes
+                .iter()
+                .filter(|node| plan::is_reachable(node))
+                .count()
+        });
+        let is_formed = is_idle
+            && plan.mode == ModeState::Reached
+            && i32::try_from(members) == Ok(self.cluster.spec.total_nodes());
+        let restoring = databases::reconcile(self.context, self.cluster, is_formed, restore).await?;
+        if is_idle {
+            result.activity = restoring.activity;
+        }
+        result.problem = result.problem.take().or(restoring.problem);
+        Ok(())
     }
 
     async fn act(&mut self, plan: &mut Plan, operations: &mut Operations) -> Result<ReconcileResult, Error> {

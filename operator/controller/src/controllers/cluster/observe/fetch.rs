@@ -47,6 +47,8 @@ pub struct Observed {
     /// The state of rebalancing; `None` if the nodes did not report it.
     pub rebalance: Option<rebalance::Report>,
     pub roles: ObservedRoles,
+    /// `status.restore`, with the changes of this reconciliation.
+    pub restore: Option<pliant_crds::RestoreStatus>,
 }
 
 /// Where a pod is scheduled.
@@ -213,6 +215,7 @@ pub async fn fetch(context: &Context, cluster: &PliantCluster) -> Result<Observe
         scheduled,
         nodes: BTreeMap::new(),
         rebalance: None,
+        restore: cluster.restore().cloned(),
         roles: ObservedRoles::default(),
     })
 }

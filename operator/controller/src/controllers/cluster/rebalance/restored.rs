@@ -17,13 +17,18 @@ use crate::runtime::context::Context;
 use crate::runtime::error::{Error, is_not_found};
 use crate::runtime::ownership;
 
-/// Whether a cluster was restored, and no maintenance window has opened since. Until one does, reaching quorum mode and
-/// placing the databases count as part of the restore.
+/// Whether a cluster is being restored, or no maintenance window has opened since. Until one does, reaching quorum mode
+/// and placing the databases count as part of the restore.
 pub fn is_recent(cluster: &PliantCluster, now: Timestamp) -> bool {
     let spec = &cluster.spec;
-    let (Some(_), Some(given), Some(created)) =
-        (&spec.bootstrap, &spec.maintenance, cluster.creation_timestamp())
-    else {
+    if cluster.is_restoring() {
+        return true;
+    }
+    let (true, Some(given), Some(created)) = (
+        cluster.is_from_backup(),
+        &spec.maintenance,
+        cluster.creation_timestamp(),
+    ) else {
         return false;
     };
     Maintenance::from_spec(given).is_ok_and(|maintenance| {
@@ -53,18 +58,11 @@ pub async fn prepare_join(
     let Some(status) = status.filter(|status| status.nodes.len() == 1 && super::is_supported(status)) else {
         return Ok(None);
     };
-    let api = context.api::<PliantDatabase>(&cluster.namespace().unwrap_or_default());
-    let resources = match api.list(&ListParams::default()).await {
-        Ok(list) => list.items,
-        Err(error) if is_not_found(&error) => Vec::new(),
-        Err(error) => return Err(Error::api("list the PliantDatabases")(error)),
-    };
+    let resources = declared_databases(context, cluster).await?;
     for name in status.databases.iter().map(|database| &database.name) {
-        let owner = resources.iter().find(|resource| {
-            resource.spec.cluster == cluster.name_any()
-                && resource.database_name() == name.as_str()
-                && ownership::other_owner(*resource, &resources).is_none()
-        });
+        let owner = resources
+            .iter()
+            .find(|resource| resource.database_name() == name.as_str());
         let declared = owner.and_then(|owner| owner.spec.placement.as_ref()?.filter.as_ref());
         let failed = |source| Error::Node {
             action: format!("checking the placement filter of database {name}"),
@@ -82,6 +80,26 @@ pub async fn prepare_join(
         }
     }
     Ok(None)
+}
+
+/// The PliantDatabases that manage a database of the cluster.
+///
+/// # Errors
+/// When they cannot be listed.
+pub async fn declared_databases(
+    context: &Context,
+    cluster: &PliantCluster,
+) -> Result<Vec<PliantDatabase>, Error> {
+    let api = context.api::<PliantDatabase>(&cluster.namespace().unwrap_or_default());
+    let resources = match api.list(&ListParams::default()).await {
+        Ok(list) => list.items,
+        Err(error) if is_not_found(&error) => Vec::new(),
+        Err(error) => return Err(Error::api("list the PliantDatabases")(error)),
+    };
+    let owners = resources.iter().filter(|resource| {
+        resource.spec.cluster == cluster.name_any() && ownership::other_owner(*resource, &resources).is_none()
+    });
+    Ok(owners.cloned().collect())
 }
 
 /// Returns whether the database has a filter afterwards.

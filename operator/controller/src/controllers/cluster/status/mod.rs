@@ -130,6 +130,7 @@ pub fn status(
         members: members.members,
         roles: topology::status(cluster, &observed.roles),
         promotion,
+        restore: observed.restore.clone(),
         rebalance,
         pending_operations: windows.pending,
         next_window: windows.next,
@@ -144,10 +145,11 @@ pub fn status(
     }
 }
 
-/// The status without the fields that were added for rebalancing.
-pub fn without_rebalancing(status: &PliantClusterStatus) -> PliantClusterStatus {
+/// The status without the fields that were added for rebalancing and restores.
+pub fn without_progress(status: &PliantClusterStatus) -> PliantClusterStatus {
     let mut status = status.clone();
     status.rebalance = None;
+    status.restore = None;
     for operation in &mut status.pending_operations {
         (operation.bytes, operation.message) = (None, None);
     }

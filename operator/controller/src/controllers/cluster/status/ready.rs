@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
-use pliant_crds::{ConditionType, PliantCluster};
+use pliant_crds::{ConditionType, PliantCluster, RestoreStatus};
 
 use super::degraded::{node_failures, unavailable_shards};
 use super::{ConditionUpdate, health};
@@ -25,6 +25,19 @@ pub(super) fn ready(
             status: false,
             reason,
             message: message.into(),
+        };
+    }
+    if ready >= desired
+        && observed
+            .restore
+            .as_ref()
+            .is_some_and(RestoreStatus::is_unfinished)
+    {
+        return ConditionUpdate {
+            type_,
+            status: false,
+            reason: "Restoring",
+            message: "the databases are being restored; see status.restore".into(),
         };
     }
     if ready >= desired && observed.roles.lacks_servers() {

@@ -507,3 +507,17 @@ fn disk_forecast_is_a_condition_until_the_nodes_report_otherwise() {
         cluster.status = Some(status);
     }
 }
+
+#[test]
+fn cluster_with_ready_nodes_is_not_ready_during_its_restore() {
+    let mut observed = observed(true);
+    observed.restore = Some(Default::default());
+    let status = report(
+        &samples::cluster(),
+        &observed,
+        &ReconcileResult::new(Activity::Paused),
+        1,
+    );
+    assert_eq!(reason(&status, ConditionType::Ready), found("False", "Restoring"));
+    assert_eq!(status.restore, observed.restore);
+}

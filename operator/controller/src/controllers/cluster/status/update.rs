@@ -6,7 +6,7 @@ use kube::api::{Patch, PatchParams};
 use pliant_crds::{ConditionType, OperationKind, PliantCluster, PliantClusterStatus};
 use serde_json::json;
 
-use super::{status, without_rebalancing};
+use super::{status, without_progress};
 use crate::controllers::cluster::reconcile_result::ReconcileResult;
 use crate::controllers::cluster::{Reconciliation, build};
 use crate::metrics::{ClusterHealth, Verb};
@@ -15,8 +15,8 @@ use crate::runtime::error::{Error, is_not_found, is_unknown_field};
 use crate::runtime::{events, names};
 
 impl Reconciliation<'_> {
-    /// Writes the status if it has changed, and publishes events. Returns whether anything other than rebalancing
-    /// changed.
+    /// Writes the status if it has changed, and publishes events. Returns whether anything other than the progress
+    /// of moves or a restore changed.
     pub async fn update_status(&self, result: &ReconcileResult) -> Result<bool, Error> {
         let Self { context, cluster, .. } = *self;
         let endpoint = build::endpoint(cluster, &context.settings.cluster_domain);
@@ -42,12 +42,18 @@ impl Reconciliation<'_> {
         }
         let before = cluster.status.clone().unwrap_or_default();
         // The progress of a move changes all the time, and must not cause an immediate reconciliation.
-        let reduced = without_rebalancing(&now);
-        let has_changed = reduced != without_rebalancing(&before);
+        let reduced = without_progress(&now);
+        let has_changed = reduced != without_progress(&before);
         let mut written = write_status(context, cluster, &now).await;
-        // The installed CRD may predate rebalancing.
-        if written.as_ref().is_err_and(is_unknown_field) {
-            written = write_status(context, cluster, &reduced).await;
+        // The installed CRD may predate `status.restore`, or even rebalancing.
+        let without_restore = PliantClusterStatus {
+            restore: None,
+            ..now.clone()
+        };
+        for older in [&without_restore, &reduced] {
+            if written.as_ref().is_err_and(is_unknown_field) {
+                written = write_status(context, cluster, older).await;
+            }
         }
         match written {
             Ok(()) => events::publish_changes(context, cluster, &before, &now).await,

@@ -3,6 +3,7 @@
 mod admission;
 mod convergence;
 mod name_conflicts;
+mod restores;
 mod storage;
 mod stuck;
 

@@ -63,7 +63,7 @@ async fn converge(
     let desired = Desired::of(schema);
     let mut last = context.state.get(database);
     let mut observed = observe(database, target).await?;
-    let is_restored = target.cluster.spec.bootstrap.is_some();
+    let is_restored = target.cluster.is_from_backup() || database.spec.bootstrap.is_some();
     let live = observed.status.version.or(is_restored.then_some(0));
     // A migration that is already open can be finished.
     let live = live.filter(|_| observed.status.next_version != desired.version);

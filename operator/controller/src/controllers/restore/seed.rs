@@ -1,8 +1,7 @@
-//! `spec.bootstrap`: restores a backup into the first node's volume, before any node exists. That node then bootstraps
-//! the cluster from its data, and the others join.
+//! Prepares the first node's volume, before any node exists. That node then bootstraps the cluster from it.
 //!
 //! ```text
-//! create the PVC ─► run the Job ─► mark the PVC as restored ─► (the StatefulSets are created)
+//! create the PVC ─► run the Job ─► record status.restore ─► mark the PVC as restored ─► (the StatefulSets are created)
 //! ```
 
 use jiff::Timestamp;
@@ -10,12 +9,12 @@ use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
 use kube::api::{Patch, PatchParams, PostParams};
-use pliant_crds::{BackupSource, PliantCluster};
-use serde::Deserialize;
+use pliant_crds::{BackupSource, IfMissing, PliantCluster, RestoreStatus};
 use serde_json::json;
 
-use super::jobs::{self, JobState};
-use super::template;
+use super::{Report, failed, flags, is_early};
+use crate::controllers::backup::jobs::{self, JobState};
+use crate::controllers::backup::template;
 use crate::controllers::cluster::build::{self, Task};
 use crate::controllers::cluster::observe::fetch::Observed;
 use crate::controllers::cluster::reconcile_result::{Activity, Problem, ReconcileResult};
@@ -32,15 +31,6 @@ const REQUEST_ANNOTATION: &str = "pliantdb.dev/restoring";
 const RESTORED_ANNOTATION: &str = "pliantdb.dev/restored-for";
 /// On a restored PVC: the id of the backup. It outlasts the event.
 const BACKUP_ANNOTATION: &str = "pliantdb.dev/restored-backup";
-
-/// What `pliant-node restore --report-file` writes. Versions up to 0.1.1 write nothing.
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct Report {
-    backup: Option<String>,
-    origin: Option<String>,
-    newest_of_other_origins: Vec<String>,
-}
 
 #[derive(Debug, PartialEq)]
 enum Step<'a> {
@@ -94,12 +84,13 @@ fn next<'a>(uid: &str, request: Option<&str>, observed: &'a Observed) -> Step<'a
     }
 }
 
-/// Takes the next step. Returns the result to report until the nodes may be created.
+/// Takes the next step, and updates `status`. Returns the result to report until the nodes may be created.
 pub async fn reconcile(
     context: &Context,
     cluster: &PliantCluster,
     valid: &ValidCluster,
     observed: &Observed,
+    status: &mut Option<RestoreStatus>,
 ) -> Result<Option<ReconcileResult>, Error> {
     let is_bootstrapped = cluster
         .status
@@ -113,6 +104,11 @@ pub async fn reconcile(
         source.map(|source| fingerprint(&(source, &group.set, &group.volume_size, &group.spec_fingerprint)));
     Ok(Some(
         match (next(&valid.uid, request.as_deref(), observed), source) {
+            // The status goes first, so that it never describes a PVC that is gone.
+            (Step::Discard(_) | Step::CreatePvc, _) if status.is_some() => {
+                *status = None;
+                in_progress("discarding an unfinished restore".into())
+            }
             (Step::Discard(pvc), _) => {
                 if let Some(job) = resources::read::<Job>(context, cluster, &job_name(valid, pvc)).await? {
                     jobs::delete(context, &job).await?;
@@ -141,7 +137,9 @@ pub async fn reconcile(
                 created.map_err(Error::api(format!("create the PVC {}", pvc.name_any())))?;
                 in_progress("creating the volume for the restore".into())
             }
-            (Step::RunJob(pvc), Some(source)) => run_job(context, cluster, valid, group, source, pvc).await?,
+            (Step::RunJob(pvc), Some(source)) => {
+                run_job(context, cluster, valid, group, source, pvc, status).await?
+            }
         },
     ))
 }
@@ -150,10 +148,19 @@ fn in_progress(message: String) -> ReconcileResult {
     ReconcileResult::new(Activity::Changing(message))
 }
 
-/// The name depends on the PVC, so that the Job of a discarded PVC is not taken for this one's.
 fn job_name(valid: &ValidCluster, pvc: &PersistentVolumeClaim) -> String {
-    let uid = pvc.uid().unwrap_or_default();
-    format!("{}-restore-{}", valid.name, uid.get(..8).unwrap_or(&uid))
+    names::restore_job(&valid.name, &pvc.uid().unwrap_or_default())
+}
+
+/// These are flags, so that an older image refuses them instead of restoring something else.
+fn selection(source: &BackupSource) -> Vec<String> {
+    let starts_empty = source.if_missing == Some(IfMissing::StartEmpty);
+    flags([
+        ("backup", source.id.as_deref()),
+        ("time", source.time.as_deref()),
+        ("cluster", source.cluster_id.as_deref()),
+        ("if-missing", starts_empty.then_some("start-empty")),
+    ])
 }
 
 async fn run_job(
@@ -163,12 +170,14 @@ async fn run_job(
     group: &Group,
     source: &BackupSource,
     pvc: &PersistentVolumeClaim,
+    status: &mut Option<RestoreStatus>,
 ) -> Result<ReconcileResult, Error> {
     let (name, pvc_name) = (job_name(valid, pvc), pvc.name_any());
     let mut result = in_progress(format!("restoring the backup with the Job {name}"));
     let Some(job) = resources::read::<Job>(context, cluster, &name).await? else {
-        let task = Task::Restore {
-            id: source.id.as_deref(),
+        let selection = selection(source);
+        let task = Task::Seed {
+            selection: &selection,
             pvc: &pvc_name,
         };
         let base = template::job_base(
@@ -185,20 +194,36 @@ async fn run_job(
         .await?;
         return Ok(result);
     };
-    let failed =
-        |error| Problem::RestoreFailed(format!("cannot restore spec.bootstrap.backup; retrying: {error}"));
     match jobs::state(context, &job, Timestamp::now()).await? {
         JobState::Running(error) => result.problem = error.map(failed),
-        JobState::Failed(error) => result = ReconcileResult::blocked(failed(error)),
-        JobState::Stuck(error) => {
+        JobState::Failed(error) if !is_early(&error) => result = ReconcileResult::blocked(failed(error)),
+        JobState::Failed(error) | JobState::Stuck(error) => {
             jobs::delete(context, &job).await?;
             result = ReconcileResult::blocked(failed(error));
         }
-        JobState::Succeeded(report) => {
-            let mut report: Report = report
-                .and_then(|report| serde_json::from_str(&report).ok())
-                .unwrap_or_default();
-            report.backup = report.backup.or(source.id.clone());
+        // Only the report shows whether the databases still have to be loaded. A repeated Job writes it again.
+        JobState::Succeeded(None) => jobs::delete(context, &job).await?,
+        JobState::Succeeded(Some(report)) => {
+            let report = match serde_json::from_str::<Report>(&report) {
+                Ok(report) => report,
+                Err(_) if report.is_empty() => Report {
+                    backup: source.id.clone(),
+                    ..Report::default()
+                },
+                Err(error) => {
+                    let error = format!("the report of the Job {name} is malformed: {error}");
+                    return Ok(ReconcileResult::blocked(failed(error)));
+                }
+            };
+            *status = Some(report.status());
+            // Nodes that started before the status is stored could pass for a complete cluster.
+            if status.as_ref().is_some_and(RestoreStatus::is_unfinished)
+                && cluster.restore() != status.as_ref()
+            {
+                return Ok(in_progress(
+                    "recording status.restore; if this persists, apply the current CRDs".into(),
+                ));
+            }
             // From now on, `spec.storage.retention` decides about the PVC.
             let annotations = json!({REQUEST_ANNOTATION: null, RESTORED_ANNOTATION: valid.uid, BACKUP_ANNOTATION: report.backup});
             let patch =
@@ -217,18 +242,17 @@ async fn run_job(
 }
 
 async fn publish_report(context: &Context, cluster: &PliantCluster, report: Report, pvc: &str) {
-    let backup = report
-        .backup
-        .map_or("the newest backup".into(), |id| format!("the backup {id}"));
-    let origin = report
-        .origin
-        .map(|id| format!(" of the cluster {id}"))
-        .unwrap_or_default();
-    let note = format!("restored {backup}{origin} into {pvc}");
-    resource_events::normal(context, cluster, "RestoredBackup", &note).await;
+    let backup = report.describe();
+    if report.missing {
+        let note = "spec.bootstrap.backup.source has no backup, so the cluster starts empty";
+        resource_events::warning(context, cluster, "StartedEmpty", note).await;
+    } else if !report.seeded {
+        let note = format!("restored {backup} into {pvc}");
+        resource_events::normal(context, cluster, "RestoredBackup", &note).await;
+    }
     if !report.newest_of_other_origins.is_empty() {
         let note = format!(
-            "restored {backup}, but the source also has backups of other or unknown clusters (the newest of each: {}). If \
+            "using {backup}, but the source also has backups of other or unknown clusters (the newest of each: {}). If \
              data is missing, create a cluster with one of them as spec.bootstrap.backup.id",
             report.newest_of_other_origins.join(", ")
         );

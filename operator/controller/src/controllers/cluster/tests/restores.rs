@@ -1,0 +1,115 @@
+//! `spec.bootstrap`, with an operator that restarts before every reconciliation.
+
+use serde_json::{Value, json};
+
+use super::{CLUSTERS, CORE, SETS, api, cluster, condition, get, put, run_reconcile, set_spec};
+use crate::samples;
+use crate::samples::api::Api;
+
+const JOBS: &str = "/apis/batch/v1/namespaces/store/jobs";
+const SEEDED: &str = r#"{"seeded": true, "resume": ["--backup", "b1"]}"#;
+
+async fn settle(api: &Api) {
+    for _ in 0..4 {
+        run_reconcile(&samples::context(api), &cluster(false)).await;
+    }
+}
+
+fn job(api: &Api) -> Option<String> {
+    api.objects()
+        .by_path
+        .keys()
+        .find(|path| path.starts_with(JOBS))
+        .cloned()
+}
+
+fn restore(api: &Api) -> Value {
+    get(api, &format!("{CLUSTERS}/shop"))["status"]["restore"].take()
+}
+
+fn has_nodes(api: &Api) -> bool {
+    get(api, &format!("{SETS}/shop")).is_object()
+}
+
+/// A cluster whose seed Job has just ended.
+async fn after_seed(exit_code: i32, message: &str) -> Api {
+    let api = api(&cluster(false));
+    set_spec(
+        &api,
+        "bootstrap",
+        json!({"backup": {"source": {"url": "s3://b"}}}),
+    );
+    settle(&api).await;
+    samples::end_job(&api, &job(&api).expect("the seed Job"), exit_code, message);
+    api
+}
+
+#[tokio::test]
+async fn report_of_the_seed_decides_whether_databases_are_loaded() {
+    for (report, phase) in [
+        (SEEDED, "Pending"),
+        (r#"{"missing": true}"#, "Skipped"),
+        (r#"{"backup": "b1"}"#, "Completed"),
+        ("", "Completed"),
+    ] {
+        let api = after_seed(0, report).await;
+        settle(&api).await;
+        assert_eq!(restore(&api)["phase"], phase, "{report}");
+        assert!(has_nodes(&api) && job(&api).is_none(), "{report}");
+    }
+}
+
+#[tokio::test]
+async fn no_node_starts_until_the_seed_is_recorded() {
+    let old_crd = after_seed(0, SEEDED).await;
+    old_crd.objects().undeclared = Some("restore");
+    let lost_report = after_seed(0, SEEDED).await;
+    lost_report
+        .objects()
+        .by_path
+        .remove(&format!("{CORE}/pods/attempt"));
+    let truncated = after_seed(0, &SEEDED[..9]).await;
+    let old_image = after_seed(2, "error: unexpected argument '--time' found").await;
+    for (api, type_, expected) in [
+        (old_crd, "Progressing", "apply the current CRDs"),
+        (lost_report, "Progressing", "with the Job"),
+        (truncated, "Degraded", "malformed"),
+        (old_image, "Degraded", "too old for spec.bootstrap.backup.time"),
+    ] {
+        settle(&api).await;
+        let (_, message) = condition(&api, type_);
+        assert!(message.contains(expected) && !has_nodes(&api), "{message}");
+    }
+}
+
+#[tokio::test]
+async fn only_the_load_job_completes_a_restore_and_it_stays_completed() {
+    let api = after_seed(0, SEEDED).await;
+    settle(&api).await;
+    assert_eq!(restore(&api)["arguments"], json!(["--backup", "b1"]));
+    set_spec(&api, "bootstrap", Value::Null);
+    settle(&api).await;
+    assert!(
+        condition(&api, "Degraded")
+            .1
+            .contains("spec.bootstrap was removed")
+    );
+
+    set_spec(
+        &api,
+        "bootstrap",
+        json!({"backup": {"source": {"url": "s3://b"}}}),
+    );
+    let path = format!("{JOBS}/shop-restore-u-1");
+    put(
+        &api,
+        &path,
+        json!({"metadata": {"name": "shop-restore-u-1", "namespace": "store", "uid": "j"}}),
+    );
+    samples::end_job(&api, &path, 0, "{}");
+    settle(&api).await;
+    api.objects().by_path.remove(&path);
+    settle(&api).await;
+    assert_eq!(restore(&api)["phase"], "Completed");
+    assert_eq!(job(&api), None);
+}
