@@ -24,6 +24,7 @@ pub use eviction::EvictedPod;
 pub use ledger::Ledger;
 pub use load::{Load, LoadSummary};
 pub use namespace::Namespace;
+pub use process::signal;
 pub use rebalancing::SampleData;
 pub use strict_writer::StrictWriter;
 pub use subscription::Subscription;

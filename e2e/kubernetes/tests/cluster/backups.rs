@@ -84,6 +84,10 @@ impl ObjectStore {
             .arg(format!("{}/backups{query}", self.endpoint())))
     }
 
+    pub fn signal(&self, signal: &str) {
+        e2e::signal(&self.namespace.get("pod", "s3"), "minio", signal);
+    }
+
     pub fn location(&self) -> Value {
         json!({"url": "s3://backups/shop", "endpoint": self.endpoint(), "credentialsSecret": "s3"})
     }
@@ -157,7 +161,7 @@ fn cluster_is_restored_from_a_scheduled_backup_after_its_namespace_is_deleted() 
         });
         acknowledged.collect::<Vec<_>>()
     });
-    let schedule = json!({"cluster": "shop", "schedule": "* * * * *", "destination": store.location(), "retention": {"count": 1}});
+    let schedule = json!({"cluster": "shop", "schedule": "* * * * *", "destination": store.location(), "retention": {"count": 1}, "verify": true});
     namespace
         .apply(&resource("PliantBackupSchedule", "often", &schedule))
         .ok();
@@ -183,7 +187,7 @@ fn cluster_is_restored_from_a_scheduled_backup_after_its_namespace_is_deleted() 
     );
     let last = last_success();
     assert!(
-        last["bytes"].as_i64() > Some(0) && last["duration"].is_string(),
+        last["bytes"].as_i64() > Some(0) && last["duration"].is_string() && last["verified"] == true,
         "{last}"
     );
     drop(running);

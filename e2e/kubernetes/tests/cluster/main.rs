@@ -24,6 +24,7 @@ mod node_outages;
 mod owner_actions;
 mod pod_additions;
 mod pod_admission;
+mod point_in_time;
 mod protocols;
 mod quickstart;
 mod rebalancing;

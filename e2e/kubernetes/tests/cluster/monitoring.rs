@@ -107,7 +107,7 @@ fn produce_samples(cluster: &Database<'_>) {
     });
     let schedule = json!({
         "apiVersion": "pliantdb.dev/v1alpha1", "kind": "PliantBackupSchedule", "metadata": {"name": "often"},
-        "spec": {"cluster": "db", "schedule": "* * * * *", "destination": {"volume": {"claimName": "backups"}}}
+        "spec": {"cluster": "db", "schedule": "* * * * *", "destination": {"volume": {"claimName": "backups"}}, "continuous": {"enabled": true}}
     });
     for manifest in [volume, schedule] {
         namespace.apply(&manifest).ok();

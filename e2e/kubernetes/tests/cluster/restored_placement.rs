@@ -55,6 +55,16 @@ fn restored_databases_obey_their_filters_while_the_window_is_closed() {
         "maintenance": {"windows": [{"name": "later", "start": start, "duration": "1h"}], "apply": {"modeSwitch": "InWindow"}},
     });
     let restored = Database::create(&namespace, "restored", &spec);
+    // Neither excluded node has received a copy, and no replica had to move.
+    for name in ["carried", "early"] {
+        let mut voters = restored.voters(name);
+        voters.sort();
+        assert_eq!(voters, ["restored-2", "restored-3", "restored-4"], "{name}");
+    }
+    for node in 0..5 {
+        let log = namespace.kubectl(&["logs", &format!("restored-{node}")]).ok();
+        assert!(!log.contains("installed a snapshot"), "{log}");
+    }
     await_placed("restored-early");
     declare("default", "restored");
     await_placed("restored-default");
@@ -64,9 +74,6 @@ fn restored_databases_obey_their_filters_while_the_window_is_closed() {
         assert_eq!(voters, ["restored-2", "restored-3", "restored-4"], "{name}");
         assert_eq!(restored.curl(&[], &format!("{name}/things/one")).ok().trim(), "1");
     }
-    // That of the database `default`.
-    let log = namespace.kubectl(&["logs", "restored-1"]).ok();
-    assert_eq!(log.matches("installed a snapshot").count(), 1, "{log}");
 
     // A refused change does not hold up a rollout, which may bring the labels that it needs.
     restored.change(&json!({"nodes": 4}));

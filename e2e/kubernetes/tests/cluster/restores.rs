@@ -82,6 +82,7 @@ fn recreated_cluster_is_reported_and_expires_no_earlier_backup() {
     assert!(namespace.events("ForeignBackups")[0].contains(&good));
     let origin = cluster.status()["cluster"].take();
     let expected = format!("{empty} of the cluster {}", origin.as_str().expect("an id"));
+    namespace.await_condition("newest", "Ready", "True", "NodesReady");
     assert!(namespace.events("RestoredBackup")[0].contains(&expected));
     Database::create(&namespace, "good", &from(Some(&good))).await_document("ada", &json!(1815));
     for reason in [
