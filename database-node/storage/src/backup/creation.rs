@@ -15,7 +15,6 @@ use crate::embedded::storage::Storage;
 use crate::encryption;
 use crate::error::StorageError;
 use crate::layout::catalog::DatabaseEntry;
-use crate::sharding::cross_shard::Redo;
 use crate::sharding::replica::{Chunk, Position};
 
 /// Takes a point-in-time backup of an open storage, and returns once it is complete in `target`. Reads and writes
@@ -93,17 +92,6 @@ impl<'a> NodeBackup<'a> {
     /// [`StorageError::Store`].
     pub fn position(&self, group: GroupId) -> Result<Option<Position>, StorageError> {
         self.state.position(group)
-    }
-
-    /// Makes one database of the checkpoint's shards, without copying them. `shards` are in slot order, and end at one
-    /// timestamp. Their logs were started before [`NodeBackup::begin`]. Returns `false` if the database must be imported
-    /// instead.
-    ///
-    /// # Errors
-    /// [`StorageError::Store`].
-    #[doc(hidden)]
-    pub fn join_shards(&mut self, shards: &[Redo]) -> Result<bool, StorageError> {
-        self.state.join(shards)
     }
 
     /// Imports a database from a snapshot of another replica, and replaces any version that the backup has. `fetch` returns
@@ -204,7 +192,7 @@ impl<'a> PreparedBackup<'a> {
     }
 }
 
-fn new_id() -> String {
+pub(crate) fn new_id() -> String {
     let now = jiff::Timestamp::now().strftime("%Y%m%dT%H%M%S%.3fZ");
     // Two nodes may back up to the same target in the same millisecond.
     format!("{now}-{:04x}", rand::random::<u16>())

@@ -1,4 +1,4 @@
-//! Keeps a prune from deleting files that a running backup has uploaded or found.
+//! Keeps a prune from deleting files that a running backup has uploaded or found, or that a running restore reads.
 //!
 //! Each side writes its own object to `locks/`, and then lists the others. With read-after-write consistency, at least
 //! one of the two sees the other. A backup then waits, and a prune gives up. Locks are compared by the target's
@@ -17,6 +17,8 @@ use super::{BackupError, BackupTarget};
 
 const FOLDER: &str = "locks";
 const BACKUP: &str = "backup";
+/// It starts like a backup's, so that the prunes of older releases respect it.
+const RESTORE: &str = "backup-restore";
 const PRUNE: &str = "prune";
 const RENEW_INTERVAL: Duration = Duration::from_secs(30);
 /// A lock that is this many seconds old belongs to a process that has died.
@@ -24,7 +26,7 @@ const EXPIRY_SECONDS: i64 = 300;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A lock that is renewed until it is dropped.
-pub(super) struct Lock<'a> {
+pub struct Lock<'a> {
     target: &'a BackupTarget,
     object: ObjectPath,
     /// Dropping the sender ends the renewal.
@@ -33,15 +35,33 @@ pub(super) struct Lock<'a> {
 
 impl<'a> Lock<'a> {
     /// Waits for running prunes. Backups do not exclude each other.
-    pub(super) fn for_backup(target: &'a BackupTarget) -> Result<Self, BackupError> {
-        let lock = Self::write(target, BACKUP)?;
-        while lock.others()?.live.iter().any(|name| name.starts_with(PRUNE)) {
-            thread::sleep(POLL_INTERVAL);
-        }
-        Ok(lock)
+    pub(crate) fn for_backup(target: &'a BackupTarget) -> Result<Self, BackupError> {
+        Self::write(target, BACKUP)?.wait_for_prunes()
     }
 
-    /// Returns `None` while a backup is running. Deletes expired locks.
+    /// Waits for running prunes. Returns `None` if the lock cannot be written, because a read-only or full target must
+    /// stay restorable.
+    ///
+    /// # Errors
+    /// [`BackupError::Target`].
+    pub fn for_restore(target: &'a BackupTarget) -> Result<Option<Self>, BackupError> {
+        match Self::write(target, RESTORE) {
+            Ok(lock) => lock.wait_for_prunes().map(Some),
+            Err(error) => {
+                tracing::warn!(%error, "Cannot lock the backup location; a concurrent prune can fail this restore");
+                Ok(None)
+            }
+        }
+    }
+
+    fn wait_for_prunes(self) -> Result<Self, BackupError> {
+        while self.others()?.live.iter().any(|name| name.starts_with(PRUNE)) {
+            thread::sleep(POLL_INTERVAL);
+        }
+        Ok(self)
+    }
+
+    /// Returns `None` while a backup or a restore is running. Deletes expired locks.
     pub(super) fn for_prune(target: &'a BackupTarget) -> Result<Option<Self>, BackupError> {
         let lock = Self::write(target, PRUNE)?;
         let Others { live, expired } = lock.others()?;

@@ -6,8 +6,10 @@ use serde_json::value::RawValue;
 
 use super::BackupError;
 
-/// The format that this build writes, and the newest that it reads.
-const FORMAT: u32 = 1;
+/// The files are those of a data directory.
+const DIRECTORY_FORMAT: u32 = 1;
+/// The files are a catalog and blocks. It is the newest format that this build reads.
+pub(crate) const BLOCKS_FORMAT: u32 = 2;
 
 /// The manifest of a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,14 +23,14 @@ pub struct BackupInfo {
     pub made_by: String,
     /// The id of the master key needed to open the backup, if it is encrypted.
     pub master_key: Option<String>,
-    /// The files of the data directory.
+    /// The files of the data directory, or in format 2 the catalog and the blocks.
     pub files: Vec<BackupFile>,
 }
 
 /// A file of a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupFile {
-    /// The path relative to the data directory.
+    /// The path relative to the data directory. In format 2 it only describes the content.
     pub path: String,
     /// The size in bytes.
     pub size: u64,
@@ -51,9 +53,9 @@ struct AnyFormat {
 }
 
 impl BackupInfo {
-    pub(super) fn new(id: String, master_key: Option<String>, files: Vec<BackupFile>) -> Self {
+    pub(crate) fn new(id: String, master_key: Option<String>, files: Vec<BackupFile>) -> Self {
         Self {
-            format: FORMAT,
+            format: DIRECTORY_FORMAT,
             id,
             made_by: env!("CARGO_PKG_VERSION").to_owned(),
             master_key,
@@ -71,7 +73,7 @@ impl BackupInfo {
         let encode = || {
             let backup = serde_json::value::to_raw_value(self)?;
             serde_json::to_string(&Envelope {
-                sha256: hex(digest(&SHA256, backup.get().as_bytes()).as_ref()),
+                sha256: checksum(backup.get().as_bytes()),
                 backup: &backup,
             })
         };
@@ -86,7 +88,7 @@ impl BackupInfo {
         };
         let invalid = |error: serde_json::Error| damaged(format!("cannot be parsed: {error}"));
         let envelope: Envelope<'_> = serde_json::from_slice(text).map_err(invalid)?;
-        let found = hex(digest(&SHA256, envelope.backup.get().as_bytes()).as_ref());
+        let found = checksum(envelope.backup.get().as_bytes());
         if found != envelope.sha256 {
             return Err(damaged(format!(
                 "has the checksum {found}, expected {}",
@@ -94,11 +96,11 @@ impl BackupInfo {
             )));
         }
         let AnyFormat { format } = serde_json::from_str(envelope.backup.get()).map_err(invalid)?;
-        if format > FORMAT {
+        if format > BLOCKS_FORMAT {
             return Err(BackupError::Newer {
                 id: id.to_owned(),
                 found: format,
-                supported: FORMAT,
+                supported: BLOCKS_FORMAT,
             });
         }
         let backup: Self = serde_json::from_str(envelope.backup.get()).map_err(invalid)?;
@@ -148,8 +150,13 @@ pub(super) fn is_checksum(text: &str) -> bool {
 }
 
 /// Whether `id` is valid as a backup name, and thus as an object name.
-pub(super) fn is_id(id: &str) -> bool {
+pub(crate) fn is_id(id: &str) -> bool {
     (1..=64).contains(&id.len()) && is_safe_path(id) && !id.contains('/')
+}
+
+/// The hex SHA-256 of `bytes`.
+pub(crate) fn checksum(bytes: &[u8]) -> String {
+    hex(digest(&SHA256, bytes).as_ref())
 }
 
 pub(super) fn hex(bytes: &[u8]) -> String {
@@ -212,14 +219,14 @@ mod tests {
     #[test]
     fn later_format_is_not_corruption() {
         let mut later = manifest_with("FORMAT");
-        later.format = 2;
+        later.format = 3;
         let text = later.encode().unwrap();
         assert_eq!(
             BackupInfo::decode(&later.id, text.as_bytes()),
             Err(BackupError::Newer {
                 id: later.id,
-                found: 2,
-                supported: 1
+                found: 3,
+                supported: 2
             })
         );
     }

@@ -3,12 +3,16 @@
 //! ```text
 //! files/SHA-256            a file's content, stored once and shared by all backups
 //! backups/ID.json          a backup's manifest; written last, so it lists only files that exist
-//! locks/KIND-RANDOM        marks a running backup or prune
+//! locks/KIND-RANDOM        marks a running backup, restore or prune
+//! keys/CLUSTER.json        the wrapped key that the next backup of an encrypted cluster reuses
+//! archive/CLUSTER/         a cluster's continuous archive
 //! ```
-//! The files are a point-in-time copy of a data directory. Backups of an encrypted directory are encrypted too.
+//! In format 1, the files are a point-in-time copy of a data directory. In format 2, they are a catalog and blocks of a
+//! cluster's records. Backups of encrypted data are encrypted too.
 
 mod cloud;
 mod creation;
+mod local_file;
 mod lock;
 mod manifest;
 pub(crate) mod node_copy;
@@ -21,9 +25,14 @@ mod upload;
 
 use std::path::PathBuf;
 
+pub(crate) use creation::new_id;
 pub use creation::{NodeBackup, PreparedBackup, backup, backup_node, prepare};
+#[doc(hidden)]
+pub use lock::Lock;
+pub(crate) use manifest::{BLOCKS_FORMAT, checksum, is_id};
 pub use manifest::{BackupFile, BackupInfo};
 pub use origin::Origins;
+pub(crate) use origin::origin_file;
 pub use prune::{PruneReport, prune};
 pub use restore::{restore, verify};
 pub use target::BackupTarget;

@@ -1,7 +1,7 @@
 //! Converts a copy of a node's databases into a standalone storage: the reverse of [`crate::node::DirectoryConversion`].
 //!
-//! The copy starts as a checkpoint of the node's state. The shards of each database are joined, and databases that the node
-//! lacks are imported from snapshots of other replicas. Then one batch replaces the records of the groups with those of a storage.
+//! The copy starts as a checkpoint of the node's state. Sharded databases, and those that the node lacks, are
+//! imported from snapshots of their replicas. Then one batch replaces the records of the groups with those of a storage.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -21,7 +21,6 @@ use crate::layout::keys;
 use crate::layout::records::{self, Applied};
 use crate::node::{Locked, with_encryption};
 use crate::resources::memory::MemoryPlan;
-use crate::sharding::cross_shard::Redo;
 use crate::sharding::replica::{self, Chunk, ChunkReader, GroupSnapshot, Position, Shard};
 use crate::store::{
     Batch, Cursor, Durability, KeyRange, OrderedStore, RocksStore, Snapshot, StoreError, TableId, Tables,
@@ -123,33 +122,7 @@ impl StateCopy {
                 reason: "it does not continue the previous shard".to_owned(),
             })?;
         }
-        Ok(self.put_head(*first, &whole, Batch::default())?)
-    }
-
-    /// Brings the copy's shards of a database to one timestamp, and makes them one replica of the first group. Returns
-    /// `false` if that is impossible. The database must then be imported.
-    pub(crate) fn join(&mut self, shards: &[Redo]) -> Result<bool, StorageError> {
-        let mut joined: Option<(GroupId, Head)> = None;
-        for redo in shards {
-            self.store.write(&redo.writes, Durability::Buffered)?;
-            let mut head = replica::head_at(&self.store.snapshot(), redo.group)?;
-            if let Some((.., position)) = &mut head {
-                position.timestamp = position.timestamp.max(redo.at);
-            }
-            joined = head.and_then(|head| match joined {
-                Some((first, whole)) => Some((first, concatenate(whole, &head)?)),
-                None => Some((redo.group, head)),
-            });
-            if joined.is_none() {
-                return Ok(false);
-            }
-        }
-        let Some((first, whole)) = joined.filter(|(_, (shard, ..))| shard.is_whole()) else {
-            return Ok(false);
-        };
-        let cleanup = self.deletions(keys::absent_from_backups(whole.0.entry))?;
-        self.put_head(first, &whole, cleanup)?;
-        Ok(true)
+        Ok(self.put_head(*first, &whole)?)
     }
 
     pub(crate) fn set_placement_filters(
@@ -171,7 +144,8 @@ impl StateCopy {
         Ok(())
     }
 
-    fn put_head(&self, group: GroupId, head: &Head, mut batch: Batch) -> Result<(), StorageError> {
+    fn put_head(&self, group: GroupId, head: &Head) -> Result<(), StorageError> {
+        let mut batch = Batch::default();
         let (shard, metadata, position) = head;
         replica::put_head(group, shard, metadata, position, &mut batch)?;
         self.store.write(&batch, Durability::Buffered)?;
@@ -240,8 +214,13 @@ impl StateCopy {
 
     /// Converts the copy into the state of a standalone storage in `to`, which must not exist.
     pub(crate) fn finish(self, inventory: &Inventory, to: &Path) -> Result<(), BackupError> {
+        let mut batch = standalone_batch(&self.store, inventory)?;
+        let ranges = inventory
+            .databases
+            .iter()
+            .flat_map(|(_, _, entry)| keys::recovery_ranges(*entry));
+        batch.append(&self.deletions(ranges).map_err(StorageError::from)?);
         let Self { store, path } = self;
-        let batch = standalone_batch(&store, inventory)?;
         store
             .write(&batch, Durability::Synced)
             .map_err(StorageError::from)?;
@@ -300,25 +279,27 @@ fn standalone_batch(copy: &StateStore, inventory: &Inventory) -> Result<Batch, B
         applied.index = applied.index.max(position.index);
         applied.timestamp = applied.timestamp.max(position.timestamp);
     }
-    if let Some(last) = DatabaseId::new(inventory.last_database) {
-        put(
-            &mut batch,
-            keys::LAST_DATABASE.to_vec(),
-            records::encode_last_database(last),
-        )?;
+    put_storage_records(&mut batch, inventory.last_database, &inventory.accounts, &applied)?;
+    Ok(batch)
+}
+
+/// Adds the records of a standalone storage that belong to no database.
+pub(crate) fn put_storage_records(
+    batch: &mut Batch,
+    last_database: u32,
+    all_accounts: &Accounts,
+    applied: &Applied,
+) -> Result<(), StorageError> {
+    if let Some(last) = DatabaseId::new(last_database) {
+        batch.put(keys::LAST_DATABASE, records::encode_last_database(last)?);
     }
-    for account in inventory.accounts.all() {
-        let record = accounts::encode(&inventory.accounts, &account).map_err(StorageError::from)?;
-        if let Some(record) = record {
+    for account in all_accounts.all() {
+        if let Some(record) = accounts::encode(all_accounts, &account)? {
             batch.put(keys::account(&account), record);
         }
     }
-    put(
-        &mut batch,
-        keys::APPLIED.to_vec(),
-        records::encode_applied(&applied),
-    )?;
-    Ok(batch)
+    batch.put(keys::APPLIED, records::encode_applied(applied)?);
+    Ok(())
 }
 
 fn put(batch: &mut Batch, key: Vec<u8>, record: Result<Vec<u8>, StoreError>) -> Result<(), StorageError> {

@@ -9,7 +9,7 @@ use std::{fs, io};
 use super::{BackupError, BackupInfo, BackupTarget};
 use crate::error::StorageError;
 
-const FILE_PREFIX: &str = "ORIGIN.";
+pub(super) const FILE_PREFIX: &str = "ORIGIN.";
 /// No backup contains this file, so a restored directory gets a new id.
 const DIRECTORY_ID_FILE: &str = "ID";
 
@@ -25,6 +25,11 @@ pub(super) fn directory_id(directory: &Path) -> Result<u128, StorageError> {
         let id = rand::random();
         write_id(&file, id).map(|()| id)
     })
+}
+
+/// The name and content of the file that records an origin.
+pub(crate) fn origin_file(id: &str) -> (String, Vec<u8>) {
+    (format!("{FILE_PREFIX}{id}"), format!("{id}\n").into_bytes())
 }
 
 /// Adds the origin to the files of a backup.

@@ -19,11 +19,12 @@ pub struct PruneReport {
     pub files: usize,
     /// Their total size in bytes.
     pub bytes: u64,
-    /// Whether all files were left for the next prune, because a backup is running.
+    /// Whether all files were left for the next prune, because a backup or a restore is running.
     pub is_deferred: bool,
 }
 
-/// Deletes those of the backups `ids` that exist, and then the files that no remaining backup lists.
+/// Deletes those of the backups `ids` that exist, and then the files that no remaining backup lists. It also deletes
+/// the part of each archive that precedes the oldest remaining backup of its cluster.
 ///
 /// # Errors
 /// [`BackupError::Target`], or the error of a remaining manifest that cannot be read. No file is deleted in that case.
@@ -60,6 +61,9 @@ pub fn prune(target: &BackupTarget, ids: &[String]) -> Result<PruneReport, Backu
     if let Some(files) = target.directory.as_ref().map(|directory| directory.join("files")) {
         remove_unfinished(&files).map_err(|error| StorageError::io("clean", &files, error))?;
     }
+    let (files, bytes) = crate::recovery::archive::prune(target)?;
+    report.files += files;
+    report.bytes += bytes;
     Ok(report)
 }
 

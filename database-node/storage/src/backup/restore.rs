@@ -6,20 +6,30 @@ use std::path::Path;
 
 use super::manifest::{BackupFile, BackupInfo};
 use super::transfer::FetchError;
-use super::{BackupError, BackupTarget};
+use super::{BackupError, BackupTarget, Lock, origin};
 use crate::directory::RestoredDirectory;
 use crate::error::StorageError;
+use crate::recovery::{self, Catalog, RecoveryError};
 
 /// Restores the backup `id`, or the newest one, into `path`, which must be empty or not exist. Every file is verified.
 /// If one is missing or corrupt, nothing is left at `path`. A directory whose restore was interrupted cannot be opened,
 /// and counts as empty here.
 ///
+/// It needs no master key. An encrypted backup of format 2 is unpacked when the directory is first opened with its key,
+/// which needs disk space for both forms of the data.
+///
 /// # Errors
 /// Any [`BackupError`] except [`BackupError::Running`].
 pub fn restore(target: &BackupTarget, id: Option<&str>, path: &Path) -> Result<BackupInfo, BackupError> {
     let backup = target.info(id)?;
+    let _lock = Lock::for_restore(target)?;
     check_complete(target, &backup)?;
-    let mut directory = RestoredDirectory::begin(path)?;
+    let explain = |error| name_file(error, target, &backup);
+    if let Some(catalog) = Catalog::read(target, &backup).map_err(explain)? {
+        recovery::restore_directory(target, &catalog.into(), None, path, &|_, _| {}).map_err(explain)?;
+        return Ok(backup);
+    }
+    let directory = RestoredDirectory::begin(path)?;
     let mut files: Vec<_> = backup.files.iter().collect();
     files.sort_by_key(|file| !RestoredDirectory::is_marker(&file.path));
     for file in files {
@@ -38,16 +48,33 @@ pub fn restore(target: &BackupTarget, id: Option<&str>, path: &Path) -> Result<B
 /// As [`restore`].
 pub fn verify(target: &BackupTarget, id: Option<&str>) -> Result<BackupInfo, BackupError> {
     let backup = target.info(id)?;
+    let _lock = Lock::for_restore(target)?;
     check_complete(target, &backup)?;
-    for file in &backup.files {
+    let explain = |error| name_file(error, target, &backup);
+    let mut unchecked: Vec<_> = backup.files.iter().collect();
+    if let Some(catalog) = Catalog::read(target, &backup).map_err(explain)? {
+        recovery::verify(target, &catalog.into(), None, &|_, _| {}).map_err(explain)?;
+        unchecked.retain(|file| file.path.starts_with(origin::FILE_PREFIX));
+    }
+    for file in unchecked {
         fetch(target, &backup, file, &mut sink(), Path::new(""))?;
     }
     Ok(backup)
 }
 
+/// Reports a damaged object of format 2 like a file of format 1.
+fn name_file(error: RecoveryError, target: &BackupTarget, backup: &BackupInfo) -> BackupError {
+    if let RecoveryError::Object { path, reason, .. } = &error
+        && let Some(file) = backup.files.iter().find(|file| path.ends_with(&file.sha256))
+    {
+        return into_backup_error(FetchError::Mismatch(reason.clone()), target, backup, file);
+    }
+    error.into()
+}
+
 /// Checks that all files exist with the right size, before downloading any of them.
 pub(super) fn check_complete(target: &BackupTarget, backup: &BackupInfo) -> Result<(), BackupError> {
-    let present = target.files()?;
+    let present = target.sizes("files")?;
     for file in &backup.files {
         let error = match present.get(&file.sha256) {
             None => FetchError::Missing,

@@ -13,7 +13,8 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use url::Url;
 
 use super::manifest::{BackupFile, BackupInfo, is_id};
-use super::{BackupError, cloud};
+use super::restore::check_complete;
+use super::{BackupError, cloud, local_file};
 
 /// The prefixes of the environment variables that configure each kind of object store, by URL scheme.
 const VARIABLE_PREFIXES: [(&str, &[&str]); 2] = [
@@ -25,11 +26,11 @@ const MAX_MANIFEST: u64 = 256 << 20;
 
 /// A directory, or a prefix in an object store. Its methods block, so do not call them on an async runtime thread.
 pub struct BackupTarget {
-    location: String,
-    pub(super) store: Arc<dyn ObjectStore>,
-    pub(super) prefix: ObjectPath,
+    pub(crate) location: String,
+    pub(crate) store: Arc<dyn ObjectStore>,
+    pub(crate) prefix: ObjectPath,
     /// Set if the target is a directory.
-    pub(super) directory: Option<PathBuf>,
+    pub(crate) directory: Option<PathBuf>,
     pub(super) handle: Handle,
     /// `None` only during drop.
     runtime: Option<Runtime>,
@@ -186,7 +187,7 @@ impl BackupTarget {
         self.read_info(id)
     }
 
-    pub(super) fn read_info(&self, id: String) -> Result<BackupInfo, BackupError> {
+    pub(crate) fn read_info(&self, id: String) -> Result<BackupInfo, BackupError> {
         let object = self.manifest_path(&id);
         let read = self.block_on(async {
             let found = self.store.get(&object).await?;
@@ -204,16 +205,47 @@ impl BackupTarget {
         }
     }
 
-    pub(super) fn write_info(&self, backup: &BackupInfo) -> Result<(), BackupError> {
-        let (object, text) = (self.manifest_path(&backup.id), backup.encode()?);
-        let put = self.block_on(self.store.put(&object, PutPayload::from(text)));
-        put.map_err(|error| self.failed("write", object.as_ref(), &error))?;
-        Ok(())
+    /// Writes the manifest, which makes the backup exist.
+    pub(crate) fn publish(&self, backup: &BackupInfo) -> Result<(), BackupError> {
+        // The lock expires if this process stalls, and a prune may then have deleted files.
+        check_complete(self, backup)?;
+        self.put(
+            &format!("backups/{}.json", backup.id),
+            backup.encode()?.into_bytes(),
+        )
     }
 
-    /// Returns the sizes of the stored files, by checksum.
-    pub(super) fn files(&self) -> Result<HashMap<String, u64>, BackupError> {
-        let sizes = self.list("files")?.into_iter().map(|object| {
+    /// Resolves a path with slashes that is relative to the target. It cannot leave the target, because `..` is escaped.
+    pub(crate) fn path(&self, relative: &str) -> ObjectPath {
+        let relative = ObjectPath::from(relative);
+        self.prefix.parts().chain(relative.parts()).collect()
+    }
+
+    /// Writes an object atomically and durably.
+    pub(crate) fn put(&self, relative: &str, bytes: Vec<u8>) -> Result<(), BackupError> {
+        let object = self.path(relative);
+        if let Some(directory) = &self.directory {
+            let written = local_file::write(&directory.join(object.to_string()), &bytes);
+            return written.map_err(|error| self.failed("write", object.as_ref(), &error));
+        }
+        let put = self.block_on(self.store.put(&object, PutPayload::from(bytes)));
+        put.map(drop)
+            .map_err(|error| self.failed("write", object.as_ref(), &error))
+    }
+
+    /// Reads an object. Returns `None` if it does not exist.
+    pub(crate) fn get(&self, relative: &str) -> Result<Option<Vec<u8>>, BackupError> {
+        let object = self.path(relative);
+        match self.block_on(async { self.store.get(&object).await?.bytes().await }) {
+            Ok(bytes) => Ok(Some(bytes.into())),
+            Err(object_store::Error::NotFound { .. }) => Ok(None),
+            Err(error) => Err(self.failed("read", object.as_ref(), &error)),
+        }
+    }
+
+    /// Returns the sizes of the objects in a folder, by name.
+    pub(crate) fn sizes(&self, folder: &str) -> Result<HashMap<String, u64>, BackupError> {
+        let sizes = self.list(folder)?.into_iter().map(|object| {
             let name = object.location.filename().unwrap_or_default().to_owned();
             (name, object.size)
         });
@@ -221,8 +253,8 @@ impl BackupTarget {
     }
 
     /// The objects directly in a folder. Deeper ones belong to another target.
-    pub(super) fn list(&self, folder: &str) -> Result<Vec<ObjectMeta>, BackupError> {
-        let folder = self.prefix.clone().join(folder);
+    pub(crate) fn list(&self, folder: &str) -> Result<Vec<ObjectMeta>, BackupError> {
+        let folder = self.path(folder);
         let found = self.block_on(self.store.list(Some(&folder)).try_collect::<Vec<_>>());
         let mut objects = found.map_err(|error| self.failed("list", folder.as_ref(), &error))?;
         objects.retain(|object| object.location.parts().count() == folder.parts().count() + 1);
@@ -230,7 +262,7 @@ impl BackupTarget {
     }
 
     /// Deletes an object, if it exists.
-    pub(super) fn delete(&self, object: &ObjectPath) -> Result<(), BackupError> {
+    pub(crate) fn delete(&self, object: &ObjectPath) -> Result<(), BackupError> {
         match self.block_on(self.store.delete(object)) {
             Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
             Err(error) => Err(self.failed("delete", object.as_ref(), &error)),
@@ -246,16 +278,11 @@ impl BackupTarget {
         self.prefix.clone().join("backups").join(format!("{id}.json"))
     }
 
-    pub(super) fn block_on<T>(&self, work: impl Future<Output = T>) -> T {
+    pub(crate) fn block_on<T>(&self, work: impl Future<Output = T>) -> T {
         self.handle.block_on(work)
     }
 
-    pub(super) fn failed(
-        &self,
-        action: &'static str,
-        object: &str,
-        error: &object_store::Error,
-    ) -> BackupError {
+    pub(crate) fn failed(&self, action: &'static str, object: &str, error: &impl Error) -> BackupError {
         BackupError::Target {
             location: self.location.clone(),
             action,

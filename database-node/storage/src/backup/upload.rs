@@ -7,7 +7,6 @@ use pliantdb_core::protocol::BackupSummary;
 
 use super::lock::Lock;
 use super::manifest::{BackupFile, BackupInfo};
-use super::restore::check_complete;
 use super::{BackupError, BackupTarget};
 use crate::error::StorageError;
 
@@ -51,7 +50,7 @@ pub fn upload<R: Read>(
     // The manifest may come from another process, and its checksums become object names.
     BackupInfo::decode(&backup.id, backup.encode()?.as_bytes())?;
     let _lock = Lock::for_backup(target)?;
-    let mut present = target.files()?;
+    let mut present = target.sizes("files")?;
     let (mut sent_files, mut sent_bytes, mut done) = (0, 0, 0);
     for file in &backup.files {
         if present.get(&file.sha256) != Some(&file.size) {
@@ -65,9 +64,7 @@ pub fn upload<R: Read>(
         done += file.size;
         progress(done);
     }
-    // The lock expires if this process stalls, and a prune may then have deleted files.
-    check_complete(target, &backup)?;
-    target.write_info(&backup)?;
+    target.publish(&backup)?;
     Ok(BackupReport {
         backup,
         sent_files,

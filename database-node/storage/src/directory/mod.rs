@@ -9,6 +9,8 @@
 //! log/        on a cluster node: RocksDB with the groups' Raft logs
 //! ID          once a standalone directory has been backed up: the origin of its backups
 //! ORIGIN.*    after a restore: the origin of that backup
+//! SEED        after a restore of only the accounts and the database names: the report of that restore
+//! unpacking/  after a restore without the master key: the objects that the first open turns into ENCRYPTION and state/
 //! backup/     temporary files of a backup in progress
 //! ```
 //! `FORMAT` therefore proves that all other parts were once present and synced. If it exists, a missing part is data
@@ -35,9 +37,12 @@ const FORMAT: u32 = 1;
 const LOCK_FILE: &str = "LOCK";
 const FORMAT_FILE: &str = "FORMAT";
 const NEW_FORMAT_FILE: &str = "FORMAT.new";
-const STATE_DIRECTORY: &str = "state";
+pub(crate) const STATE_DIRECTORY: &str = "state";
 const LOG_DIRECTORY: &str = "log";
 const BACKUP_DIRECTORY: &str = "backup";
+pub(crate) const SEED_FILE: &str = "SEED";
+pub(crate) const UNPACKING_DIRECTORY: &str = "unpacking";
+pub(crate) const PLAN_FILE: &str = "unpacking/PLAN";
 
 /// Entries allowed on a fresh volume, or after a creation was interrupted before it reached the state.
 const ALLOWED_ENTRIES: [&str; 4] = [LOCK_FILE, NEW_FORMAT_FILE, "lost+found", "tls"];
@@ -163,6 +168,19 @@ impl DataDirectory {
         Ok(())
     }
 
+    /// Rejects a seed, which a standalone storage would serve as if the restored databases had never existed.
+    pub(crate) fn reject_seed(&self) -> Result<(), StorageError> {
+        if !self.path.join(SEED_FILE).exists() {
+            return Ok(());
+        }
+        let reason = "it was restored with --seed and has no data; bootstrap a cluster from it, or restore without --seed";
+        Err(StorageError::io(
+            "open a standalone storage in",
+            &self.path,
+            reason,
+        ))
+    }
+
     /// Whether the caller must still create the state and then call [`DataDirectory::finish`].
     pub(crate) fn is_new(&self) -> bool {
         self.is_new
@@ -209,7 +227,7 @@ impl DataDirectory {
 
 /// Creates a directory and its ancestors, syncing each parent. If a power failure loses a directory's entry, everything
 /// in it is lost.
-fn create_synced(path: &Path) -> io::Result<()> {
+pub(crate) fn create_synced(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());
     }
@@ -341,6 +359,9 @@ fn reject_node_directory(path: &Path) -> Result<(), StorageError> {
 /// Returns the format. Rejects a directory that is foreign, newer or incomplete.
 fn check(path: &Path, format: &str) -> Result<Format, StorageError> {
     let format = Format::read(path, format)?;
+    if awaits_unpacking(path)? {
+        return Ok(format);
+    }
     for folder in folders(format.kind) {
         check_store(path, folder)?;
     }
@@ -352,6 +373,16 @@ fn check(path: &Path, format: &str) -> Result<Format, StorageError> {
         });
     }
     Ok(format)
+}
+
+/// Whether the directory has the objects of a restore instead of a state.
+pub(crate) fn awaits_unpacking(path: &Path) -> Result<bool, StorageError> {
+    let exists = |name: &str| {
+        path.join(name)
+            .try_exists()
+            .map_err(|error| StorageError::io("inspect", path, error))
+    };
+    Ok(exists(PLAN_FILE)? && !exists(STATE_DIRECTORY)?)
 }
 
 /// Rejects a store with a missing part. RocksDB would create an empty store in its place and delete the remaining

@@ -2,12 +2,13 @@
 
 use std::ffi::OsStr;
 use std::fs::{self, File, OpenOptions};
-use std::io;
+use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use super::{
-    FORMAT_FILE, LOCK_FILE, Lock, check, create_synced, lock, read_format, reject_node_format, sync_directory,
+    DirectoryKind, FORMAT_FILE, Format, LOCK_FILE, Lock, check, create_synced, lock, read_format,
+    reject_node_format, sync_directory,
 };
 use crate::backup::BackupError;
 use crate::error::StorageError;
@@ -50,7 +51,7 @@ impl RestoredDirectory {
     }
 
     /// Creates a file at a relative path, and its parent directory.
-    pub(crate) fn create(&mut self, relative_path: &str) -> Result<(File, PathBuf), StorageError> {
+    pub(crate) fn create(&self, relative_path: &str) -> Result<(File, PathBuf), StorageError> {
         let relative_path = match relative_path {
             FORMAT_FILE => UNFINISHED_FORMAT,
             relative_path => relative_path,
@@ -65,6 +66,20 @@ impl RestoredDirectory {
             Ok(created) => Ok((created, file)),
             Err(error) => Err(StorageError::io("create", &file, error)),
         }
+    }
+
+    /// Writes and syncs a file at a relative path.
+    pub(crate) fn write(&self, relative_path: &str, bytes: &[u8]) -> Result<(), StorageError> {
+        let (mut file, path) = self.create(relative_path)?;
+        let written = file.write_all(bytes).and_then(|()| file.sync_all());
+        written.map_err(|error| StorageError::io("write", &path, error))
+    }
+
+    /// Writes the marker, for a backup that does not contain it.
+    pub(crate) fn write_format(&self, is_encrypted: bool) -> Result<(), StorageError> {
+        let kind = DirectoryKind::Storage;
+        self.write(FORMAT_FILE, Format { is_encrypted, kind }.text().as_bytes())?;
+        sync_directory(&self.path).map_err(|error| StorageError::io("write", &self.path, error))
     }
 
     /// Checks that the directory is complete, syncs it, and renames `FORMAT` into place.

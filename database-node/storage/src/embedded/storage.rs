@@ -131,6 +131,11 @@ impl Storage {
         } else {
             DataDirectory::open(path.as_ref(), options.encryption.is_some())?
         };
+        directory.reject_seed()?;
+        Self::start(directory, options)
+    }
+
+    pub(crate) fn start(directory: DataDirectory, options: Options) -> Result<Self, StorageError> {
         let key = encryption::directory_key(&directory, options.encryption.as_deref())?;
         let memory = MemoryPlan::for_limit(options.memory_limit.unwrap_or_else(memory::limit));
         let memory = memory.on_disk(DiskSpace::total(directory.path())?);

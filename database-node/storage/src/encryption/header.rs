@@ -86,20 +86,16 @@ pub enum EncryptionError {
 }
 
 /// Returns the directory key: generated for a new directory, otherwise unwrapped. `None` if the directory is not
-/// encrypted.
+/// encrypted. It first finishes a restore that awaits the master key.
 pub(crate) fn directory_key(
     directory: &DataDirectory,
     vault: Option<&dyn KeyVault>,
 ) -> Result<Option<SecretKey>, StorageError> {
     let path = directory.path();
+    crate::recovery::finish_pending_restore(path, vault)?;
     match (directory.is_new(), directory.is_encrypted(), vault) {
         (_, false, None) => Ok(None),
-        (true, true, Some(vault)) => {
-            let key = SecretKey::generate()
-                .map_err(|reason| failed(path, vault, "generate", VaultError(reason)))?;
-            write(path, vault, &key)?;
-            Ok(Some(key))
-        }
+        (true, true, Some(vault)) => create_directory_key(path, vault).map(Some),
         (false, true, Some(vault)) => read(path, vault).map(Some),
         (_, true, None) => Err(EncryptionError::KeyMissing {
             path: path.to_owned(),
@@ -111,6 +107,13 @@ pub(crate) fn directory_key(
         }
         .into()),
     }
+}
+
+/// Generates and stores the key of a directory that has no data yet.
+pub(crate) fn create_directory_key(path: &Path, vault: &dyn KeyVault) -> Result<SecretKey, StorageError> {
+    let key = SecretKey::generate().map_err(|reason| failed(path, vault, "generate", VaultError(reason)))?;
+    write(path, vault, &key)?;
+    Ok(key)
 }
 
 /// Returns the id of the master key of the directory at `path`, or `None` if it is not encrypted.

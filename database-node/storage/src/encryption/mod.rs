@@ -2,11 +2,13 @@
 //!
 //! ```text
 //! master key       supplied by the user: a file, a variable, or a vault that never reveals it
+//!   ├ wraps the backup key, which encrypts a cluster's backups and archive
 //!   └ wraps the directory key, in the file ENCRYPTION
 //!       └ wraps the data key of each database, in the store
 //!           └ encrypts the values
 //! ```
 
+pub(crate) mod backup_key;
 mod header;
 #[doc(hidden)]
 pub mod key_source;
@@ -14,7 +16,9 @@ mod master_key;
 mod secret_key;
 
 pub use header::{EncryptionError, rotate_master_key};
-pub(crate) use header::{FILE as HEADER_FILE, NEW_FILE as NEW_HEADER_FILE, directory_key, master_key_of};
+pub(crate) use header::{
+    FILE as HEADER_FILE, NEW_FILE as NEW_HEADER_FILE, create_directory_key, directory_key, master_key_of,
+};
 pub use master_key::{KeyVault, MasterKey, MasterKeyError, VaultError};
 pub(crate) use secret_key::OVERHEAD;
 pub use secret_key::SecretKey;

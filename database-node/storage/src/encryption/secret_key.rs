@@ -9,7 +9,7 @@ use zeroize::{Zeroize, Zeroizing};
 
 /// Key length in bytes.
 pub(super) const KEY_LEN: usize = 32;
-const NONCE_LEN: usize = 24;
+pub(super) const NONCE_LEN: usize = 24;
 const TAG_LEN: usize = 16;
 /// How many bytes sealing adds.
 pub(crate) const OVERHEAD: usize = NONCE_LEN + TAG_LEN;
@@ -61,7 +61,7 @@ impl SecretKey {
     }
 
     /// Derives the AES-256-GCM key and nonce for one extended nonce. This is all that XAES adds to AES-GCM.
-    fn derive(&self, nonce: &[u8; NONCE_LEN]) -> Result<(LessSafeKey, Nonce), Unspecified> {
+    pub(super) fn derive(&self, nonce: &[u8; NONCE_LEN]) -> Result<(LessSafeKey, Nonce), Unspecified> {
         let (first, rest) = nonce.split_at(12);
         let mut derived = Zeroizing::new([0; KEY_LEN]);
         for (counter, half) in (1..).zip(derived.chunks_mut(16)) {

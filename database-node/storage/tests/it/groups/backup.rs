@@ -20,7 +20,7 @@ use super::transfer::{chunks, sample_log};
 use super::{GROUP, create, requests, shard};
 use crate::encryption::{master_key, open};
 
-pub(super) fn open_node(path: &Path, key: Option<&dyn KeyVault>) -> NodeDirectory {
+fn open_node(path: &Path, key: Option<&dyn KeyVault>) -> NodeDirectory {
     let options = NodeOptions {
         encryption: key,
         memory: MemoryPlan::for_limit(64 << 20),
@@ -32,7 +32,7 @@ pub(super) fn open_node(path: &Path, key: Option<&dyn KeyVault>) -> NodeDirector
     }
 }
 
-pub(super) fn inventory() -> Inventory {
+fn inventory() -> Inventory {
     let shard = shard(0, 8);
     Inventory {
         databases: vec![(GROUP, shard.database, shard.entry)],

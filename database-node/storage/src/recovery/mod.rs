@@ -1,0 +1,35 @@
+//! Backups by shard, the continuous archive, and restores from both.
+//!
+//! A client process holds the store's credentials and calls the nodes through [`protocol`]. Nodes cut each slot into
+//! [`block`]s and seal them ([`sealing`]). A backup or the [`archive`] yields a [`Plan`], which is restored into a cluster or a
+//! directory. All functions block.
+
+pub mod archive;
+mod backup;
+pub mod block;
+mod catalog;
+mod client;
+mod error;
+mod export;
+mod objects;
+pub(crate) mod parallel;
+pub mod protocol;
+mod restore;
+pub mod sealing;
+#[cfg(test)]
+pub(crate) mod testing;
+#[cfg(test)]
+mod tests;
+
+pub use backup::backup;
+pub use catalog::{Base, Catalog, StoredBlock};
+pub use client::Client;
+pub use error::RecoveryError;
+pub use export::export_database;
+pub use objects::{Content, Folder, Object, Sealed};
+pub use parallel::Progress;
+pub use restore::cluster::restore_into;
+pub(crate) use restore::directory::finish_pending_restore;
+pub use restore::directory::{open_restored, restore_directory, restore_seed, seed_note};
+pub use restore::plan::{DatabasePlan, Plan};
+pub use restore::verification::verify;

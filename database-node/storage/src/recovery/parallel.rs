@@ -1,0 +1,136 @@
+//! Blocking work on a bounded number of threads, and its progress.
+
+use std::sync::OnceLock;
+use std::thread;
+
+use pliantdb_core::sync::Mutex;
+
+use super::protocol::Location;
+use crate::resources::memory;
+
+/// Gets the bytes done and the total, once per object and from one thread at a time.
+pub type Progress<'a> = &'a (dyn Fn(u64, u64) + Sync);
+
+/// Sums the progress of several threads.
+pub(super) struct Meter<'a> {
+    progress: Progress<'a>,
+    done: Mutex<u64>,
+    total: u64,
+}
+
+impl<'a> Meter<'a> {
+    pub(super) fn new(progress: Progress<'a>, total: u64) -> Self {
+        Self {
+            progress,
+            done: Mutex::new(0),
+            total,
+        }
+    }
+
+    pub(super) fn add(&self, bytes: u64) {
+        let mut done = self.done.lock();
+        *done += bytes;
+        (self.progress)(*done, self.total.max(*done));
+    }
+
+    /// Replaces an estimated total with the real one.
+    pub(super) fn finish(self) {
+        let done = self.done.into_inner();
+        (self.progress)(done, done);
+    }
+}
+
+/// How many blocks to process at once, if the largest is known to have `largest` bytes. Each is in memory up to three times,
+/// and together they may take half the limit.
+pub(super) fn threads(largest: u64) -> usize {
+    (memory::limit() / 6 / largest.max(12 << 20)).clamp(1, 6) as usize
+}
+
+/// Maps the items in parallel and keeps their order. After an error, no further item is started.
+pub(crate) fn map<T: Sync, U: Send, E: Send + Sync>(
+    threads: usize,
+    items: &[T],
+    work: impl Fn(&T) -> Result<U, E> + Sync,
+) -> Result<Vec<U>, E> {
+    map_cancellable(threads, items, |item, _| work(item))
+}
+
+/// Like [`map`]. The second argument of `work` reports that another item has failed, so that all results are discarded.
+pub(super) fn map_cancellable<T: Sync, U: Send, E: Send + Sync>(
+    threads: usize,
+    items: &[T],
+    work: impl Fn(&T, &dyn Fn() -> bool) -> Result<U, E> + Sync,
+) -> Result<Vec<U>, E> {
+    let mut results: Vec<Option<U>> = items.iter().map(|_| None).collect();
+    let (queue, failure) = (Mutex::new(items.iter().zip(&mut results)), OnceLock::<E>::new());
+    let run = || {
+        let is_cancelled = || failure.get().is_some();
+        while !is_cancelled() {
+            let Some((item, result)) = queue.lock().next() else {
+                break;
+            };
+            match work(item, &is_cancelled) {
+                Ok(value) => *result = Some(value),
+                Err(error) => drop(failure.set(error)),
+            }
+        }
+    };
+    thread::scope(|scope| {
+        for _ in 1..threads.min(items.len()) {
+            scope.spawn(run);
+        }
+        run();
+    });
+    match failure.into_inner() {
+        Some(error) => Err(error),
+        None => Ok(results.into_iter().flatten().collect()),
+    }
+}
+
+/// The node that serves a slot.
+pub(super) fn node_of(shards: &[Location], slot: u16) -> Option<&str> {
+    let shard = shards.iter().find(|shard| shard.slots.contains(&slot))?;
+    Some(&shard.node)
+}
+
+/// All slots, ordered so that concurrent requests go to different shards.
+pub(super) fn interleave(shards: &[Location], slots: u16) -> Vec<u16> {
+    let mut order: Vec<u16> = (0..slots).collect();
+    order.sort_by_cached_key(|slot| {
+        let shard = shards.iter().find(|shard| shard.slots.contains(slot));
+        shard.map(|shard| slot - shard.slots.start)
+    });
+    order
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keeps_the_order() {
+        let items: Vec<u32> = (0..100).collect();
+        assert_eq!(map(4, &items, |item| Ok::<_, ()>(*item)).unwrap(), items);
+    }
+
+    #[test]
+    fn an_error_cancels_running_and_queued_items() {
+        let result = map_cancellable(2, &[0, 1, 2], |item, is_cancelled| {
+            assert_ne!(*item, 2);
+            while *item == 0 && !is_cancelled() {
+                thread::yield_now();
+            }
+            Err::<(), _>(*item)
+        });
+        assert_eq!(result, Err(1));
+    }
+
+    #[test]
+    fn alternates_between_shards_and_omits_no_slot() {
+        let shards = [0..2, 2..5].map(|slots| Location {
+            slots,
+            node: String::new(),
+        });
+        assert_eq!(interleave(&shards, 6), [5, 0, 2, 1, 3, 4]);
+    }
+}
