@@ -33,6 +33,7 @@
 //! - `directory`: the data directory; `resources`: budgets for disk space, [`memory`] and [`open_files`]
 //! - [`node`]: the data directory of a cluster node, and the conversion of a standalone directory into one
 //! - [`backup`]: online backup to a directory or an object store, and restore
+//! - `recovery`: backups of a cluster by shard, its continuous archive, and restores from both
 //! - [`dump`]: export and import as JSON lines
 //! - [`check`]: integrity check of a data directory
 //! - `embedded`: the blocking interface ([`Storage`], [`Database`]) and the async one ([`AsyncStorage`], [`AsyncDatabase`])
@@ -59,6 +60,8 @@ mod layout;
 pub mod machine;
 pub mod node;
 mod reads;
+#[doc(hidden)]
+pub mod recovery;
 mod resources;
 mod sharding;
 pub mod store;

@@ -16,6 +16,9 @@ pub struct StatusWithHealth {
     pub status: ClusterStatus,
     /// `None` without a meta leader, and from nodes up to 0.1.1.
     pub health: Option<Health>,
+    /// The databases that are being restored, or await their restore. They are not served yet.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub restoring: Vec<DatabaseName>,
 }
 
 impl StatusWithHealth {
@@ -28,7 +31,11 @@ impl StatusWithHealth {
 
 impl From<ClusterStatus> for StatusWithHealth {
     fn from(status: ClusterStatus) -> Self {
-        Self { status, health: None }
+        Self {
+            status,
+            health: None,
+            restoring: Vec::new(),
+        }
     }
 }
 

@@ -23,7 +23,8 @@ use crate::{
 /// proposes before that version. Version 6 lets transactions share the locks of references, and lets the leader of a shard
 /// promise timestamps to readers. Version 7 adds `shardBy` and `maxShards`. Version 8 ingests snapshots, and suspends a move
 /// when its permit closes. Version 9 extends declared schemas, as by relations in expressions and indexes on expressions.
-pub const APPLY_VERSION: u16 = 9;
+/// Version 10 adds backups and restores by shard, and the archive of writes.
+pub const APPLY_VERSION: u16 = 10;
 
 /// One state change. Applying it is deterministic: it reads no clock and generates nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

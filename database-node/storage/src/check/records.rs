@@ -13,7 +13,7 @@ use crate::engine::accounts;
 use crate::layout::catalog::{DatabaseEntry, DatabaseState};
 use crate::layout::inspect::{self, ParsedKey};
 use crate::layout::keys::{self, Space};
-use crate::layout::records;
+use crate::layout::{records, reserved};
 use crate::sharding::partitioner::Partitioner;
 use crate::store::{EncryptedStore, RocksStore};
 
@@ -148,6 +148,7 @@ impl<'a> RecordChecker<'a> {
             }),
             keys::ACCOUNTS => accounts::decode(rest, value).map(drop),
             keys::FILTERS => records::decode::<String>("placement filter", value).map(drop),
+            keys::RESERVED => reserved::decode(rest, value).map(drop),
             keys::LAST_DATABASE => records::decode_last_database(value).map(drop),
             keys::LAZY_VIEWS => records::decode_lazy_view(value).map(drop),
             _ => return Err("unknown record kind".to_owned()),

@@ -1,6 +1,6 @@
 //! The catalog of databases, with their schemas and views.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use pliantdb_core::{
@@ -94,6 +94,15 @@ impl DatabaseMetadata {
         self.views
             .iter()
             .find(|view| view.definition.collection == *collection && view.definition.name == *name)
+    }
+
+    /// The view versions that may have entries.
+    pub(crate) fn stored_views(&self) -> BTreeSet<ViewId> {
+        let versions = self.views.iter().flat_map(|view| {
+            let has_failed = matches!(view.state, ViewState::Failed(_));
+            [(!has_failed).then_some(view.id), view.previous]
+        });
+        versions.flatten().collect()
     }
 
     /// The views of the Rust schema.

@@ -134,14 +134,15 @@ impl Tallies {
         })
     }
 
-    /// Adds the tallies to the counters. The store must not have the tallied changes yet.
+    /// Adds the tallies to the `counters`. The store must not have the tallied changes yet.
     pub(crate) fn write_changes(
         &self,
+        counters: &impl PointReader,
         store: &impl OrderedStore,
         batch: &mut Batch,
     ) -> Result<(), StoreError> {
         for (prefix, tally) in &self.0 {
-            let mut counter = Counter::get(store, COUNTER, prefix)?.unwrap_or_else(|| Counter {
+            let mut counter = Counter::get(counters, COUNTER, prefix)?.unwrap_or_else(|| Counter {
                 tally: Tally::default(),
                 is_total: is_known_empty(&store.snapshot(), KeyRange::prefixed(prefix)),
             });

@@ -20,6 +20,9 @@
 //!  12 intents     transaction id (16 bytes)              what a prepared transaction will change in this slot
 //!  13 decisions   transaction id (16 bytes)              whether a transaction committed; in its home slot
 //!  14 position    view u32                               a lazy view's position, unless the shard has slot 0; local
+//!  15 archived    commit u64 | entry u64 | number u32    a part of a write, by timestamps, until it is archived
+//!  16 archive header                                     whether and since when the slot records its writes
+//!  17 restore                                            the blocks that a restore has loaded
 //!
 //! 0 | 1                             the applied record of the embedded database
 //! 0 | 2 | name                      a database
@@ -33,6 +36,7 @@
 //! 0 | 7 | database id | view u32    a lazy view's position in the change log; local
 //! 0 | 8 | kind u8 | name            an account: 1 a user, 2 a role, 3 an API key
 //! 0 | 9 | database id               a placement filter; only in a cluster's backup, until it bootstraps a cluster
+//! 0 | 10 | name                     a database name that awaits its restore; only in a seed
 //! ```
 //! - Names are ASCII, terminated by 00. Ids and key-value keys are UTF-8 without control characters, and extend to the
 //!   end of the key. View keys are self-delimiting ([`pliantdb_core::Key`]).
@@ -76,6 +80,9 @@ pub(crate) enum Space {
     Intents = 12,
     Decisions = 13,
     Position = 14,
+    Archived = 15,
+    ArchiveHeader = 16,
+    Restore = 17,
 }
 
 /// The spaces whose keys start with a view id.
@@ -85,6 +92,12 @@ const VIEW_SPACES: [Space; 5] = [
     Space::Owners,
     Space::Partials,
     Space::Stale,
+];
+
+/// The first and last space of each run that backups by shard and the archive contain.
+const BACKED_UP: [(Space, Space); 2] = [
+    (Space::Documents, Space::Owners),
+    (Space::Values, Space::Expiries),
 ];
 
 /// Key of the applied record.
@@ -113,6 +126,9 @@ pub(crate) const ACCOUNTS: [u8; 5] = [0, 0, 0, 0, 8];
 
 /// Prefix of placement filters.
 pub(crate) const FILTERS: [u8; 5] = [0, 0, 0, 0, 9];
+
+/// Prefix of reserved database names.
+pub(crate) const RESERVED: [u8; 5] = [0, 0, 0, 0, 10];
 
 pub(crate) const USER: u8 = 1;
 
@@ -210,7 +226,44 @@ pub(crate) fn database_range(database: DatabaseId) -> KeyRange {
 
 /// All keys of a slot of a database.
 pub(crate) fn slot_range(database: DatabaseId, slot: Slot) -> KeyRange {
-    KeyRange::prefixed(&[&database.get().to_be_bytes()[..], &slot.get().to_be_bytes()].concat())
+    KeyRange::prefixed(&slot_prefix(database, slot.get()))
+}
+
+pub(crate) fn slot_prefix(database: DatabaseId, slot: u16) -> [u8; 6] {
+    let mut key = [0; 6];
+    key[..4].copy_from_slice(&database.get().to_be_bytes());
+    key[4..].copy_from_slice(&slot.to_be_bytes());
+    key
+}
+
+/// A key without its [`slot_prefix`].
+pub(crate) fn relative(key: &[u8]) -> &[u8] {
+    key.get(6..).unwrap_or_default()
+}
+
+/// The slot of a key, if it belongs to this database.
+pub(crate) fn slot_in(database: DatabaseId, key: &[u8]) -> Option<u16> {
+    let slot = key.strip_prefix(&database.get().to_be_bytes())?.first_chunk()?;
+    Some(u16::from_be_bytes(*slot))
+}
+
+/// The key of the only record in a space.
+pub(crate) fn slot_record(database: DatabaseId, slot: u16, space: Space) -> [u8; 7] {
+    let mut key = [space as u8; 7];
+    key[..6].copy_from_slice(&slot_prefix(database, slot));
+    key
+}
+
+fn spaces(database: DatabaseId, slot: u16, (first, last): (Space, Space)) -> KeyRange {
+    KeyRange {
+        start: slot_record(database, slot, first).to_vec(),
+        ..KeyRange::prefixed(&slot_record(database, slot, last))
+    }
+}
+
+/// Whether a key in a database slot is in one of these spaces.
+pub(crate) fn is_in(key: &[u8], spaces: &[Space]) -> bool {
+    spaces.iter().any(|space| key.get(6) == Some(&(*space as u8)))
 }
 
 /// The prefix of a space in a slot, with capacity for `extra_capacity` more bytes.
@@ -244,9 +297,7 @@ pub(crate) fn collection_of(key: &[u8]) -> Option<&[u8]> {
 
 /// The prefix that a key shares with similar records: those of its collection, view or space in the same slot.
 pub(crate) fn family(key: &[u8]) -> &[u8] {
-    let has_view = VIEW_SPACES
-        .iter()
-        .any(|space| key.get(6) == Some(&(*space as u8)));
+    let has_view = is_in(key, &VIEW_SPACES);
     collection_of(key)
         .or(key.get(..if has_view { 11 } else { 7 }))
         .unwrap_or(key)
@@ -272,6 +323,14 @@ pub(crate) fn change(database: DatabaseId, slot: Slot, timestamp: Timestamp, num
     key[7..15].copy_from_slice(&timestamp.bits().to_be_bytes());
     key[15..].copy_from_slice(&number.to_be_bytes());
     key
+}
+
+/// The range of a slot's changes that committed before a timestamp.
+pub(crate) fn changes_before(database: DatabaseId, slot: Slot, before: Timestamp) -> KeyRange {
+    KeyRange {
+        start: space(database, slot, Space::Changes, 0),
+        end: Some(change(database, slot, before, 0).to_vec()),
+    }
 }
 
 /// The prefix of a view's keys in one space of a slot.
@@ -443,32 +502,65 @@ pub(crate) fn dated(database: DatabaseId, slot: Slot, in_space: Space, id: Reque
 
 /// Whether a key in a database slot holds a document, a view entry or the owner of a unique key.
 pub(crate) fn is_queried(key: &[u8]) -> bool {
-    key.get(6).is_some_and(|space| {
-        [Space::Documents as u8, Space::Entries as u8, Space::Owners as u8].contains(space)
-    })
+    is_in(key, &[Space::Documents, Space::Entries, Space::Owners])
 }
 
 /// Whether a key in a database slot holds an intent or a decision.
 pub(crate) fn is_transaction_record(key: &[u8]) -> bool {
-    key.get(6)
-        .is_some_and(|space| [Space::Intents as u8, Space::Decisions as u8].contains(space))
+    is_in(key, &[Space::Intents, Space::Decisions])
 }
 
-/// The ranges of a database's node-local data and of its records of transactions across shards.
-pub(crate) fn absent_from_backups(database: DatabaseEntry) -> impl Iterator<Item = KeyRange> {
-    let in_slots = database.slots.slots().flat_map(move |slot| {
-        [Space::Partials, Space::Stale, Space::Intents, Space::Decisions]
-            .map(|kind| KeyRange::prefixed(&space(database.id, slot, kind, 0)))
-    });
-    let local_slots = KeyRange {
-        start: [
-            &database.id.get().to_be_bytes()[..],
-            &database.slots.get().to_be_bytes(),
-        ]
-        .concat(),
-        ..database_range(database.id)
-    };
-    in_slots.chain([local_slots, lazy_views(database.id)])
+/// Whether a key in a database slot is replicated, and is not a record of the archive or of a restore.
+pub(crate) fn is_shard_data(key: &[u8]) -> bool {
+    is_replicated(key) && !is_in(key, &[Space::Archived, Space::ArchiveHeader, Space::Restore])
+}
+
+/// The ranges of a database's records of the archive and of a restore.
+pub(crate) fn recovery_ranges(database: DatabaseEntry) -> impl Iterator<Item = KeyRange> {
+    (0..database.slots.get()).map(move |slot| spaces(database.id, slot, (Space::Archived, Space::Restore)))
+}
+
+/// Whether a key in a database slot is in its [`backed_up_ranges`].
+pub(crate) fn is_backed_up(key: &[u8]) -> bool {
+    let mut runs = BACKED_UP
+        .into_iter()
+        .map(|(first, last)| (first as u8)..=(last as u8));
+    key.get(6)
+        .is_some_and(|space| runs.any(|run| run.contains(space)))
+}
+
+pub(crate) fn backed_up_ranges(database: DatabaseId, slot: u16) -> [KeyRange; 2] {
+    BACKED_UP.map(|run| spaces(database, slot, run))
+}
+
+/// The key of the `number`-th record that the entry at `entry` adds to the archive.
+pub(crate) fn archived(
+    database: DatabaseId,
+    slot: u16,
+    commit: Timestamp,
+    entry: Timestamp,
+    number: u32,
+) -> [u8; 27] {
+    let mut key = [0; 27];
+    key[..7].copy_from_slice(&slot_record(database, slot, Space::Archived));
+    key[7..15].copy_from_slice(&commit.bits().to_be_bytes());
+    key[15..23].copy_from_slice(&entry.bits().to_be_bytes());
+    key[23..].copy_from_slice(&number.to_be_bytes());
+    key
+}
+
+/// The range of a slot's archived writes in `after < commit <= until`.
+pub(crate) fn archived_between(
+    database: DatabaseId,
+    slot: u16,
+    after: Timestamp,
+    until: Timestamp,
+) -> KeyRange {
+    let past = |commit| archived(database, slot, commit, Timestamp::from_bits(u64::MAX), u32::MAX).to_vec();
+    KeyRange {
+        start: past(after),
+        end: Some(past(until)),
+    }
 }
 
 /// The range of a slot's outcomes whose request ids are older than `millis` since the Unix epoch.

@@ -5,3 +5,4 @@ pub(crate) mod counts;
 pub(crate) mod inspect;
 pub(crate) mod keys;
 pub(crate) mod records;
+pub(crate) mod reserved;

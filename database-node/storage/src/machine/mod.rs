@@ -5,6 +5,7 @@ mod deduplication;
 mod documents;
 pub(crate) mod log_clock;
 mod pending;
+pub(crate) mod recovery;
 mod schema;
 mod scope;
 mod transactions;
@@ -27,6 +28,7 @@ use crate::sharding::cross_shard::Locks;
 use crate::store::{Batch, Cursor, Durability, KeyRange, OrderedStore, Snapshot};
 pub(crate) use deduplication::DEDUP_WINDOW_MS;
 pub(crate) use pending::Pending;
+use recovery::RecoveryState;
 pub(crate) use scope::Scope;
 
 /// The first apply version.
@@ -252,6 +254,7 @@ pub(crate) struct Applier<'a, S> {
     pub(crate) locks: Arc<Locks>,
     /// Whether a router retries the commands that are skipped.
     pub(crate) has_router: bool,
+    pub(crate) recovery: RecoveryState,
 }
 
 impl<'a, S: OrderedStore> Applier<'a, S> {
@@ -275,6 +278,7 @@ impl<'a, S: OrderedStore> Applier<'a, S> {
             applied,
             locks: Arc::default(),
             has_router: false,
+            recovery: RecoveryState::default(),
         }
     }
 

@@ -188,6 +188,10 @@ impl<'a, S: PointReader> Pending<'a, S> {
         self.delete_range(range);
     }
 
+    pub(super) fn change(&self, index: usize) -> Option<Change<'_>> {
+        self.batch.change(index)
+    }
+
     /// The number of changes so far.
     pub(crate) fn length(&self) -> usize {
         self.batch.len()
@@ -216,10 +220,13 @@ impl<S: OrderedStore> Pending<'_, S> {
     /// The changes, followed by those of the counters.
     pub(crate) fn into_counted_batch(mut self) -> Result<Batch, StoreError> {
         let mut tallies = Tallies::default();
-        for (index, tally) in self.tallies {
-            tallies.add(key_at(&self.batch, index), tally);
+        for (index, tally) in &self.tallies {
+            tallies.add(key_at(&self.batch, *index), *tally);
         }
-        tallies.write_changes(self.store, &mut self.batch)?;
+        // A restore sets counters within the batch.
+        let mut counters = Batch::default();
+        tallies.write_changes(&self, self.store, &mut counters)?;
+        self.batch.append(&counters);
         Ok(self.batch)
     }
 
@@ -235,6 +242,12 @@ impl<S: OrderedStore> Pending<'_, S> {
             cursor.advance()?;
         }
         Ok(cursor.entry().is_some())
+    }
+}
+
+impl<S: PointReader> PointReader for Pending<'_, S> {
+    fn read<T>(&self, key: &[u8], read: impl FnOnce(&[u8]) -> T) -> Result<Option<T>, StoreError> {
+        self.get(key, |value| Ok(read(value)))
     }
 }
 

@@ -9,9 +9,9 @@ use super::Applier;
 use crate::declared::record;
 use crate::error::StorageError;
 use crate::layout::catalog::{DatabaseEntry, DatabaseMetadata, DatabaseState, ViewRecord, ViewState};
-use crate::layout::keys::{self, Space};
+use crate::layout::keys;
 use crate::layout::records;
-use crate::store::{KeyRange, OrderedStore};
+use crate::store::OrderedStore;
 
 impl<S: OrderedStore> Applier<'_, S> {
     pub(super) fn create_database(
@@ -194,10 +194,8 @@ impl<S: OrderedStore> Applier<'_, S> {
         let mut metadata = (*state.makeup).clone();
         metadata.changes_from = before;
         for slot in self.scope.extent(state.entry).slots() {
-            self.pending.delete_range(KeyRange {
-                start: keys::space(state.entry.id, slot, Space::Changes, 0),
-                end: Some(keys::change(state.entry.id, slot, before, 0).to_vec()),
-            });
+            self.pending
+                .delete_range(keys::changes_before(state.entry.id, slot, before));
         }
         self.set_metadata(database, state.entry, metadata)
     }

@@ -48,7 +48,7 @@ impl<S: OrderedStore> Applier<'_, S> {
         })
     }
 
-    /// Whether an operation meets a lock, or was proposed before a split made it involve other shards.
+    /// Whether an operation meets a lock or an unfinished restore, or was proposed before a split made it involve other shards.
     fn must_skip(
         &self,
         extent: Extent,
@@ -60,7 +60,8 @@ impl<S: OrderedStore> Applier<'_, S> {
             let state = operation.database().and_then(|name| self.database(name).ok());
             state.is_some_and(|state| needs_coordination(operation, &state, &extent.range()))
         };
-        (self.locks.blocks_operation(operation, *version) && !has(SeededBug::WriteIgnoresLocks))
+        self.recovery.is_loading
+            || (self.locks.blocks_operation(operation, *version) && !has(SeededBug::WriteIgnoresLocks))
             || (self.has_router && !extent.is_whole() && involves_others())
     }
 
@@ -72,6 +73,7 @@ impl<S: OrderedStore> Applier<'_, S> {
         let time = command.timestamp;
         self.begin(command.version, time)?;
         let outcome = match &command.operation {
+            operation if self.recovery.is_loading && operation.part().is_some() => ShardOutcome::Conflict,
             ShardOperation::Prepare { transaction, part } => {
                 self.prepare(extent, *transaction, part, time)?
             }
@@ -90,6 +92,10 @@ impl<S: OrderedStore> Applier<'_, S> {
                     ShardOutcome::Done(time),
                     self.resolve(extent, *transaction, *decision)?,
                 ));
+            }
+            ShardOperation::Recovery(operation) => {
+                let outcome = self.apply_recovery(extent, operation)?;
+                return Ok((outcome, operation.counts_as_write().then_some(time)));
             }
             ShardOperation::Advance { .. } => ShardOutcome::Done(time),
             ShardOperation::Forget { before } => {

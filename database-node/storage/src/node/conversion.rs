@@ -28,9 +28,9 @@ use crate::embedded::storage::StateStore;
 use crate::encryption::SecretKey;
 use crate::error::StorageError;
 use crate::layout::catalog::{Catalog, DatabaseEntry, SharedCatalog};
-use crate::layout::keys;
-use crate::layout::records;
+use crate::layout::{keys, records, reserved};
 use crate::machine::StateMachine;
+use crate::recovery::protocol::Policy;
 use crate::resources::memory::MemoryPlan;
 use crate::sharding::replica::{self, Position, Shard};
 use crate::store::{Batch, Durability, KeyRange, OrderedStore, RocksStore, StoreError};
@@ -183,6 +183,12 @@ impl DirectoryConversion {
         Ok(filters)
     }
 
+    /// The databases that await their restore, if the directory is a seed.
+    #[doc(hidden)]
+    pub fn reserved_databases(&self) -> Result<Vec<(DatabaseName, Policy)>, StorageError> {
+        Ok(reserved::read(&self.state.snapshot())?)
+    }
+
     /// Performs the conversion. `on_step` is called before each step.
     ///
     /// # Errors
@@ -254,6 +260,7 @@ fn assign_groups(catalog: &Catalog, bootstrap: &BootstrapData) -> Result<Batch, 
         keys::METADATA,
         keys::ACCOUNTS,
         keys::FILTERS,
+        keys::RESERVED,
     ] {
         batch.delete_range(KeyRange::prefixed(&prefix));
     }

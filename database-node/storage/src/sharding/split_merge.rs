@@ -4,17 +4,16 @@
 //! The recipient's log then adopts them. Every replica of the donor releases the same data, so every replica of the recipient
 //! adopts the same.
 
-use std::collections::BTreeSet;
 use std::ops::Range;
 
-use pliantdb_core::{GroupId, Timestamp, ViewId};
+use pliantdb_core::{GroupId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::replica::local_data::delete_local_data;
 use super::replica::records::{self, Head};
 use super::replica::{GroupState, LogEntry, Position, Shard};
 use crate::error::StorageError;
-use crate::layout::catalog::{DatabaseMetadata, ViewState};
+use crate::layout::catalog::DatabaseMetadata;
 use crate::layout::keys::{self, GroupRecord, Space};
 use crate::sharding::cross_shard::Locks;
 use crate::store::{Batch, Durability, OrderedStore, Snapshot, StoreError};
@@ -76,7 +75,7 @@ impl<S: OrderedStore> GroupState<S> {
 /// Resolves the recipient's prepared schema change, whose decision may be in the released slots and so out of reach.
 ///
 /// The donor had no such intent when it released them. So it has applied the change, or the change can never commit. Either
-/// way the donor's views are the right ones.
+/// way the donor's views are the right ones, and the archive has them in the donor's slots.
 fn adopt_views(
     snapshot: &impl Snapshot,
     head: &Head,
@@ -86,7 +85,7 @@ fn adopt_views(
     let extent = head.shard.extent()?;
     let database = extent.database.id;
     let schema_changes = Locks::load(snapshot, extent, &head.metadata)?.holders(None);
-    let removed = &stored_views(&head.metadata) - &stored_views(adopted);
+    let removed = &head.metadata.stored_views() - &adopted.stored_views();
     for slot in extent.slots() {
         for transaction in &schema_changes {
             batch.delete(keys::dated(database, slot, Space::Intents, transaction.id));
@@ -98,15 +97,6 @@ fn adopt_views(
         }
     }
     Ok(())
-}
-
-/// The view versions that may have entries.
-fn stored_views(metadata: &DatabaseMetadata) -> BTreeSet<ViewId> {
-    let versions = metadata.views.iter().flat_map(|view| {
-        let has_failed = matches!(view.state, ViewState::Failed(_));
-        [(!has_failed).then_some(view.id), view.previous]
-    });
-    versions.flatten().collect()
 }
 
 /// Applies a handover that the replica [accepts](GroupState::accepts). The replica must be closed before, and opened again

@@ -20,6 +20,7 @@ use pliantdb_core::Order;
 pub use rocks::Workload;
 pub use rocks::{KeptRocksSnapshot, RocksStats, RocksStore};
 pub(crate) use sequential::SequentialReader;
+pub(crate) use tables::LARGE_VALUE;
 #[doc(hidden)]
 pub use tables::{TableId, TableWriter, Tables};
 pub use wal::TornLog;

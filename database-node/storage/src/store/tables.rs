@@ -2,6 +2,9 @@
 
 use super::{Batch, KeyRange, StoreError};
 
+/// A cursor pins a block in every slot, so values of this size must not stay in blocks.
+pub(crate) const LARGE_VALUE: usize = 256 << 10;
+
 /// Names a table that has not been ingested.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TableId {

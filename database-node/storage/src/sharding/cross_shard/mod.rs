@@ -16,9 +16,10 @@
 //! - `plan`, `votes`: the coordinator's decisions
 //! - `locks`, `monitor`: what readers know about a replica's transactions
 //! - `read`, `observation`, `footprint`, `snapshot`, `merge`: reads across shards
-//! - `redo`: brings the shards in a backup's checkpoint to one timestamp
+//! - `export`: reads for backups, the archive and restores
 //! - `replica`, `routed`: the links between a [`crate::Database`] and the node's router
 
+mod export;
 mod footprint;
 mod locks;
 mod merge;
@@ -27,18 +28,20 @@ mod observation;
 mod operation;
 mod plan;
 mod read;
-mod redo;
 mod replica;
 mod routed;
 pub mod seeded_bugs;
 mod snapshot;
 mod votes;
 
+pub(crate) use export::loaded_blocks;
+pub use export::{ArchiveRead, BlockPage};
 pub(crate) use locks::Intent;
 pub use locks::{LockSet, Locks, SHARED_LOCKS_VERSION};
 pub use merge::{Merged, merge, share};
 
 pub use crate::declared::INLINE_BYTES;
+pub use crate::machine::recovery::RecoveryOperation;
 pub use crate::sharding::partitioner::Partitioner;
 pub use monitor::{Monitor, Status};
 pub(crate) use observation::observe;
@@ -52,7 +55,6 @@ pub use plan::{
     owner_slot, unique_lookups,
 };
 pub use read::{ShardRead, ShardResponse};
-pub use redo::{Redo, RedoLog};
 pub use replica::ShardReplica;
 pub use routed::{RoutedSnapshot, ShardRouter};
 pub(crate) use routed::{get_all, storage_error};

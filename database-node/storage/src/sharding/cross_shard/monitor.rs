@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use super::Locks;
 use super::footprint::{Footprint, RecentWrites};
 use super::seeded_bugs::{SeededBug, has};
+use crate::machine::recovery::RecoveryState;
 use crate::store::{Batch, Change};
 
 /// A snapshot that is not sealed within this many bytes of writes must be taken again.
@@ -26,6 +27,10 @@ pub struct Status {
     pub locks: Arc<Locks>,
     /// Whether the replica was removed or replaced.
     pub is_closed: bool,
+    /// Whether any slot records its writes for the archive.
+    pub is_archiving: bool,
+    /// Whether a restore has loaded a block, and has not finished.
+    pub is_loading: bool,
 }
 
 impl Status {
@@ -81,7 +86,7 @@ pub struct Monitor {
 }
 
 impl Monitor {
-    pub(crate) fn new(applied: Timestamp, locks: Locks) -> Self {
+    pub(crate) fn new(applied: Timestamp, locks: Locks, recovery: &RecoveryState) -> Self {
         let mut recent = RecentWrites::default();
         recent.touch_all(applied);
         Self {
@@ -91,6 +96,8 @@ impl Monitor {
                 promised: Timestamp::ZERO,
                 locks: Arc::new(locks),
                 is_closed: false,
+                is_archiving: recovery.archive.is_recording(),
+                is_loading: recovery.is_loading,
             }),
             last_write: AtomicU64::new(applied.bits()),
             recordings: Mutex::default(),
@@ -170,9 +177,16 @@ impl Monitor {
     }
 
     /// Returns the timestamp up to which the log itself is resolved.
-    pub(crate) fn publish(&self, applied: Timestamp, locks: Arc<Locks>) -> Timestamp {
-        self.status
-            .send_modify(|status| (status.applied, status.locks) = (applied, locks));
+    pub(crate) fn publish(
+        &self,
+        applied: Timestamp,
+        locks: Arc<Locks>,
+        recovery: &RecoveryState,
+    ) -> Timestamp {
+        self.status.send_modify(|status| {
+            (status.applied, status.locks) = (applied, locks);
+            (status.is_archiving, status.is_loading) = (recovery.archive.is_recording(), recovery.is_loading);
+        });
         self.status().resolved().min(applied)
     }
 

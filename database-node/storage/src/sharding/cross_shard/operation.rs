@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::layout::catalog::DatabaseState;
 use crate::layout::keys;
 use crate::machine::CommandResult;
+use crate::machine::recovery::RecoveryOperation;
 use crate::sharding::partitioner::Partitioner;
 use crate::sharding::replica::LogEntry;
 
@@ -158,6 +159,8 @@ pub enum ShardOperation {
     Advance { to: Timestamp },
     /// Removes the decisions of transactions that began before this time, in milliseconds since the Unix epoch.
     Forget { before: u64 },
+    /// From apply version 10.
+    Recovery(RecoveryOperation),
 }
 
 impl ShardOperation {
@@ -173,12 +176,13 @@ impl ShardOperation {
                 decision: Decision::Committed(at),
                 ..
             }
+            | Self::Recovery(RecoveryOperation::FinishRestore { at, .. })
             | Self::Advance { to: at } => *at,
             _ => Timestamp::ZERO,
         }
     }
 
-    /// The part of a transaction that it carries. Entries without one finish earlier work, so a full disk must not stop them.
+    /// The part of a transaction that it carries. A full disk must not stop an entry that has none and [frees](Self::frees).
     #[must_use]
     pub fn part(&self) -> Option<&Part> {
         match self {
@@ -202,7 +206,10 @@ impl ShardOperation {
     /// Whether it only removes data, like [`Operation::frees`].
     #[must_use]
     pub fn frees(&self) -> bool {
-        self.part().is_none_or(Part::frees)
+        match self {
+            Self::Recovery(RecoveryOperation::StartArchive { .. } | RecoveryOperation::Load { .. }) => false,
+            _ => self.part().is_none_or(Part::frees),
+        }
     }
 
     /// The changes to this shard's documents, as an ordinary transaction. It describes a lost entry.
@@ -258,6 +265,10 @@ pub enum ShardOutcome {
     /// A key is locked, the plan is out of date, or the transaction was aborted. A new attempt may succeed.
     Conflict,
     Decided(Decision),
+    /// A restore lacks a block, and must be resumed.
+    Gone(String),
+    /// Repeating the [`RecoveryOperation`] would not help.
+    Refused(String),
 }
 
 /// A log entry that may have a [`ShardCommand`] instead of an ordinary command.
@@ -279,7 +290,7 @@ impl From<LogEntry> for Entry {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum EntryResult {
     Command(CommandResult),
-    /// The command was skipped, because a transaction has locked one of its keys.
+    /// The command was skipped, because a transaction has locked one of its keys, or a restore is loading the shard.
     Locked,
     Shard(ShardOutcome),
 }

@@ -7,9 +7,10 @@ use pliantdb_core::{
 use pliantdb_query::Schema;
 use serde::{Deserialize, Serialize};
 
+use super::export::{BlockPage, read_block};
 use crate::declared::Limit;
 use crate::error::StorageError;
-use crate::layout::catalog::ViewState;
+use crate::layout::catalog::{DatabaseMetadata, ViewState};
 use crate::layout::{keys, records};
 use crate::reads::point_in_time::PointInTime;
 use crate::reads::{feed, reading};
@@ -41,6 +42,13 @@ pub enum ShardRead {
         view: ViewId,
         keys: Vec<Vec<u8>>,
     },
+    /// A base block, for a backup. This and the next are sent only from apply version 10 on.
+    Block {
+        slot: u16,
+        /// Empty, or the previous block's `next`.
+        after: Vec<u8>,
+    },
+    Metadata,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -57,6 +65,8 @@ pub enum ShardResponse {
     Declared(pliantdb_query::Partial),
     /// `None` if the index is not built.
     Owners(Option<Vec<DocumentId>>),
+    Block(BlockPage),
+    Metadata(DatabaseMetadata),
 }
 
 impl PointInTime {
@@ -129,7 +139,10 @@ impl PointInTime {
                 }
                 ShardResponse::Owners(self.owners(snapshot, view, &keys)?)
             }
-            ShardRead::Chunk { .. } => return Err(Error::unexpected_response()),
+            ShardRead::Block { slot, after } => {
+                ShardResponse::Block(read_block(snapshot, self.extent, slot, &after)?)
+            }
+            ShardRead::Chunk { .. } | ShardRead::Metadata => return Err(Error::unexpected_response()),
         })
     }
 

@@ -7,7 +7,10 @@ use pliantdb_core::{
     CollectionName, DocumentId, Error, Freshness, Order, Query, Rejection, ViewId, ViewPolicy,
 };
 
-use super::{DocumentKey, INLINE_BYTES, Monitor, Observation, ShardRead, ShardSnapshot, StoredKeys, observe};
+use super::{
+    ArchiveRead, BlockPage, DocumentKey, INLINE_BYTES, Monitor, Observation, ShardRead, ShardSnapshot,
+    StoredKeys, loaded_blocks, observe,
+};
 use crate::declared::Limit;
 use crate::embedded::database::Database;
 use crate::embedded::storage::StateStore;
@@ -131,6 +134,17 @@ impl<'d> ShardReplica<'d> {
             }
         }
         Ok(false)
+    }
+
+    /// The number of blocks that a restore has loaded into each of the shard's slots. May block.
+    pub fn loaded_blocks(self) -> Result<Vec<u64>, Error> {
+        loaded_blocks(self.0.engine.store.as_ref(), self.monitor(), self.1)
+    }
+
+    /// Reads a page of archived writes, once the replica is resolved far enough. The inner error says why writes are missing.
+    /// May block.
+    pub fn read_archive(self, read: &ArchiveRead) -> Result<Result<BlockPage, String>, Error> {
+        read.execute(self.0.engine.store.as_ref(), self.monitor(), self.1)
     }
 
     /// Reads the shard as it is now. May block.

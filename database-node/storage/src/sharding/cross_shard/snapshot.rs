@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::monitor::Recording;
 use super::{Monitor, ShardRead, ShardResponse};
 use crate::declared::Limit;
+use crate::error::StorageError;
 use crate::layout::catalog::{DatabaseId, ViewState};
 use crate::machine::Scope;
 use crate::reads::feed;
@@ -145,6 +146,10 @@ impl<S: OrderedStore> ShardSnapshot<S> {
             (ShardRead::Chunk { after, limit }, Scope::Shard { group, .. }) => Ok(ShardResponse::Chunk(
                 replica::backup_chunk(&self.base, snapshot, group, *at, &after, limit)?,
             )),
+            (ShardRead::Metadata, scope) => {
+                let metadata = scope.metadata_at(snapshot, self.point.state.entry);
+                Ok(ShardResponse::Metadata(metadata.map_err(StorageError::from)?))
+            }
             (read, _) => self
                 .point
                 .read_shard(snapshot, read, max_bytes, &Limit::blocking()),

@@ -154,6 +154,9 @@ impl Database {
         keep_running: &dyn Fn() -> bool,
     ) -> Result<(), StorageError> {
         self.entry()?;
+        if self.engine.monitor.status().is_loading {
+            return Ok(());
+        }
         self.engine.build_views(keep_running);
         let state = self.engine.state(self.name());
         let state = state.map_err(|_| StorageError::UnknownDatabase(self.name().clone()))?;

@@ -15,10 +15,9 @@ use crate::error::StorageError;
 use crate::layout::counts::Tallies;
 use crate::layout::keys::{self, GroupRecord};
 use crate::layout::records::{decode, encode};
-use crate::store::{Batch, Durability, OrderedStore, Snapshot, StoreError, TableId, TableWriter};
-
-/// A cursor pins a block in every slot, so values of this size must not stay in blocks.
-const LARGE_VALUE: usize = 256 << 10;
+use crate::store::{
+    Batch, Durability, LARGE_VALUE, OrderedStore, Snapshot, StoreError, TableId, TableWriter,
+};
 
 /// The tables that hold the chunks of a [`StagedRecord`].
 #[derive(Debug, Default, Serialize, Deserialize)]

@@ -13,7 +13,9 @@ use crate::layout::keys;
 use crate::machine::Scope;
 use crate::reads::point_in_time::{CapturedState, PointInTime};
 use crate::reads::{reading, values};
-use crate::sharding::cross_shard::{Observation, ShardRead, ShardSnapshot, observe};
+use crate::sharding::cross_shard::{
+    ArchiveRead, BlockPage, Observation, ShardRead, ShardSnapshot, loaded_blocks, observe,
+};
 use crate::sharding::partitioner::Partitioner;
 use crate::store::OrderedStore;
 
@@ -110,6 +112,16 @@ impl<S: OrderedStore> GroupState<S> {
             Ok((snapshot, point))
         };
         observe(&self.monitor, take, read, (usize::MAX, &Limit::blocking()))
+    }
+
+    #[doc(hidden)]
+    pub fn loaded_blocks(&self) -> Result<Vec<u64>, Error> {
+        loaded_blocks(self.store.as_ref(), &self.monitor, self.extent)
+    }
+
+    #[doc(hidden)]
+    pub fn read_archive(&self, read: &ArchiveRead) -> Result<Result<BlockPage, String>, Error> {
+        read.execute(self.store.as_ref(), &self.monitor, self.extent)
     }
 
     #[doc(hidden)]

@@ -1,4 +1,4 @@
-//! Measures the logical size of a shard: the bytes that a snapshot of it transfers.
+//! Measures the logical size of a shard: the bytes that a snapshot of it transfers, without the archive's backlog.
 //!
 //! Documents have exact counters. The store's own figures for the other records are compressed and include garbage, so a sample
 //! of each range calibrates them.
@@ -31,7 +31,7 @@ pub fn estimate_size(store: &impl OrderedStore, shard: &Shard) -> Result<u64, St
         let tally = keys::collection_of(key).map(|prefix| counts::read(&snapshot, prefix));
         bytes += match tally.transpose()?.flatten() {
             Some(tally) => tally.bytes.unsigned_abs(),
-            None if keys::is_replicated(key) => sample(store, &snapshot, &range)?,
+            None if keys::is_shard_data(key) => sample(store, &snapshot, &range)?,
             None => 0,
         };
         let Some(end) = range.end else { return Ok(bytes) };
@@ -132,7 +132,7 @@ impl SizeScan {
             }
             let size = key.len() + value.len();
             read += size;
-            if keys::is_replicated(key) {
+            if keys::is_shard_data(key) {
                 self.bytes += size as u64;
             }
             cursor.advance()?;

@@ -89,7 +89,7 @@ pub(crate) fn backup_chunk(
     let mut head = Head::read(base, group)?.ok_or(StorageError::Closed)?;
     head.position.timestamp = head.position.timestamp.max(at);
     read_chunk(data, group, &head, after, limit, |key| {
-        keys::is_replicated(key) && !keys::is_transaction_record(key)
+        keys::is_shard_data(key) && !keys::is_transaction_record(key)
     })
 }
 

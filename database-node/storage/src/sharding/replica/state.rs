@@ -15,6 +15,7 @@ use crate::error::StorageError;
 use crate::layout::catalog::{Catalog, DatabaseMetadata, DatabaseState, SharedCatalog};
 use crate::layout::keys::{self, GroupRecord};
 use crate::machine::log_clock::LogClock;
+use crate::machine::recovery::RecoveryState;
 use crate::machine::{Applied, Applier, CommandResult, Scope};
 use crate::sharding::cross_shard::{Entry, EntryResult, Locks, Monitor, ShardCommand};
 use crate::sharding::extent::Extent;
@@ -40,6 +41,8 @@ pub struct GroupState<S> {
     pub(super) local_data: Arc<LocalData<S>>,
     /// The database's engine, while a handle to it exists.
     pub(super) engine: Mutex<Weak<Engine<S>>>,
+    /// `None` after a failed batch, which may have changed it.
+    recovery: Option<RecoveryState>,
     last_batch: BatchNumber,
 }
 
@@ -117,6 +120,7 @@ impl<S: OrderedStore> GroupState<S> {
             head,
             extent,
             Locks::default(),
+            RecoveryState::default(),
             last_batch,
         ))
     }
@@ -132,12 +136,14 @@ impl<S: OrderedStore> GroupState<S> {
         let Some(head) = head else { return Ok(None) };
         let extent = head.shard.extent()?;
         let locks = Locks::load(&store.snapshot(), extent, &head.metadata)?;
+        let recovery = RecoveryState::read(&store.snapshot(), extent)?;
         Ok(Some(Self::from_head(
             store,
             group,
             head,
             extent,
             locks,
+            recovery,
             store.written(),
         )))
     }
@@ -148,6 +154,7 @@ impl<S: OrderedStore> GroupState<S> {
         head: Head,
         extent: Extent,
         locks: Locks,
+        recovery: RecoveryState,
         last_batch: BatchNumber,
     ) -> Self {
         let mut catalog = Catalog::default();
@@ -157,7 +164,7 @@ impl<S: OrderedStore> GroupState<S> {
         };
         catalog.insert(head.shard.database.clone(), state);
         let catalog = SharedCatalog::new(catalog);
-        let monitor = Arc::new(Monitor::new(head.position.timestamp, locks));
+        let monitor = Arc::new(Monitor::new(head.position.timestamp, locks, &recovery));
         Self {
             store: Arc::clone(store),
             group,
@@ -170,6 +177,7 @@ impl<S: OrderedStore> GroupState<S> {
             local_data: Arc::new(LocalData::new(store, &catalog)),
             catalog,
             engine: Mutex::default(),
+            recovery: Some(recovery),
             last_batch,
         }
     }
@@ -278,6 +286,12 @@ impl<S: OrderedStore> GroupState<S> {
         let catalog = self.catalog.read();
         let mut applier = Applier::new(store, scope, max_version, &catalog, &accounts, applied);
         (applier.locks, applier.has_router) = (self.monitor.status().locks, has_router);
+        applier.recovery = match self.recovery.take() {
+            Some(recovery) => recovery,
+            None => RecoveryState::read(&store.snapshot(), extent)?,
+        };
+        // The keys that a restore loads are not tracked.
+        let tracks_keys = !extent.is_whole() && !applier.recovery.is_loading;
         let mut position = self.position.clone();
         let mut writes = Vec::new();
         let mut results = Vec::with_capacity(entries.len());
@@ -289,9 +303,12 @@ impl<S: OrderedStore> GroupState<S> {
                     expected,
                 });
             }
-            let start = applier.pending.length();
+            let (start, capture) = (applier.pending.length(), applier.begin_capture());
             let (result, written_at) = applier.apply_entry(extent, entry.command.as_ref(), shard_command)?;
             writes.extend(written_at.map(|at| (at, start..applier.pending.length())));
+            if let Some((capture, at)) = capture.zip(written_at) {
+                applier.finish_capture(extent, &capture, entry.command.as_ref(), at)?;
+            }
             results.push(result);
             (position.index, position.term) = (entry.index, entry.term);
             if let Some(config) = &entry.config {
@@ -300,11 +317,13 @@ impl<S: OrderedStore> GroupState<S> {
         }
         position.timestamp = applier.applied.timestamp;
         let Applier {
-            pending,
+            mut pending,
             changed,
             locks,
+            mut recovery,
             ..
         } = applier;
+        recovery.archive.write_headers(&mut pending, extent.database.id)?;
         let mut batch = pending.into_counted_batch()?;
         drop(catalog);
         debug_assert!(
@@ -312,7 +331,7 @@ impl<S: OrderedStore> GroupState<S> {
             "the log of group {group} changed keys outside its shard"
         );
         let last_write = writes.iter().map(|(at, _)| *at).max();
-        self.monitor.announce(&batch, &writes, !extent.is_whole());
+        self.monitor.announce(&batch, &writes, tracks_keys);
         let mut changes_views = false;
         match changed {
             None => self.commit(&mut batch, position)?,
@@ -333,7 +352,8 @@ impl<S: OrderedStore> GroupState<S> {
         }
         self.log_clock.advance_to(self.position.timestamp);
         self.monitor.record(batch, writes, changes_views);
-        let resolved = self.monitor.publish(self.position.timestamp, locks);
+        let resolved = self.monitor.publish(self.position.timestamp, locks, &recovery);
+        self.recovery = Some(recovery);
         self.progress
             .advance(resolved, last_write.map(|_| &self.shard.database).into_iter());
         Ok(results)

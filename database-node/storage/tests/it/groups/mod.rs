@@ -1,12 +1,12 @@
 //! The shards of consensus groups.
 
 mod backup;
-mod backup_shards;
 mod database;
 mod ingestion;
 mod interrupted;
 mod locks;
 mod log;
+mod recovery;
 mod script;
 mod transfer;
 

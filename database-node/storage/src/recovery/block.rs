@@ -1,0 +1,352 @@
+//! The encodings of backed-up and archived data. Stored objects depend on every detail of them.
+//!
+//! ```text
+//! block        repeated: kind u8 | key | value, or the end of the range, unless the kind is a deletion
+//! write list   repeated: kind u8 | slot u16 | commit timestamp u64 | block or database metadata
+//! compressed   repeated: plain length u32 | compressed length u32 | LZ4 block
+//! ```
+//! Numbers are little-endian, and a byte string starts with its length in LEB128. Keys lack the database id and the slot. None of
+//! the encodings has a header, so each can be concatenated.
+
+use std::iter;
+use std::ops::Range;
+
+use pliantdb_core::{Timestamp, ViewId};
+
+use crate::layout::catalog::{DatabaseEntry, DatabaseId, DatabaseMetadata};
+use crate::layout::keys::{self, Space};
+use crate::layout::records::{self, corrupt};
+use crate::sharding::extent::Extent;
+use crate::store::{Batch, Change, KeyRange, StoreError};
+
+const PUT: u8 = 1;
+const DELETE: u8 = 2;
+const DELETE_RANGE: u8 = 3;
+const FRAME_HEADER: usize = 8;
+/// Bounds the memory that a damaged length can claim. The largest record has 64 MiB.
+const MAX_PLAIN_BYTES: usize = 256 << 20;
+
+pub fn compress(plain: &[u8]) -> Result<Vec<u8>, StoreError> {
+    let failed = |error: std::io::Error| StoreError::Engine(format!("cannot compress a block: {error}"));
+    if plain.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut frame = vec![0; FRAME_HEADER + lz4::block::compress_bound(plain.len()).map_err(failed)?];
+    let (header, body) = frame.split_at_mut(FRAME_HEADER);
+    let length = lz4::block::compress_to_buffer(plain, None, false, body).map_err(failed)?;
+    // LZ4 refuses lengths beyond 31 bits.
+    let lengths = [plain.len() as u32, length as u32].map(u32::to_le_bytes);
+    header.copy_from_slice(lengths.as_flattened());
+    frame.truncate(FRAME_HEADER + length);
+    Ok(frame)
+}
+
+pub fn decompress(compressed: &[u8]) -> Result<Vec<u8>, StoreError> {
+    let size = plain_size(compressed)?;
+    if size > MAX_PLAIN_BYTES {
+        let reason = format!("it has {size} bytes, but the limit is {MAX_PLAIN_BYTES}");
+        return Err(corrupt("compressed block", reason));
+    }
+    let (mut plain, mut start) = (vec![0; size], 0);
+    for frame in frames(compressed) {
+        let (length, body) = frame?;
+        let buffer = plain.get_mut(start..start + length).unwrap_or_default();
+        if lz4::block::decompress_to_buffer(body, Some(length as i32), buffer).ok() != Some(length) {
+            return Err(corrupt("compressed block", "it is not valid LZ4"));
+        }
+        start += length;
+    }
+    Ok(plain)
+}
+
+pub fn plain_size(compressed: &[u8]) -> Result<usize, StoreError> {
+    frames(compressed).try_fold(0_usize, |size, frame| Ok(size.saturating_add(frame?.0)))
+}
+
+fn frames(compressed: &[u8]) -> impl Iterator<Item = Result<(usize, &[u8]), StoreError>> {
+    Decoder(compressed).repeat("compressed block", |decoder| {
+        let [plain, length] = [decoder.array()?, decoder.array()?].map(u32::from_le_bytes);
+        Some((plain as usize, decoder.take(length as usize)?))
+    })
+}
+
+/// Appends a change whose keys are relative to their slot.
+pub fn push(block: &mut Vec<u8>, change: Change<'_>) {
+    let (kind, second) = match change {
+        Change::Put(_, value) => (PUT, Some(value)),
+        Change::Delete(_) => (DELETE, None),
+        Change::DeleteRange(_, end) => (DELETE_RANGE, Some(end.unwrap_or_default())),
+    };
+    block.push(kind);
+    push_bytes(block, change.key());
+    if let Some(bytes) = second {
+        push_bytes(block, bytes);
+    }
+}
+
+pub fn changes(block: &[u8]) -> impl Iterator<Item = Result<Change<'_>, StoreError>> {
+    Decoder(block).repeat("block", |decoder| match decoder.array::<1>()? {
+        [PUT] => Some(Change::Put(decoder.bytes()?, decoder.bytes()?)),
+        [DELETE] => Some(Change::Delete(decoder.bytes()?)),
+        [DELETE_RANGE] => Some(Change::DeleteRange(decoder.bytes()?, Some(decoder.bytes()?))),
+        _ => None,
+    })
+}
+
+/// Places a block in a slot. Fails if it changes anything but the data that backups contain.
+pub fn to_batch(block: &[u8], database: DatabaseId, slot: u16) -> Result<Batch, StoreError> {
+    let (prefix, mut batch) = (keys::slot_prefix(database, slot), Batch::default());
+    batch.reserve(0, block.len() + block.len() / 8);
+    let mut key = prefix.to_vec();
+    for change in changes(block) {
+        let change = change?;
+        key.truncate(prefix.len());
+        key.extend_from_slice(change.key());
+        let is_backed_up = keys::is_backed_up(&key);
+        match change {
+            Change::Put(_, value) if is_backed_up => batch.put(&key, value),
+            Change::Delete(_) if is_backed_up => batch.delete(&key),
+            // Documents are counted, so they are deleted one by one.
+            Change::DeleteRange(start, Some(end))
+                if is_backed_up
+                    && start.first() == end.first()
+                    && !keys::is_in(&key, &[Space::Documents]) =>
+            {
+                batch.delete_range(KeyRange {
+                    start: key.clone(),
+                    end: Some([prefix.as_slice(), end].concat()),
+                });
+            }
+            _ => {
+                let reason = format!("it must not change the key \"{}\"", change.key().escape_ascii());
+                return Err(corrupt("block", reason));
+            }
+        }
+    }
+    Ok(batch)
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum WriteKind {
+    Block = 1,
+    /// The database's metadata after a change of its schema or views.
+    Schema = 2,
+    /// A shard's metadata after it has trimmed its change log. Its views may be outdated.
+    Trim = 3,
+}
+
+/// A part of a committed write. The parts with the same slot and timestamp must keep their order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Write<'a> {
+    pub slot: u16,
+    pub at: Timestamp,
+    pub kind: WriteKind,
+    pub bytes: &'a [u8],
+}
+
+impl Write<'_> {
+    pub fn push(&self, list: &mut Vec<u8>) {
+        list.push(self.kind as u8);
+        list.extend_from_slice(&self.slot.to_le_bytes());
+        list.extend_from_slice(&self.at.bits().to_le_bytes());
+        push_bytes(list, self.bytes);
+    }
+}
+
+pub fn writes(list: &[u8]) -> impl Iterator<Item = Result<Write<'_>, StoreError>> {
+    Decoder(list).repeat("write list", |decoder| {
+        let [kind] = decoder.array::<1>()?;
+        let kinds = [WriteKind::Block, WriteKind::Schema, WriteKind::Trim];
+        Some(Write {
+            kind: kinds.into_iter().find(|known| *known as u8 == kind)?,
+            slot: u16::from_le_bytes(decoder.array()?),
+            at: Timestamp::from_bits(u64::from_le_bytes(decoder.array()?)),
+            bytes: decoder.bytes()?,
+        })
+    })
+}
+
+/// Derives a database's metadata from that of a base and from the later writes, in any order.
+#[derive(Debug, Clone)]
+pub struct MetadataReplay {
+    metadata: DatabaseMetadata,
+    changed_at: Timestamp,
+}
+
+impl MetadataReplay {
+    pub fn new(base: DatabaseMetadata) -> Self {
+        Self {
+            metadata: base,
+            changed_at: Timestamp::ZERO,
+        }
+    }
+
+    pub fn apply(&mut self, write: &Write<'_>) -> Result<(), StoreError> {
+        if write.kind == WriteKind::Block {
+            return Ok(());
+        }
+        let (written, before) = (records::decode_metadata(write.bytes)?, self.metadata.changes_from);
+        if write.kind == WriteKind::Trim {
+            self.metadata.changes_from = before.max(written.changes_from);
+        } else if write.at > self.changed_at {
+            // A shard may have resolved the schema change after a later trim.
+            self.metadata = DatabaseMetadata {
+                changes_from: before,
+                ..written
+            };
+            self.changed_at = write.at;
+        }
+        Ok(())
+    }
+
+    pub fn finish(self) -> DatabaseMetadata {
+        self.metadata
+    }
+}
+
+/// The ranges that a restore deletes last: trimmed changes, and the entries of views that `metadata` lacks.
+///
+/// The archive alone can leave such entries. A shard continues a view's build until it resolves the view's removal, and a merge
+/// resolves a schema change without a commit timestamp.
+pub fn obsolete_ranges(
+    database: DatabaseEntry,
+    slots: Range<u16>,
+    metadata: &DatabaseMetadata,
+) -> Vec<KeyRange> {
+    let (mut removed, mut first) = (Vec::new(), ViewId::FIRST);
+    let unassigned = metadata.last_view.map(ViewId::next);
+    for end in metadata.stored_views().into_iter().chain(unassigned) {
+        if first < end {
+            removed.push((first, end));
+        }
+        first = end.next();
+    }
+    let mut ranges = Vec::new();
+    for slot in Extent::new(database, slots.start, slots.end).slots() {
+        for space in [Space::Entries, Space::Emitted, Space::Owners] {
+            ranges.extend(removed.iter().map(|(first, end)| KeyRange {
+                start: keys::view(database.id, slot, space, *first, 0),
+                end: Some(keys::view(database.id, slot, space, *end, 0)),
+            }));
+        }
+        if metadata.changes_from > Timestamp::ZERO {
+            ranges.push(keys::changes_before(database.id, slot, metadata.changes_from));
+        }
+    }
+    ranges
+}
+
+fn push_bytes(to: &mut Vec<u8>, bytes: &[u8]) {
+    let mut length = bytes.len();
+    while length >= 0x80 {
+        to.push((length as u8) | 0x80);
+        length >>= 7;
+    }
+    to.push(length as u8);
+    to.extend_from_slice(bytes);
+}
+
+struct Decoder<'a>(&'a [u8]);
+
+impl<'a> Decoder<'a> {
+    fn take(&mut self, length: usize) -> Option<&'a [u8]> {
+        let (taken, rest) = self.0.split_at_checked(length)?;
+        self.0 = rest;
+        Some(taken)
+    }
+
+    fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
+        self.take(N)?.try_into().ok()
+    }
+
+    fn bytes(&mut self) -> Option<&'a [u8]> {
+        let (bytes, rest) = postcard::take_from_bytes::<&[u8]>(self.0).ok()?;
+        self.0 = rest;
+        Some(bytes)
+    }
+
+    /// Decodes items up to the end of the input or the first error.
+    fn repeat<T>(
+        mut self,
+        kind: &'static str,
+        decode: impl Fn(&mut Self) -> Option<T>,
+    ) -> impl Iterator<Item = Result<T, StoreError>> {
+        iter::from_fn(move || {
+            if self.0.is_empty() {
+                return None;
+            }
+            let item = decode(&mut self);
+            if item.is_none() {
+                self.0 = &[];
+            }
+            Some(item.ok_or_else(|| corrupt(kind, "it is truncated, or a later release wrote it")))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn encodings_are_stable() {
+        let all = [
+            Change::Put(b"\x09k", b"v"),
+            Change::Delete(b"\x09l"),
+            Change::DeleteRange(b"\x02", Some(b"\x02z")),
+        ];
+        let (mut block, mut list) = (Vec::new(), Vec::new());
+        for change in all {
+            push(&mut block, change);
+        }
+        assert_eq!(block, b"\x01\x02\x09k\x01v\x02\x02\x09l\x03\x01\x02\x02\x02z");
+        assert_eq!(changes(&block).map(Result::unwrap).collect::<Vec<_>>(), all);
+        let write = Write {
+            slot: 3,
+            at: Timestamp::from_bits(0x0102),
+            kind: WriteKind::Block,
+            bytes: &[7; 300],
+        };
+        write.push(&mut list);
+        assert_eq!(list[..14], *b"\x01\x03\0\x02\x01\0\0\0\0\0\0\xac\x02\x07");
+        assert_eq!(writes(&list).collect::<Vec<_>>(), [Ok(write)]);
+        assert_eq!(compress(b"ab").unwrap(), b"\x02\0\0\0\x03\0\0\0\x20ab");
+    }
+
+    #[test]
+    fn a_block_changes_only_backed_up_data() {
+        for change in [
+            Change::Put(b"", b""),
+            Change::Put(b"\x0cintent", b""),
+            Change::Delete(b"\x11"),
+            Change::DeleteRange(b"\x09", None),
+            Change::DeleteRange(b"\x09", Some(b"\x12")),
+            Change::DeleteRange(b"\x01a", Some(b"\x01b")),
+        ] {
+            let mut block = Vec::new();
+            push(&mut block, change);
+            assert!(to_batch(&block, DatabaseId::FIRST, 0).is_err(), "{change:?}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn compressed_blocks_concatenate(parts in vec(vec(0..3u8, 0..300), 0..4)) {
+            let joined: Vec<u8> = parts.iter().flat_map(|part| compress(part).unwrap()).collect();
+            prop_assert_eq!(decompress(&joined).unwrap(), parts.concat());
+            if let Some((_, truncated)) = joined.split_last() {
+                prop_assert!(decompress(truncated).is_err());
+            }
+        }
+
+        #[test]
+        fn decoding_stops_at_the_first_error(bytes in vec(prop_oneof![0..4u8, any::<u8>()], 0..40)) {
+            prop_assert!(changes(&bytes).skip_while(Result::is_ok).count() <= 1);
+            prop_assert!(writes(&bytes).skip_while(Result::is_ok).count() <= 1);
+            prop_assert!(frames(&bytes).skip_while(Result::is_ok).count() <= 1);
+        }
+    }
+}
