@@ -50,10 +50,15 @@ pub enum Command {
     /// Back up a running node, or a stopped node's data directory, to a directory or an object store
     #[command(after_help = backup::LOCATIONS_HELP)]
     Backup(backup::BackupArgs),
-    /// Restore a backup into a new data directory
+    /// Continuously archive a cluster's writes, so that its databases can be restored to any time
+    #[command(after_help = backup::LOCATIONS_HELP)]
+    Archive(backup::ArchiveArgs),
+    /// List the backups in a location, and the times that its archives can restore
+    Backups(backup::ListArgs),
+    /// Restore a backup or a point in time into a new data directory or a running cluster
     #[command(after_help = backup::LOCATIONS_HELP)]
     Restore(backup::RestoreArgs),
-    /// Delete backups, and the files that no remaining backup needs
+    /// Delete backups, the files that no remaining backup needs, and the archive before the oldest remaining backup
     Prune(backup::PruneArgs),
     /// Dump a stopped node's data directory as JSON lines
     Dump(directory::DumpArgs),
@@ -86,6 +91,8 @@ impl Command {
             Self::Import(args) => import::run(&args, out),
             Self::Export(args) => export::run(&args, out),
             Self::Backup(args) => backup::backup(&args, out),
+            Self::Archive(args) => backup::archive(&args, out),
+            Self::Backups(args) => backup::list(&args, out),
             Self::Restore(args) => backup::restore(&args, out),
             Self::Prune(args) => backup::prune(&args, out),
             Self::Dump(args) => Ok(directory::dump(&args)?),

@@ -1,15 +1,29 @@
-//! The `backup`, `restore` and `prune` commands.
+//! The `backup`, `archive`, `backups`, `restore` and `prune` commands.
 
+mod archive;
+mod download;
+mod list;
 mod pull;
 mod restore;
+mod source;
+mod transport;
 
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
+use pliantdb_core::admin::display;
 use pliantdb_core::protocol::{BackupSummary, Reply, ServerRequest};
+use pliantdb_core::sync::Mutex;
 use pliantdb_core::{Error, shorten};
 use pliantdb_storage::backup::{self, BackupError, BackupTarget, Origins};
+use pliantdb_storage::recovery::RecoveryError;
+use pliantdb_storage::recovery::protocol::CallError;
 use serde_json::{Value, json};
 
+pub use self::archive::ArchiveArgs;
+pub(crate) use self::archive::archive;
+pub use self::list::ListArgs;
+pub(crate) use self::list::list;
 pub use self::restore::RestoreArgs;
 pub(crate) use self::restore::restore;
 use super::failure::{Failure, Kind};
@@ -18,6 +32,7 @@ use super::target::{Target, TargetArgs};
 
 /// Keeps the report of a restore within a pod's termination message.
 const MAX_NAMED_ORIGINS: usize = 5;
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(crate) const LOCATIONS_HELP: &str = "A backup location is a directory, or s3://bucket/path, gs://bucket/path or az://container/path. Configure object \
      store access with AWS_*, GOOGLE_* or AZURE_* variables, such as AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, \
@@ -57,12 +72,47 @@ pub struct PruneArgs {
     keep: Option<u16>,
 }
 
-fn failed(error: BackupError) -> Failure {
-    Failure::new(Kind::Failed, error)
+fn failed(error: impl Into<RecoveryError>) -> Failure {
+    match error.into() {
+        RecoveryError::Call(CallError::Unavailable(reason)) => Failure::new(Kind::Unreachable, reason),
+        error => Failure::new(Kind::Failed, error),
+    }
+}
+
+/// Prints lines such as `copied 1.0 GiB of 2.0 GiB`, which the operator parses.
+fn progress(verb: &'static str, out: Output) -> impl Fn(u64, u64) + Sync {
+    let printed_at = Mutex::new(None::<Instant>);
+    move |done, total| {
+        let mut printed_at = printed_at.lock();
+        if printed_at.is_none_or(|at| at.elapsed() >= PROGRESS_INTERVAL) {
+            *printed_at = Some(Instant::now());
+            out.note(&format!(
+                "{verb} {} of {}",
+                display::bytes(done),
+                display::bytes(total)
+            ));
+        }
+    }
+}
+
+/// Unlike [`BackupTarget::from_env`], it does not create a mistyped directory.
+fn open_existing(from: &str) -> Result<BackupTarget, Failure> {
+    if !from.contains("://") && !Path::new(from).is_dir() {
+        return Err(Failure::usage(format!(
+            "--from: there is no directory {from:?}; pass the destination of the backups"
+        )));
+    }
+    BackupTarget::from_env(from).map_err(failed)
 }
 
 /// Backs up a data directory or a running node.
 pub(crate) fn backup(args: &BackupArgs, out: Output) -> Result<(), Failure> {
+    // clap waives `requires` when an argument conflicts with the required one.
+    if args.pull.verify && !args.pull.is_requested() {
+        return Err(Failure::usage(
+            "--verify needs --pull; run `restore --verify` after this backup instead",
+        ));
+    }
     let summary = if args.pull.is_requested() {
         pull::run(&args.pull, &args.target, &args.to, out)?
     } else if args.target.data.is_some() {
@@ -92,7 +142,11 @@ pub(crate) fn backup(args: &BackupArgs, out: Output) -> Result<(), Failure> {
         sent_files,
         sent_bytes,
     } = summary;
-    let report = json!({"backup": id, "files": files, "bytes": bytes, "sentFiles": sent_files, "sentBytes": sent_bytes});
+    let report = json!({
+        "backup": id, "files": files, "bytes": bytes, "sentFiles": sent_files, "sentBytes": sent_bytes,
+        "verified": args.pull.verify,
+    });
+    let verified = if args.pull.verify { ", verified" } else { "" };
     write_report(
         args.report_file.as_deref(),
         &report,
@@ -100,7 +154,7 @@ pub(crate) fn backup(args: &BackupArgs, out: Output) -> Result<(), Failure> {
     )?;
     out.result(
         &format!(
-            "backup {id}: {files} files ({bytes} bytes), {sent_files} new files uploaded ({sent_bytes} bytes)"
+            "backup {id}: {files} files ({bytes} bytes), {sent_files} new files uploaded ({sent_bytes} bytes){verified}"
         ),
         &report,
     )
@@ -148,15 +202,7 @@ fn expired(location: &BackupTarget, keep: u16, out: Output) -> Result<Vec<String
 }
 
 pub(crate) fn prune(args: &PruneArgs, out: Output) -> Result<(), Failure> {
-    // Opening the location would create it.
-    if !args.from.contains("://") && !Path::new(&args.from).is_dir() {
-        let message = format!(
-            "--from: there is no directory {:?}; pass the destination of the backups",
-            args.from
-        );
-        return Err(Failure::usage(message));
-    }
-    let location = BackupTarget::from_env(&args.from).map_err(failed)?;
+    let location = open_existing(&args.from)?;
     let ids = match args.keep {
         Some(keep) => expired(&location, keep, out).map_err(failed)?,
         None => args.backup.clone(),
@@ -167,7 +213,9 @@ pub(crate) fn prune(args: &PruneArgs, out: Output) -> Result<(), Failure> {
     }
     let (backups, files, bytes) = (report.backups.len(), report.files, report.bytes);
     let text = if report.is_deferred {
-        format!("deleted {backups} backups; a backup is running, so unused files stay until the next prune")
+        format!(
+            "deleted {backups} backups; a restore or a backup is running, so unused files stay until the next prune"
+        )
     } else {
         format!("deleted {backups} backups and {files} unused files ({bytes} bytes)")
     };

@@ -1,5 +1,6 @@
 //! An HTTP client for a node's admin API.
 
+use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,9 +24,15 @@ use crate::target::TargetArgs;
 /// Long enough for the node to find the meta leader.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(45);
 
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Enough for the parallel requests of a backup, a restore or an archiver.
+const MAX_IDLE_CONNECTIONS: usize = 16;
+
 const DEFAULT_PORT: u16 = 6483;
 
-const MAX_RESPONSE_BYTES: u64 = 64 << 20;
+/// A block of a backup can hold the largest possible transaction.
+const MAX_RESPONSE_BYTES: u64 = 256 << 20;
 
 /// Address and credentials for the admin API.
 #[derive(Debug, clap::Args)]
@@ -40,6 +47,13 @@ pub(crate) struct AdminArgs {
     )]
     admin: String,
 
+    #[command(flatten)]
+    access: AccessArgs,
+}
+
+/// Trust and credentials for the admin API.
+#[derive(Debug, Default, clap::Args)]
+pub(crate) struct AccessArgs {
     /// PEM file with the CA certificates to trust for https [default: the system's trust store]
     #[arg(
         long,
@@ -82,12 +96,49 @@ pub(crate) enum AdminResponse {
 impl AdminArgs {
     /// Builds the client and reads the credentials, without sending a request.
     pub(super) fn connect(&self) -> Result<AdminClient, Failure> {
+        let base_url = base_url(&self.admin, "--admin (PLIANT_ADMIN)")?;
+        self.access.load()?.client(base_url, admin::PATH)
+    }
+}
+
+impl AccessArgs {
+    pub(crate) fn load(&self) -> Result<Access, Failure> {
         let mut target = TargetArgs::default();
         target.token_file.clone_from(&self.token_file);
         target.user.clone_from(&self.user);
-        let base_url = base_url(&self.admin, "--admin (PLIANT_ADMIN)")?;
-        let authority = self.admin_authority.as_deref();
-        AdminClient::new(base_url, admin::PATH, authority, target.credentials()?.as_ref())
+        Access::new(self.admin_authority.clone(), target)
+    }
+}
+
+/// Builds clients with the same trust and credentials.
+pub(crate) struct Access {
+    authority: Option<PathBuf>,
+    target: TargetArgs,
+    credentials: Option<Credentials>,
+}
+
+impl Access {
+    /// May prompt for a password.
+    pub(crate) fn new(authority: Option<PathBuf>, target: TargetArgs) -> Result<Self, Failure> {
+        Ok(Self {
+            authority,
+            credentials: target.credentials()?,
+            target,
+        })
+    }
+
+    /// Reads the CA file and the token file again, because they may have been rotated. A pipe can be read only once.
+    pub(crate) fn client(&self, base_url: String, root: &'static str) -> Result<AdminClient, Failure> {
+        let reread = match (&self.credentials, &self.target.token_file) {
+            (Some(Credentials::Token(_)), Some(file)) if file.is_file() => self.target.credentials()?,
+            _ => None,
+        };
+        AdminClient::new(
+            base_url,
+            root,
+            self.authority.as_deref(),
+            reread.as_ref().or(self.credentials.as_ref()),
+        )
     }
 }
 
@@ -142,7 +193,7 @@ fn tls_config(file: Option<&Path>) -> Result<TlsConfig, Failure> {
 }
 
 impl AdminClient {
-    pub(crate) fn new(
+    fn new(
         base_url: String,
         root: &'static str,
         authority: Option<&Path>,
@@ -156,6 +207,9 @@ impl AdminClient {
         let config = ureq::Agent::config_builder()
             .http_status_as_error(false)
             .timeout_global(Some(REQUEST_TIMEOUT))
+            .timeout_connect(Some(CONNECT_TIMEOUT))
+            .max_idle_connections(MAX_IDLE_CONNECTIONS)
+            .max_idle_connections_per_host(MAX_IDLE_CONNECTIONS)
             .proxy(None)
             .max_redirects(0)
             .tls_config(tls)
@@ -198,6 +252,17 @@ impl AdminClient {
         path: &str,
         body: Option<Value>,
     ) -> Result<AdminResponse, Failure> {
+        let body = body.map(|body| body.to_string());
+        self.exchange(method, path, body.as_deref().map(str::as_bytes))
+    }
+
+    /// Like [`Self::try_send`], for a body of any type.
+    pub(crate) fn exchange(
+        &self,
+        method: &str,
+        path: &str,
+        body: Option<&[u8]>,
+    ) -> Result<AdminResponse, Failure> {
         let unreachable = |error: ureq::Error| {
             let base_url = &self.base_url;
             let flag = if self.root == admin::PATH {
@@ -219,17 +284,17 @@ impl AdminClient {
         let invalid_request =
             |error: ureq::http::Error| Failure::usage(format!("cannot build the request: {error}"));
         let response = match body {
-            Some(body) => self
-                .agent
-                .run(request.body(body.to_string()).map_err(invalid_request)?),
+            Some(body) => self.agent.run(request.body(body).map_err(invalid_request)?),
             None => self.agent.run(request.body(()).map_err(invalid_request)?),
         };
-        let (head, mut body) = response.map_err(unreachable)?.into_parts();
-        let body = body
-            .with_config()
-            .limit(MAX_RESPONSE_BYTES)
-            .read_to_vec()
-            .map_err(unreachable)?;
+        let (head, mut stream) = response.map_err(unreachable)?.into_parts();
+        // Growing the buffer would copy each block of a backup again.
+        let mut body =
+            Vec::with_capacity(stream.content_length().unwrap_or(0).min(MAX_RESPONSE_BYTES) as usize);
+        let mut reader = stream.with_config().limit(MAX_RESPONSE_BYTES).reader();
+        reader
+            .read_to_end(&mut body)
+            .map_err(|error| unreachable(error.into()))?;
         if head.status.is_success() {
             return Ok(AdminResponse::Success(body));
         }

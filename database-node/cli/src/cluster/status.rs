@@ -89,6 +89,10 @@ fn summary(status: &StatusWithHealth) -> String {
     if let Some(switch) = &status.switch {
         lines.push(format!("in progress  {}", describe_switch(switch, status)));
     }
+    if !status.restoring.is_empty() {
+        let names = Vec::from_iter(status.restoring.iter().map(ToString::to_string));
+        lines.push(format!("restoring    {}", names.join(", ")));
+    }
     if status.mode == Mode::OneLeader {
         let delay = status
             .failover

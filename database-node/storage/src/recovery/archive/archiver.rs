@@ -1,0 +1,279 @@
+//! Appends one segment per interval. Each round starts from the store's head, so the process can be killed at any point.
+
+use std::mem;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use pliantdb_core::shorten;
+
+use super::index::{Event, Index};
+use super::inventory::{Archive, BackupEntry, read_backups};
+use super::jobs::{self, Context};
+use super::ranges::Coverage;
+use super::segment::{Chunk, FORMAT, Segment};
+use super::status::Monitor;
+use super::store::{Store, is_cluster_id, to_json};
+use super::workers::{Lane, Workers};
+use crate::backup::{BackupTarget, checksum};
+use crate::recovery::protocol::{Describe, Description, Transport, WrappedKey};
+use crate::recovery::{Object, RecoveryError};
+
+const STORE: &str = "the backup location";
+const MIN_BACKOFF: Duration = Duration::from_millis(50);
+const MAX_ROUND_TIMEOUT: Duration = Duration::from_secs(15);
+
+#[derive(Debug, Clone, Copy)]
+pub struct Settings {
+    pub interval: Duration,
+    /// The size of a database's unarchived writes at which the nodes stop recording.
+    pub max_backlog: u64,
+}
+
+impl Settings {
+    /// How long a segment waits for a database.
+    pub(super) fn round_timeout(self) -> Duration {
+        (self.interval / 2).min(MAX_ROUND_TIMEOUT)
+    }
+}
+
+pub struct Archiver {
+    context: Arc<Context>,
+    monitor: Arc<Monitor>,
+    pub(super) workers: Workers,
+    cluster: Option<String>,
+    backups: Vec<BackupEntry>,
+}
+
+/// When the next round starts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Next {
+    Now,
+    AfterInterval,
+}
+
+/// The next segment.
+struct Draft {
+    index: Index,
+    chunks: Vec<Chunk>,
+}
+
+impl Draft {
+    fn apply<'a>(&mut self, events: impl Iterator<Item = &'a Event>) {
+        for event in events {
+            if self.index.apply(event)
+                && let Event::Read(chunk) = event
+                && !chunk.objects.is_empty()
+            {
+                self.chunks.push(chunk.clone());
+            }
+        }
+    }
+}
+
+fn is_loss(event: &Event) -> bool {
+    matches!(event, Event::Lost { .. })
+}
+
+fn is_base(event: &Event) -> bool {
+    matches!(event, Event::Based { .. })
+}
+
+impl Archiver {
+    pub fn new(transport: Arc<dyn Transport + Send>, target: Arc<BackupTarget>, settings: Settings) -> Self {
+        let context = Arc::new(Context {
+            transport,
+            target,
+            settings,
+        });
+        Self {
+            workers: Workers::new(Arc::clone(&context)),
+            context,
+            monitor: Arc::new(Monitor::new()),
+            cluster: None,
+            backups: Vec::new(),
+        }
+    }
+
+    pub fn monitor(&self) -> Arc<Monitor> {
+        Arc::clone(&self.monitor)
+    }
+
+    /// Retries every failure, and reports it to the monitor.
+    pub fn run(mut self) -> ! {
+        loop {
+            let deadline = Instant::now() + self.context.settings.interval;
+            let deadline = match self.round() {
+                Next::Now => Instant::now() + MIN_BACKOFF,
+                Next::AfterInterval => deadline,
+            };
+            // New bases make times recoverable, so they do not wait for the interval.
+            let known = self.workers.events.len();
+            self.workers.run_until(deadline, |workers| {
+                workers.is_idle(Lane::Base) && workers.events.iter().skip(known).any(is_base)
+            });
+        }
+    }
+
+    pub(super) fn round(&mut self) -> Next {
+        let result = self.try_round();
+        let error = result.as_ref().err().map(ToString::to_string);
+        self.monitor.set_error(error.or_else(|| self.workers.error()));
+        result.unwrap_or(Next::AfterInterval)
+    }
+
+    fn try_round(&mut self) -> Result<Next, RecoveryError> {
+        let (target, cluster) = (Arc::clone(&self.context.target), self.cluster()?);
+        let store = Store {
+            target: &target,
+            cluster: &cluster,
+        };
+        self.workers.poll();
+        let stored = self.monitor.waiting_for(STORE, || store.head())?;
+        self.backups = self
+            .monitor
+            .waiting_for(STORE, || read_backups(&target, &self.backups))?;
+        self.monitor
+            .publish(stored.as_ref().map(|archive| archive.coverage(&self.backups)));
+        let (description, accounts) =
+            self.describe(stored.as_ref().and_then(|archive| archive.head.index.key.clone()))?;
+        if description.cluster != cluster {
+            self.cluster = None;
+            self.monitor.publish(None);
+            return Err(RecoveryError::Invalid(format!(
+                "the nodes no longer belong to the cluster {cluster}, so its archive ends"
+            )));
+        }
+        let (draft, events) = self.draft(stored.as_ref(), &description);
+        let appended = self.monitor.waiting_for(STORE, || {
+            append(store, stored.as_ref(), draft, &description, accounts)
+        });
+        let Ok(Some(segment)) = &appended else {
+            // Everything else is cheap to repeat.
+            self.workers.events.extend(events.into_iter().filter(is_base));
+            return appended.map(|_| Next::Now);
+        };
+        self.workers.enqueue(jobs::trims(segment, &description));
+        let index = &segment.index;
+        self.monitor.publish(Some(Coverage {
+            cluster: &cluster,
+            index,
+            backups: &self.backups,
+        }));
+        let Some(previous) = stored.map(|archive| archive.head.index) else {
+            return Ok(Next::Now);
+        };
+        if let Some(gap) = index.last_gap.as_ref().filter(|_| index.gaps > previous.gaps) {
+            tracing::warn!(database = %gap.database, at = %gap.at, reason = %gap.reason, "The archive has a gap; taking a new base");
+        }
+        // A timeline needs two more rounds before its base starts.
+        let is_starting = index.timelines().any(|timeline| {
+            previous
+                .timeline(timeline.id)
+                .is_none_or(|before| before.from == before.until && timeline.until > before.until)
+        });
+        Ok(if is_starting {
+            Next::Now
+        } else {
+            Next::AfterInterval
+        })
+    }
+
+    /// Runs this round's jobs. Also returns the events that the draft has consumed.
+    fn draft(&mut self, stored: Option<&Archive>, description: &Description) -> (Draft, Vec<Event>) {
+        let settings = self.context.settings;
+        let index = match stored {
+            Some(archive) => archive.head.index.clone(),
+            None => Index {
+                owner: rand::random(),
+                ..Index::default()
+            },
+        };
+        let mut draft = Draft {
+            index,
+            chunks: Vec::new(),
+        };
+        draft.index.interval_millis = u64::try_from(settings.interval.as_millis()).unwrap_or(u64::MAX);
+        if let Some(damage) = stored.and_then(|archive| archive.damage.as_deref()) {
+            draft.index.interrupt_all(damage);
+        }
+        // A loss is a gap only if a later head and description do not explain it, by another archiver's trim or a deletion.
+        let mut events = mem::take(&mut self.workers.events);
+        draft.apply(events.iter().filter(|event| !is_loss(event)));
+        draft.index.observe(description);
+        draft.apply(events.iter().filter(|event| is_loss(event)));
+        // The first segment only settles the owner.
+        if let Some(archive) = stored {
+            let coverage = Coverage {
+                cluster: &archive.cluster,
+                index: &draft.index,
+                backups: &self.backups,
+            };
+            self.workers
+                .schedule(jobs::due(&archive.head.index, coverage, description));
+            self.workers
+                .run_until(Instant::now() + settings.round_timeout(), |workers| {
+                    workers.is_idle(Lane::Normal)
+                });
+            self.workers.demote_running();
+            let results = Vec::from_iter(self.workers.events.extract_if(.., |event| !is_loss(event)));
+            draft.apply(results.iter());
+            events.extend(results);
+        }
+        (draft, events)
+    }
+
+    fn cluster(&mut self) -> Result<String, RecoveryError> {
+        if let Some(cluster) = &self.cluster {
+            return Ok(cluster.clone());
+        }
+        let cluster = self.describe(None)?.0.cluster;
+        if !is_cluster_id(&cluster) {
+            return Err(RecoveryError::Invalid(format!(
+                "the node reported the cluster id {:?}, expected 32 hexadecimal digits",
+                shorten(&cluster)
+            )));
+        }
+        let store = Store {
+            target: &self.context.target,
+            cluster: &cluster,
+        };
+        self.monitor
+            .waiting_for(STORE, || store.check_conditional_writes())?;
+        self.cluster = Some(cluster.clone());
+        Ok(cluster)
+    }
+
+    fn describe(&self, key: Option<WrappedKey>) -> Result<(Description, Vec<u8>), RecoveryError> {
+        let request = Describe { key };
+        Ok(self
+            .monitor
+            .waiting_for("the cluster", || self.context.client().call(None, &request, &[]))?)
+    }
+}
+
+/// Returns `None` if another process has appended first.
+fn append(
+    store: Store<'_>,
+    stored: Option<&Archive>,
+    Draft { index, chunks }: Draft,
+    description: &Description,
+    accounts: Vec<u8>,
+) -> Result<Option<Segment>, RecoveryError> {
+    let at = index.at;
+    let put_if_changed = |previous: Option<&Object>, bytes: Vec<u8>| match previous {
+        Some(previous) if previous.sha256 == checksum(&bytes) => Ok(previous.clone()),
+        _ => store.put(at, bytes),
+    };
+    let segment = Segment {
+        format: FORMAT,
+        number: stored.map_or(0, |archive| archive.next),
+        index,
+        accounts: put_if_changed(stored.map(|archive| &archive.head.accounts), accounts)?,
+        descriptions: put_if_changed(
+            stored.map(|archive| &archive.head.descriptions),
+            to_json(&description.databases)?,
+        )?,
+        chunks,
+    };
+    Ok(store.append(&segment)?.then_some(segment))
+}

@@ -1,0 +1,37 @@
+//! The continuous archive, and the planning of restores to a point in time.
+//!
+//! ```text
+//! archive/CLUSTER/segments/THOUSANDS/NUMBER.json   a log; each segment has the whole index, and lists its own writes
+//! archive/CLUSTER/objects/HOUR/TIMESTAMP-HASH      lists of writes, accounts and database descriptions
+//! archive/CLUSTER/bases/ID/SHA-256                 the blocks and the manifest of a base that the archiver took
+//! ```
+//! A segment is written last, and only if its number is unused. That orders all archivers and prunes without a lock. The newest
+//! segment, the *head*, and the backups determine the recoverable ranges. Nothing is stored in `files/`, where earlier releases
+//! delete every object that no backup lists.
+//!
+//! `index`, `ranges`, `selection`, `planner` and `retention` perform no I/O.
+
+mod archiver;
+mod index;
+mod inventory;
+mod jobs;
+mod planner;
+mod prune;
+mod ranges;
+mod retention;
+mod segment;
+mod selection;
+mod status;
+mod store;
+#[cfg(test)]
+mod tests;
+mod time;
+mod workers;
+
+pub use archiver::{Archiver, Settings};
+pub use index::Gap;
+pub use inventory::{Archive, BackupEntry, Inventory};
+pub(crate) use prune::prune;
+pub use selection::{Choice, Goal, Selector};
+pub use status::{DatabaseSummary, Monitor, Status, Summary};
+pub use time::{Span, Time};

@@ -1,0 +1,113 @@
+//! Turns a recoverable time into the objects that a restore reads.
+
+use std::collections::{BTreeMap, HashMap};
+
+use pliantdb_core::Timestamp;
+
+use super::index::Index;
+use super::ranges::{BaseSource, Replay};
+use super::segment::{Log, Segment, bisect};
+use super::time::Time;
+use crate::recovery::protocol::DatabaseDescription;
+use crate::recovery::{Base, DatabasePlan, Object, Plan, RecoveryError, Sealed, parallel};
+
+/// Segments are small, so the store's latency limits their rate.
+const SEGMENT_READERS: usize = 16;
+const SEGMENTS_PER_BATCH: usize = 1_024;
+
+pub(super) trait Manifests: Log {
+    fn bases(&self, source: BaseSource<'_>) -> Result<Vec<Base>, RecoveryError>;
+    fn descriptions(&self, object: &Object) -> Result<Vec<DatabaseDescription>, RecoveryError>;
+}
+
+pub(super) fn plan(
+    manifests: &impl Manifests,
+    cluster: &str,
+    head: &Segment,
+    replays: &[Replay<'_>],
+    time: Time,
+) -> Result<Plan, RecoveryError> {
+    // The accounts and policies are the last from before the time, so they never reflect a later mistake.
+    let later = bisect(manifests, head.retained(), |index| index.at > time.cutoff())?.end;
+    let state = manifests.segment(later.saturating_sub(1).max(head.index.first_segment))?;
+    let descriptions = manifests.descriptions(&state.descriptions)?;
+    let mut writes = writes(manifests, head, replays)?;
+    let (mut bases, mut databases) = (BTreeMap::new(), Vec::new());
+    let mut last_database = state.index.last_database;
+    for replay in replays {
+        let id = replay.database.id;
+        // A backup's catalog has the bases of all databases.
+        if !bases.contains_key(&(id, replay.base_at)) {
+            let read = manifests.bases(replay.base)?.into_iter();
+            bases.extend(read.map(|base| ((base.database.entry.id, base.at), base)));
+        }
+        let mut base: Base = bases.remove(&(id, replay.base_at)).ok_or_else(|| {
+            let name = &replay.database.name;
+            RecoveryError::Invalid(format!(
+                "the base of the database {name:?} was replaced meanwhile; retry"
+            ))
+        })?;
+        if let Some(description) = descriptions.iter().find(|description| description.entry.id == id)
+            && state.index.at > base.at
+        {
+            base.database.clone_from(description);
+        }
+        last_database = last_database.max(id.get());
+        databases.push(DatabasePlan {
+            base,
+            until: replay.time.cutoff(),
+            writes: writes.remove(&replay.timeline).unwrap_or_default(),
+        });
+    }
+    Ok(Plan {
+        cluster: cluster.to_owned(),
+        last_database,
+        accounts: Sealed {
+            object: state.accounts,
+            key: state.index.key,
+        },
+        databases,
+    })
+}
+
+/// The lists of writes by timeline. Every segment that could have one must be intact.
+pub(super) fn writes(
+    log: &impl Log,
+    head: &Segment,
+    replays: &[Replay<'_>],
+) -> Result<HashMap<u64, Vec<Sealed>>, RecoveryError> {
+    let end = |index: &Index, replay: &Replay<'_>| {
+        index
+            .timeline(replay.timeline)
+            .map_or(Timestamp::ZERO, |timeline| timeline.until)
+    };
+    let has_begun = |index: &Index| replays.iter().any(|replay| end(index, replay) > replay.base_at);
+    let is_complete = |index: &Index| {
+        replays
+            .iter()
+            .all(|replay| end(index, replay) >= replay.time.cutoff())
+    };
+    let first = bisect(log, head.retained(), has_begun)?.start;
+    let last = bisect(log, head.retained(), is_complete)?.end.min(head.number);
+    let mut writes = HashMap::<u64, Vec<Sealed>>::new();
+    for numbers in Vec::from_iter(first..=last).chunks(SEGMENTS_PER_BATCH) {
+        let read = parallel::map(SEGMENT_READERS, numbers, |number| {
+            let mut chunks = log.segment(*number)?.chunks;
+            chunks.retain(|chunk| {
+                let replay = replays.iter().find(|replay| replay.timeline == chunk.timeline);
+                replay
+                    .is_some_and(|replay| chunk.until > replay.base_at && chunk.after < replay.time.cutoff())
+            });
+            Ok::<_, RecoveryError>(chunks)
+        })?;
+        for chunk in read.into_iter().flatten() {
+            let key = chunk.key;
+            let sealed = chunk.objects.into_iter().map(|object| Sealed {
+                object,
+                key: key.clone(),
+            });
+            writes.entry(chunk.timeline).or_default().extend(sealed);
+        }
+    }
+    Ok(writes)
+}

@@ -1,0 +1,155 @@
+//! The recoverable times of an archive, and the base for each.
+
+use pliantdb_core::{DatabaseName, Timestamp};
+
+use super::index::{Database, Index, Timeline};
+use super::inventory::BackupEntry;
+use super::time::{Span, Time, intersection, union};
+use crate::recovery::Object;
+
+/// An index, with the backups of all clusters in its location.
+#[derive(Clone, Copy)]
+pub(super) struct Coverage<'a> {
+    pub cluster: &'a str,
+    pub index: &'a Index,
+    pub backups: &'a [BackupEntry],
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum BaseSource<'a> {
+    Archive(&'a Object),
+    Backup(&'a str),
+}
+
+/// How to rebuild one database.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Replay<'a> {
+    pub database: &'a Database,
+    pub timeline: u64,
+    pub base: BaseSource<'a>,
+    pub base_at: Timestamp,
+    pub time: Time,
+}
+
+impl<'a> Coverage<'a> {
+    pub fn own_backups(self) -> impl Iterator<Item = &'a BackupEntry> {
+        self.backups
+            .iter()
+            .filter(move |backup| backup.origin.as_deref() == Some(self.cluster))
+    }
+
+    /// Oldest first, including those that the timeline has not reached.
+    pub fn bases(self, database: &Database, timeline: &'a Timeline) -> Vec<(Timestamp, BaseSource<'a>)> {
+        let own = timeline.base.as_ref();
+        let mut bases = Vec::from_iter(own.map(|base| (base.at, BaseSource::Archive(&base.manifest))));
+        for backup in self
+            .own_backups()
+            .filter(|backup| backup.master_key == timeline.master_key)
+        {
+            if let Some(base) = backup.bases.get(&database.id)
+                && base.lineage == timeline.lineage
+                && base.at >= timeline.from
+            {
+                bases.push((base.at, BaseSource::Backup(&backup.id)));
+            }
+        }
+        bases.sort_by_key(|(at, _)| *at);
+        bases
+    }
+
+    pub fn of_database(self, database: &'a Database) -> Vec<Span> {
+        let spans = database.timelines.iter().filter_map(|timeline| {
+            let (oldest, _) = *self.bases(database, timeline).first()?;
+            Span::new(Time::after(oldest), Time::of(timeline.until))
+        });
+        union(spans.collect())
+    }
+
+    /// The ranges of the databases with this name, or those in which every existing database is recoverable.
+    pub fn spans(self, name: Option<&DatabaseName>) -> Vec<Span> {
+        let databases = self.index.databases.iter();
+        if let Some(name) = name {
+            let named = databases.filter(|database| database.name == *name);
+            return union(named.flat_map(|database| self.of_database(database)).collect());
+        }
+        let listed = Vec::from_iter(Span::new(Time::after(self.index.from), Time::of(self.index.at)));
+        databases.fold(listed, |common, database| {
+            let mut allowed = self.of_database(database);
+            allowed.extend(Span::new(Time(0), Time::of(database.created)));
+            allowed.extend(self.last_interval(database));
+            allowed.extend(
+                database
+                    .deleted
+                    .and_then(|at| Span::new(Time::after(at), Time(u64::MAX))),
+            );
+            intersection(&common, &union(allowed))
+        })
+    }
+
+    /// The interval in which a database was deleted. Its last archived state stands in, because it may have existed throughout.
+    fn last_interval(self, database: &'a Database) -> Option<Span> {
+        let deleted = Time::of(database.deleted?);
+        let end = self.of_database(database).last()?.until;
+        Span::new(end, deleted).filter(|_| self.index.is_prompt(end, deleted))
+    }
+
+    /// Returns `None` unless the time is recoverable.
+    pub fn replays(self, name: Option<&DatabaseName>, time: Time) -> Option<Vec<Replay<'a>>> {
+        if !self.spans(name).iter().any(|span| span.contains(time)) {
+            return None;
+        }
+        let mut replays = Vec::<Replay<'a>>::new();
+        for database in self
+            .index
+            .databases
+            .iter()
+            .filter(|database| name.is_none_or(|name| database.name == *name))
+        {
+            let stand_in = self
+                .last_interval(database)
+                .filter(|span| name.is_none() && span.contains(time));
+            if let Some(replay) = self.replay(database, stand_in.map_or(time, |span| span.from)) {
+                // Clock skew can make a recreated database overlap its predecessor.
+                replays.retain(|earlier| earlier.database.name != database.name);
+                replays.push(replay);
+            }
+        }
+        Some(replays)
+    }
+
+    fn replay(self, database: &'a Database, time: Time) -> Option<Replay<'a>> {
+        let mut timelines = database
+            .timelines
+            .iter()
+            .rev()
+            .filter(|timeline| time <= Time::of(timeline.until));
+        timelines.find_map(|timeline| {
+            let (base_at, base) = self
+                .bases(database, timeline)
+                .into_iter()
+                .rfind(|(at, _)| Time::after(*at) <= time)?;
+            Some(Replay {
+                database,
+                timeline: timeline.id,
+                base,
+                base_at,
+                time,
+            })
+        })
+    }
+
+    /// Whether the time becomes recoverable if the archiver continues without a gap.
+    pub fn will_reach(self, name: Option<&DatabaseName>, time: Time) -> bool {
+        let (mut index, end) = (self.index.clone(), Timestamp::at_millis(time.0));
+        index.at = index.at.max(end);
+        for timeline in index.timelines_mut().filter(|timeline| timeline.is_open) {
+            timeline.until = timeline.until.max(end);
+        }
+        let later = Coverage {
+            cluster: self.cluster,
+            index: &index,
+            backups: self.backups,
+        };
+        later.replays(name, time).is_some()
+    }
+}

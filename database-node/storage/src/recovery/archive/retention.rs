@@ -1,0 +1,57 @@
+//! Decides what an archive keeps: every recoverable time from the oldest backup of its cluster onwards.
+
+use super::index::{Database, Index, Timeline};
+use super::ranges::Coverage;
+use super::segment::{Log, Segment, bisect};
+use super::time::Time;
+use crate::recovery::RecoveryError;
+
+/// The index after a prune. It needs no write up to its `from`, and no segment before its `first_segment`.
+pub(super) fn retain(coverage: Coverage<'_>, log: &impl Log, head: &Segment) -> Result<Index, RecoveryError> {
+    let mut index = coverage.index.clone();
+    let Some(horizon) = coverage.own_backups().map(|backup| backup.time).min() else {
+        return Ok(index);
+    };
+    for (kept, database) in index.databases.iter_mut().zip(&coverage.index.databases) {
+        let timelines = database.timelines.iter();
+        kept.timelines = timelines
+            .filter_map(|timeline| shorten(coverage, database, timeline, horizon))
+            .collect();
+    }
+    let starts = index.timelines().map(|timeline| timeline.from);
+    let from = starts
+        .fold(horizon.cutoff().min(index.at), Ord::min)
+        .max(index.from);
+    index.from = from;
+    // Until then, the record shows that the cluster is incomplete without this database.
+    index
+        .databases
+        .retain(|database| !database.timelines.is_empty() || database.deleted.is_none_or(|at| at > from));
+    // The last segment up to `from` has the accounts of that time.
+    let later = bisect(log, head.retained(), |index| index.at > from)?.start;
+    index.first_segment = later.saturating_sub(1).max(index.first_segment);
+    Ok(index)
+}
+
+/// Starts the timeline at the base that a restore to `horizon` uses, or drops it if it ended earlier.
+fn shorten(
+    coverage: Coverage<'_>,
+    database: &Database,
+    timeline: &Timeline,
+    horizon: Time,
+) -> Option<Timeline> {
+    let end = Time::of(timeline.until);
+    if !timeline.is_open && end < horizon && database.deleted.is_none_or(|at| Time::of(at) < horizon) {
+        return None;
+    }
+    // A running archiver keeps its base until it has reached the next one. A stopped one may never do so.
+    let is_stalled = timeline.is_open && !coverage.index.is_prompt(end, horizon);
+    let limit = if is_stalled { horizon } else { horizon.min(end) };
+    let mut kept = timeline.clone();
+    let bases = coverage.bases(database, timeline);
+    if let Some((at, _)) = bases.into_iter().rfind(|(at, _)| Time::after(*at) <= limit) {
+        kept.from = at.min(timeline.until);
+        kept.base = timeline.base.clone().filter(|base| base.at >= kept.from);
+    }
+    Some(kept)
+}

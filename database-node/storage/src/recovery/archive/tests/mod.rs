@@ -1,0 +1,4 @@
+mod archiver;
+mod model;
+mod planning;
+mod retention;
