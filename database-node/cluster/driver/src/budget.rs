@@ -144,12 +144,22 @@ impl Pacer {
 
     /// Call it between the job's steps. It sleeps in proportion to the work since its last pause.
     pub fn pace(&self) {
-        let worked = self.resumed.get().elapsed();
-        if worked >= WORK_SLICE {
-            self.budget.is_used.store(true, Ordering::Relaxed);
-            thread::sleep(worked.mul_f64(1.0 / self.budget.share() - 1.0).min(MAX_PAUSE));
+        if self.resumed.get().elapsed() >= WORK_SLICE {
+            thread::sleep(self.charge());
             self.resumed.set(Instant::now());
         }
+    }
+
+    /// Ends a job, and returns how long the caller must wait before the next.
+    #[must_use]
+    pub fn finish(self) -> Duration {
+        self.charge()
+    }
+
+    fn charge(&self) -> Duration {
+        self.budget.is_used.store(true, Ordering::Relaxed);
+        let worked = self.resumed.get().elapsed();
+        worked.mul_f64(1.0 / self.budget.share() - 1.0).min(MAX_PAUSE)
     }
 }
 

@@ -81,6 +81,7 @@ impl<L: OrderedStore> Driver<L> {
         let handle = Handle {
             meta_view: meta_receiver,
             inbox: Arc::new(Inbox::new(options.max_envelopes, options.max_envelope_bytes)),
+            background_permits: Arc::new(Semaphore::new(crate::background::MAX_JOBS)),
             permits: Arc::new(Semaphore::new(options.max_requests.min(Semaphore::MAX_PERMITS))),
             event_loop: Arc::default(),
             log: Arc::default(),

@@ -41,6 +41,7 @@ pub struct Handle<L: OrderedStore> {
     pub(crate) inbox: Arc<Inbox<L>>,
     /// Limits the requests in flight.
     pub(crate) permits: Arc<Semaphore>,
+    pub(crate) background_permits: Arc<Semaphore>,
     pub(crate) event_loop: Arc<event_loop::AtomicCounters>,
     pub(crate) log: Arc<log_writer::AtomicCounters>,
     pub(crate) meta_view: watch::Receiver<MetaView>,
@@ -55,6 +56,7 @@ impl<L: OrderedStore> Clone for Handle<L> {
         Self {
             inbox: Arc::clone(&self.inbox),
             permits: Arc::clone(&self.permits),
+            background_permits: Arc::clone(&self.background_permits),
             event_loop: Arc::clone(&self.event_loop),
             log: Arc::clone(&self.log),
             meta_view: self.meta_view.clone(),
@@ -177,6 +179,19 @@ impl<L: OrderedStore> Handle<L> {
     #[must_use]
     pub fn pacer(&self) -> Pacer {
         Pacer::new(Arc::clone(&self.budget))
+    }
+
+    /// Runs a short blocking job at low priority, within the node's budget. Returns `None` if no thread can be started.
+    pub async fn run_in_background<T: Send + 'static>(
+        &self,
+        job: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
+        crate::background::run(
+            Arc::clone(&self.background_permits),
+            Arc::clone(&self.budget),
+            job,
+        )
+        .await
     }
 
     /// The share of its full speed at which background work runs now.

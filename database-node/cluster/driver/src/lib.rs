@@ -21,10 +21,12 @@
 //! - `event_loop`: the node thread
 //! - `log_writer`: the log thread, with group commit across all groups
 //! - `tasks`: the applier thread
+//! - `budget`, `background`: work that yields to clients
 //! - `clock`, `failure`, `lease_states`, `transport`
 
 #![cfg_attr(not(test), warn(clippy::indexing_slicing, clippy::string_slice))]
 
+mod background;
 mod budget;
 mod clock;
 mod deferred;

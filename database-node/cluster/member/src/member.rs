@@ -15,6 +15,7 @@ use pliantdb_cluster_driver::{Driver, Failure, Handle};
 use pliantdb_cluster_transport::{Credentials, JoinToken, Network, Pool, RequestError, TokenError};
 use pliantdb_core::sync::Mutex;
 use pliantdb_core::{Command, GroupId};
+use pliantdb_storage::group::estimate_size;
 use pliantdb_storage::node::{CopySource, NodeDirectory};
 use pliantdb_storage::store::{Batch, Durability, OrderedStore as _, StoreError};
 use pliantdb_storage::{StateStore, StorageError};
@@ -169,6 +170,14 @@ impl Member {
     pub fn copy_source(&self) -> Option<CopySource> {
         let directory = self.directory.lock();
         directory.as_ref().map(NodeDirectory::copy_source)
+    }
+
+    /// Estimates the logical size of the local replica of a group.
+    pub async fn shard_size(&self, group: GroupId) -> Option<u64> {
+        let shard = self.meta()?.group(group)?.shard.clone()?;
+        let store = Arc::clone(self.directory.lock().as_ref()?.state());
+        let estimating = tokio::task::spawn_blocking(move || estimate_size(store.as_ref(), &shard).ok());
+        estimating.await.ok()?
     }
 
     /// Returns the next page of lost writes after `after`, in log order; empty at the end. These are writes that only

@@ -85,6 +85,7 @@ impl Meta {
                 self.apply_rebalance(command, index).map(|()| MetaOutcome::Done)
             }
             MetaCommand::Reshard(command) => self.apply_reshard(command, index).map(|()| MetaOutcome::Done),
+            MetaCommand::Restore(command) => self.apply_restore(command).map(|()| MetaOutcome::Done),
             MetaCommand::ArmFailover { as_of } => {
                 if self.unarmed_since == Some(*as_of) && self.switch.is_none() {
                     self.unarmed_since = None;
@@ -114,12 +115,12 @@ impl Meta {
         self.nodes.get_mut(&node).ok_or(MetaRejection::UnknownNode(node))
     }
 
-    fn refuse_during_switch(&self) -> Result<(), MetaRejection> {
+    pub(super) fn refuse_during_switch(&self) -> Result<(), MetaRejection> {
         self.switch
             .map_or(Ok(()), |switch| Err(MetaRejection::SwitchInProgress(switch.id)))
     }
 
-    fn meta_incarnation(&self) -> Incarnation {
+    pub(super) fn meta_incarnation(&self) -> Incarnation {
         let record = self.groups.get(&META);
         record.map_or(Incarnation::FIRST, |record| record.incarnation)
     }
@@ -281,6 +282,7 @@ impl Meta {
                     return Err(MetaRejection::Invalid(format!("node {leader} is draining")));
                 }
                 self.refuse_one_leader_with_filters()?;
+                self.refuse_one_leader_during_restore()?;
             }
         }
         // The switch needs a new id even if nothing has to move.
@@ -450,6 +452,7 @@ impl Meta {
             if let Some(record) = self.groups.get_mut(group) {
                 record.force_replica(*replica, *fork, epoch, meta);
             }
+            self.record_failover(*group, *fork);
         }
         Ok(MetaOutcome::Done)
     }
@@ -470,6 +473,7 @@ impl Meta {
         record.force_replica(to, fork, next, Some(meta));
         record.epoch = next;
         self.epoch = next;
+        self.record_failover(group, fork);
         Ok(MetaOutcome::Done)
     }
 

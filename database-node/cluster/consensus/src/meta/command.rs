@@ -6,7 +6,7 @@ use pliantdb_core::access::AccountsChange;
 use pliantdb_core::{DatabaseName, GroupId, Rejection, SlotCount};
 use serde::{Deserialize, Serialize};
 
-use super::{Failover, Layout, Mode, RebalanceCommand, ReshardCommand};
+use super::{Failover, Layout, Mode, RebalanceCommand, ReshardCommand, RestoreCommand};
 use crate::ids::{EntryId, Epoch, NodeId, ReplicaId};
 
 /// A change to the meta group's state. Add new variants at the end: their order is the encoding.
@@ -99,6 +99,8 @@ pub enum MetaCommand {
     CreateShardedDatabase { name: DatabaseName, layout: Layout },
     /// Splits or merges shards, from apply version 3.
     Reshard(ReshardCommand),
+    /// Restores a database or accounts, from apply version 10.
+    Restore(RestoreCommand),
 }
 
 /// The parameters of a forced failover.

@@ -36,7 +36,7 @@ impl Meta {
     }
 
     /// The number of groups in which each active node votes, excluding the meta group.
-    fn load(&self) -> BTreeMap<NodeId, usize> {
+    pub(super) fn load(&self) -> BTreeMap<NodeId, usize> {
         let mut load: BTreeMap<NodeId, usize> = self.active().map(|node| (node, 0)).collect();
         let records = self.groups.iter().filter(|(group, _)| **group != META);
         for node in records.flat_map(|(_, record)| &record.voters) {

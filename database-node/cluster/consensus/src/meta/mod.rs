@@ -11,6 +11,7 @@ mod desired_state;
 mod filters;
 mod placement;
 mod rebalancing;
+mod recovery;
 mod resharding;
 mod shards;
 #[cfg(test)]
@@ -31,7 +32,8 @@ pub use rebalancing::{
     KERNEL, MANAGED, Move, MoveEnd, MoveLimits, MoveRates, Permit, Plan, PlanEnd, PlannedNode,
     REBALANCING_VERSION, RebalanceCommand, Rebalancing, RunningMove, Step,
 };
-
+use recovery::Recovery;
+pub use recovery::{NewRestore, Restore, RestoreCommand, RestorePhase};
 pub use resharding::{
     DEFAULT_SHARD_SIZE, MAX_SHARDS_VERSION, MIN_SHARD_SIZE, ReshardCommand, Resharding, StepShard, Transfer,
     TransferPhase, split_point,
@@ -68,6 +70,9 @@ pub struct Meta {
     /// Likewise, from apply version 3.
     #[serde(skip)]
     resharding: Resharding,
+    /// Likewise, from apply version 10.
+    #[serde(skip)]
+    recovery: Recovery,
 }
 
 /// The replication mode, which determines when a write is acknowledged.
@@ -221,6 +226,7 @@ impl Meta {
             accounts: Accounts::default(),
             rebalancing: Rebalancing::of_new_cluster(apply_version),
             resharding: Resharding::default(),
+            recovery: Recovery::default(),
         };
         meta.add_group(META, None);
         meta

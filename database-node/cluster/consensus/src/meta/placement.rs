@@ -188,7 +188,12 @@ impl Meta {
     }
 
     /// How many of `others` share each of a node's failure domains.
-    fn shared_domains(&self, policy: &Policy, node: NodeId, others: &BTreeSet<NodeId>) -> [usize; 2] {
+    pub(super) fn shared_domains(
+        &self,
+        policy: &Policy,
+        node: NodeId,
+        others: &BTreeSet<NodeId>,
+    ) -> [usize; 2] {
         let [zone, machine] = self.domains(policy, node);
         let others = others.iter().map(|other| self.domains(policy, *other));
         others.fold([0, 0], |[zones, machines], [other_zone, other_machine]| {

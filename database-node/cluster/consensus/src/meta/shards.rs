@@ -1,6 +1,6 @@
 //! Databases with several shards: creating them, and finding the group that owns a slot.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use pliantdb_core::admin::display;
@@ -84,6 +84,16 @@ impl Layout {
     #[must_use]
     pub const fn slots(self) -> SlotCount {
         self.slots
+    }
+
+    /// The most shards that a database with these slots can have.
+    #[must_use]
+    pub fn most_shards(slots: SlotCount) -> u16 {
+        if slots.get() > MAX_SHARDED_SLOTS {
+            1
+        } else {
+            slots.get().min(MAX_SHARDS)
+        }
     }
 
     pub(crate) const fn single(slots: SlotCount) -> Self {
@@ -294,7 +304,7 @@ impl Meta {
         name: &DatabaseName,
         layout: Layout,
     ) -> Result<MetaOutcome, MetaRejection> {
-        if self.database(name).is_some() {
+        if self.database(name).is_some() || self.is_restoring(name) {
             return Err(MetaRejection::DatabaseExists(name.clone()));
         }
         self.require_quorum_for(layout)?;
@@ -302,16 +312,29 @@ impl Meta {
         if self.is_planner_active() && policy.eligible.is_some() {
             self.check_policy(policy)?;
         }
-        // The database takes the id of its first group.
-        let first = self.last_group + 1;
-        let id = u32::try_from(first)
-            .ok()
-            .and_then(DatabaseId::new)
-            .ok_or_else(|| {
-                MetaRejection::Invalid(
-                    "cannot create the database: the cluster has run out of database ids".to_owned(),
-                )
-            })?;
+        let id = self.next_database_id()?;
+        self.add_database(name, id, layout, &[]);
+        Ok(MetaOutcome::Group(GroupId::new(id.get().into())))
+    }
+
+    /// A database takes the id of its first group.
+    pub(super) fn next_database_id(&self) -> Result<DatabaseId, MetaRejection> {
+        let id = u32::try_from(self.last_group + 1).ok().and_then(DatabaseId::new);
+        id.ok_or_else(|| {
+            MetaRejection::Invalid(
+                "cannot create the database: the cluster has run out of database ids".to_owned(),
+            )
+        })
+    }
+
+    /// Adds a group for each shard. `voters` is empty, or has those of each shard.
+    pub(super) fn add_database(
+        &mut self,
+        name: &DatabaseName,
+        id: DatabaseId,
+        layout: Layout,
+        voters: &[BTreeSet<NodeId>],
+    ) {
         for number in 0..layout.shards {
             self.last_group += 1;
             let shard = Shard {
@@ -323,14 +346,17 @@ impl Meta {
                 first_slot: layout.boundary(number),
                 end_slot: layout.boundary(number + 1),
             };
-            self.add_group(GroupId::new(self.last_group), Some(shard));
+            let voters = voters.get(usize::from(number));
+            let placement = voters.and_then(|voters| Some((voters.clone(), *voters.first()?)));
+            self.add_group_on(GroupId::new(self.last_group), Some(shard), placement);
+        }
+        if layout.shards > 1 || !voters.is_empty() {
+            self.spread_leaders(name);
         }
         if layout.shards > 1 {
-            self.spread_leaders(name);
             self.set_minimum(name, layout.shards);
             self.resharding.sharded.insert(name.clone(), 0);
         }
-        Ok(MetaOutcome::Group(GroupId::new(first)))
     }
 
     /// Gives each shard of a new database to the voter that leads the fewest of its shards, then the fewest overall.
@@ -353,8 +379,10 @@ impl Meta {
     }
 
     pub(super) fn delete_database(&mut self, name: &DatabaseName) -> Result<MetaOutcome, MetaRejection> {
-        self.database(name)
-            .ok_or_else(|| MetaRejection::UnknownDatabase(name.clone()))?;
+        if self.database(name).is_none() && !self.is_restoring(name) {
+            return Err(MetaRejection::UnknownDatabase(name.clone()));
+        }
+        self.forget_recovery(name);
         self.forget_sharding(name);
         self.groups
             .retain(|_, record| record.shard.as_ref().is_none_or(|shard| shard.database != *name));

@@ -346,7 +346,9 @@ impl<L: OrderedStore> Node<L> {
                     }
                     match command {
                         MetaCommand::Force(_) if outcome.is_ok() => self.clear_proposals(),
-                        MetaCommand::DeleteDatabase { .. } | MetaCommand::Reshard(_) => {
+                        MetaCommand::DeleteDatabase { .. }
+                        | MetaCommand::Reshard(_)
+                        | MetaCommand::Restore(_) => {
                             self.prune_deleted_groups();
                         }
                         _ => {}
@@ -494,7 +496,12 @@ impl<L: OrderedStore> Node<L> {
         };
         let usual_length = limits.tail_entries + limits.flush_entries.min(TRUNCATE_ENTRIES);
         let is_long = group.log().len() >= usual_length;
-        let must_shrink = self.free_space_level < FreeSpaceLevel::Sufficient && id != META;
+        // The log of a restore would otherwise double the space that a small shard needs.
+        let is_restoring = self.meta().is_some_and(|meta| {
+            meta.group(id)
+                .is_some_and(|record| meta.is_restoring_group(record))
+        });
+        let must_shrink = is_restoring || (self.free_space_level < FreeSpaceLevel::Sufficient && id != META);
         let must_compact = self.must_compact_adoption(id);
         let log_bytes = self.apply.bytes_after(id, group.log().truncated().index);
         let is_large = log_bytes >= 2 * TAIL_BYTES;

@@ -14,8 +14,8 @@ use crate::meta::{MAX_SHARDS_VERSION, Meta, Resharding, SHARDING_VERSION};
 /// The meta group's state at a log position.
 ///
 /// Under apply version 1 it is encoded as its three fields, so that the previous release can read it. From version 2,
-/// the state of rebalancing follows, from version 3 that of resharding, from version 7 each `maxShards`, and from
-/// version 8 the suspended moves.
+/// the state of rebalancing follows, from version 3 that of resharding, from version 7 each `maxShards`, from
+/// version 8 the suspended moves, and from version 10 the restores.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Checkpoint {
     pub(crate) at: EntryId,
@@ -27,7 +27,8 @@ pub(crate) struct Checkpoint {
 impl Checkpoint {
     /// The version of its log record, which follows the apply version. An older build refuses the record instead of
     /// dropping the placement rules (version 2), taking one shard for a whole database (version 3), or breaking the promises
-    /// of other leaders (version 4, from apply version 6). Version 5 adds `maxShards`, and version 6 suspended moves.
+    /// of other leaders (version 4, from apply version 6). Version 5 adds `maxShards`, version 6 suspended moves, and
+    /// version 7 restores.
     pub(crate) fn record_version(&self) -> u8 {
         self.states() + u8::from(self.meta.apply_version() >= super::PROMISES_VERSION)
     }
@@ -39,6 +40,7 @@ impl Checkpoint {
             + u8::from(supports_sharding)
             + u8::from(self.meta.apply_version() >= MAX_SHARDS_VERSION)
             + u8::from(self.meta.is_paced())
+            + u8::from(self.meta.supports_recovery())
     }
 }
 
@@ -61,13 +63,16 @@ impl Serialize for Checkpoint {
         if self.meta.is_paced() {
             fields.serialize_element(&self.meta.rebalancing().suspended)?;
         }
+        if self.meta.supports_recovery() {
+            fields.serialize_element(self.meta.recovery())?;
+        }
         fields.end()
     }
 }
 
 impl<'de> Deserialize<'de> for Checkpoint {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_tuple(7, CheckpointVisitor)
+        deserializer.deserialize_tuple(8, CheckpointVisitor)
     }
 }
 
@@ -97,6 +102,9 @@ impl<'de> Visitor<'de> for CheckpointVisitor {
         }
         if meta.is_paced() {
             meta.restore_suspended(fields.next_element()?.ok_or_else(|| missing("suspended"))?);
+        }
+        if meta.supports_recovery() {
+            meta.set_recovery(fields.next_element()?.ok_or_else(|| missing("recovery"))?);
         }
         let meta = Arc::new(meta);
         Ok(Checkpoint { at, config, meta })

@@ -635,6 +635,9 @@ impl<L: OrderedStore> Node<L> {
             MetaCommand::CreateShardedDatabase { .. } | MetaCommand::Reshard(_) => self
                 .meta()
                 .and_then(|meta| Some(meta.require_sharding().err()?.to_string())),
+            MetaCommand::Restore(_) => self
+                .meta()
+                .and_then(|meta| Some(meta.require_recovery().err()?.to_string())),
             MetaCommand::SetDraining {
                 node,
                 is_draining: true,

@@ -1,7 +1,8 @@
 //! Turns a write to a shard into a log entry.
 
 use pliantdb_core::{Clock, Command, Operation, Timestamp};
-use pliantdb_storage::shard::{ShardCommand, ShardOperation};
+use pliantdb_storage::recovery::protocol::RECOVERY_VERSION;
+use pliantdb_storage::shard::{RecoveryOperation, ShardCommand, ShardOperation};
 
 use super::FreeSpaceLevel;
 use crate::group::payload::Payload;
@@ -18,7 +19,10 @@ pub(super) enum Proposal {
 impl Proposal {
     pub(super) fn needed_space(&self) -> FreeSpaceLevel {
         match self {
-            // Reads and locked documents wait for these.
+            Self::Shard(ShardOperation::Recovery(
+                RecoveryOperation::Load { .. } | RecoveryOperation::StartArchive { .. },
+            )) => FreeSpaceLevel::Sufficient,
+            // Reads and locked documents wait for these, and trimming or stopping the archive frees space.
             Self::Shard(operation) if operation.part().is_none() => FreeSpaceLevel::Exhausted,
             Self::Shard(operation) if operation.frees() => FreeSpaceLevel::Low,
             Self::Write(operation) if operation.frees() => FreeSpaceLevel::Low,
@@ -62,6 +66,9 @@ impl Proposal {
             Self::Shard(_) if version < SHARDING_VERSION => {
                 Err(format!("shards need apply version {SHARDING_VERSION}"))
             }
+            Self::Shard(ShardOperation::Recovery(_)) if version < RECOVERY_VERSION => Err(format!(
+                "restores and the archive need apply version {RECOVERY_VERSION}"
+            )),
             Self::Shard(operation) => {
                 let command = ShardCommand {
                     version,

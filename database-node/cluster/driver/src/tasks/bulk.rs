@@ -9,11 +9,10 @@ use pliantdb_cluster::applier::BulkJob;
 use pliantdb_core::sync::Mutex;
 
 use super::Work;
+use crate::background::lower_thread_priority;
 
 /// One for each move that a node sends or receives by default.
 const THREADS: usize = 4;
-/// Such a thread still gets a tenth of a busy processor, so repair cannot starve.
-const NICENESS: i32 = 10;
 
 /// The threads end when the result is dropped. Sending fails if none of them could start.
 pub(super) fn start<'s>(scope: &'s Scope<'s, '_>, results: &'s Weak<Sender<Work>>) -> Sender<BulkJob> {
@@ -25,10 +24,7 @@ pub(super) fn start<'s>(scope: &'s Scope<'s, '_>, results: &'s Weak<Sender<Work>
         let _ = thread::Builder::new()
             .name("node-bulk".to_owned())
             .spawn_scoped(scope, move || {
-                // Elsewhere this would affect the whole process.
-                if cfg!(target_os = "linux") {
-                    let _ = rustix::process::nice(NICENESS);
-                }
+                lower_thread_priority();
                 while let Ok(job) = next() {
                     let work = catch_unwind(AssertUnwindSafe(job.run))
                         .map_or(Work::Panicked, |done| Work::Finished(job.blocks, done));

@@ -39,9 +39,14 @@ impl DiskSpaceMonitor {
     /// # Errors
     /// [`StorageError::DiskFull`], or [`StorageError::Io`] if the query fails.
     pub fn check(&self, bytes: usize, frees: bool) -> Result<(), StorageError> {
+        self.0.disk.check_write(self.unflushed(), bytes, frees)
+    }
+
+    /// The bytes that the stores have yet to flush.
+    #[must_use]
+    pub fn unflushed(&self) -> u64 {
         let stores = self.0.stores.iter().filter_map(Weak::upgrade);
-        let unflushed = stores.map(|store| store.unflushed()).sum();
-        self.0.disk.check_write(unflushed, bytes, frees)
+        stores.map(|store| store.unflushed()).sum()
     }
 
     /// Whether writes are rejected for lack of space.

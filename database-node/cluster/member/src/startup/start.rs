@@ -16,6 +16,7 @@ use pliantdb_cluster_transport::{Hooks, Network, Options as NetworkOptions, Tran
 use pliantdb_core::sync::Mutex;
 use pliantdb_core::{DatabaseName, SlotCount};
 use pliantdb_storage::node::{NodeDirectory, Opened};
+use pliantdb_storage::recovery::protocol::RECOVERY_VERSION;
 use pliantdb_storage::store::{Durability, OrderedStore};
 use pliantdb_storage::{StateStore, StorageError};
 use tokio::sync::{Notify, watch};
@@ -225,12 +226,25 @@ fn prepare_directory(
                 );
                 return Err(pliantdb_cluster::meta::MetaRejection::Invalid(message).into());
             }
+            // The restore brings each database's placement rule, before any of its data.
+            let reserved: Vec<_> = growth
+                .reserved_databases()?
+                .into_iter()
+                .map(|(name, _)| name)
+                .collect();
+            if !reserved.is_empty() && bootstrap.apply_version < RECOVERY_VERSION {
+                let message = format!(
+                    "the directory is the seed of a restore, which needs apply version {RECOVERY_VERSION}; unset PLIANT_MAX_APPLY_VERSION"
+                );
+                return Err(pliantdb_cluster::meta::MetaRejection::Invalid(message).into());
+            }
             let databases = growth.contents().databases.len();
             tracing::info!(
                 databases,
                 "converting standalone data to a node and bootstrapping a cluster"
             );
-            let batch = bootstrap.bootstrap_from(growth.contents(), &growth.placement_filters()?)?;
+            let batch =
+                bootstrap.bootstrap_from(growth.contents(), &growth.placement_filters()?, &reserved)?;
             growth.finish(&batch, &mut |step| {
                 tracing::info!(?step, "converting the data directory");
             })?

@@ -571,7 +571,7 @@ fn child_aborts_during_conversion() {
         attributes: std::collections::BTreeMap::new(),
         apply_version: pliantdb_core::APPLY_VERSION,
     };
-    let batch = bootstrap.bootstrap_from(growth.contents(), &[]).unwrap();
+    let batch = bootstrap.bootstrap_from(growth.contents(), &[], &[]).unwrap();
     let finished = growth.finish(&batch, &mut |current_step| {
         if current_step == STEPS[step] {
             std::process::abort();

@@ -162,13 +162,19 @@ impl Meta {
             .ok_or(MetaRejection::NothingToDo)
     }
 
-    fn set_policy(&mut self, database: &DatabaseName, policy: &Policy, is_refresh: bool) -> Applied {
+    pub(in crate::meta) fn set_policy(
+        &mut self,
+        database: &DatabaseName,
+        policy: &Policy,
+        is_refresh: bool,
+    ) -> Applied {
         let exists = self.database(database).is_some();
         if is_refresh && (!exists || self.policy(database).rule != policy.rule) {
             return Err(MetaRejection::NothingToDo);
         }
         if !is_refresh {
             self.check_policy(policy)?;
+            self.record_rule(database);
         }
         if exists && self.policy(database) != policy {
             self.end_plan(PlanEnd::Superseded);

@@ -8,7 +8,7 @@ use pliantdb_core::{DatabaseName, GroupId};
 use pliantdb_storage::group::Shard;
 
 use super::{MIN_SHARD_SIZE, ReshardCommand, StepShard, Transfer, TransferPhase, split_point};
-use crate::meta::{Force, MAX_SHARDED_SLOTS, MAX_SHARDS, META, Meta, MetaRejection, Mode, Move, PlanEnd};
+use crate::meta::{Force, Layout, META, Meta, MetaRejection, Mode, Move, PlanEnd};
 
 type Applied<T = ()> = Result<T, MetaRejection>;
 
@@ -98,12 +98,7 @@ impl Meta {
         let layout = self
             .layout(database)
             .ok_or_else(|| MetaRejection::UnknownDatabase(database.clone()))?;
-        let slots = layout.slots().get();
-        Ok(if slots > MAX_SHARDED_SLOTS {
-            1
-        } else {
-            slots.min(MAX_SHARDS)
-        })
+        Ok(Layout::most_shards(layout.slots()))
     }
 
     fn set_limits(&mut self, database: &DatabaseName, minimum: u16, maximum: Option<u16>) -> Applied {
@@ -141,6 +136,11 @@ impl Meta {
 
     fn split_by_hand(&mut self, database: &DatabaseName, at: u16, id: u64) -> Applied {
         let most = self.max_shards(database)?;
+        if self.is_restoring(database) {
+            return invalid(format!(
+                "database {database} is being restored; split it afterwards"
+            ));
+        }
         if !self.is_planner_active() {
             return invalid(
                 "only quorum mode supports several shards; finish a switch to quorum mode first".to_owned(),

@@ -275,7 +275,8 @@ impl Meta {
     /// Whether a transfer of a group can start.
     #[must_use]
     pub fn is_idle(&self, group: GroupId) -> bool {
-        self.group(group).is_some_and(super::GroupRecord::is_settled)
+        self.group(group)
+            .is_some_and(|record| record.is_settled() && !self.is_restoring_group(record))
             && self.transfer_of(group).is_none()
             && !self.rebalancing.moves.contains_key(&group)
             && self.copy_target(group).is_none()

@@ -5,6 +5,7 @@ mod modes;
 mod placement;
 mod random_commands;
 mod recorded;
+mod restores;
 mod shards;
 
 use pliantdb_core::access::{AccountsChange, UserChange};

@@ -51,7 +51,7 @@ impl BootstrapNode {
 
     /// Bootstraps a cluster from a standalone storage. Each database becomes a group with the same id. Its log starts
     /// after the existing data, as after a snapshot, so joining nodes fetch a snapshot. `filters` are the placement filters
-    /// of a restored backup.
+    /// of a restored backup, and `reserved` the databases of a seed, which need apply version 10.
     ///
     /// # Errors
     /// [`StoreError`].
@@ -59,12 +59,16 @@ impl BootstrapNode {
         self,
         heritage: &StandaloneContents,
         filters: &[(DatabaseName, String)],
+        reserved: &[DatabaseName],
     ) -> Result<BootstrapData, StoreError> {
         let identity = self.identity();
         let mut meta = self.meta();
         meta.inherit(heritage);
         for (database, filter) in filters {
             meta.inherit_filter(database, filter);
+        }
+        for name in reserved {
+            meta.reserve(name);
         }
         let mut groups = Vec::new();
         let mut records = Batch::default();
@@ -80,6 +84,10 @@ impl BootstrapNode {
             let record = new_record(*replica, group.incarnation, INITIAL_ENTRY, group.epoch);
             log::put_record(&mut records, *id, &record)?;
             groups.push((*id, shard.clone(), position(&config, heritage.timestamp)));
+        }
+        if !reserved.is_empty() {
+            // Like any new cluster, a seeded one has the default database. This is refused if a restore will provide it.
+            let _ = meta.create_database(&DatabaseName::default_database(), crate::meta::Layout::default());
         }
         let mut batch = initial_batch(identity, meta)?;
         batch.append(&records);

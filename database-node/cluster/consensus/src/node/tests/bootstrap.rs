@@ -51,7 +51,7 @@ fn bootstrapped(has_state: bool) -> Cluster {
         attributes: BTreeMap::new(),
         apply_version: pliantdb_core::APPLY_VERSION,
     };
-    let bootstrap = first_node.bootstrap_from(&heritage(), &[]).unwrap();
+    let bootstrap = first_node.bootstrap_from(&heritage(), &[], &[]).unwrap();
     let machine = &cluster.hosts[0];
     machine.log.write(&bootstrap.log, Durability::Synced).unwrap();
     let [(group, shard, position)] = bootstrap.groups.as_slice() else {
@@ -129,4 +129,32 @@ fn lost_inherited_state_is_not_recreated_empty() {
     assert!(!cluster.finds(0, Freshness::Linearizable));
     let (_, applier) = cluster.hosts[0].process.as_ref().unwrap();
     assert!(applier.snapshot(GROUP).is_none());
+}
+
+#[test]
+fn seed_reserves_its_names_and_has_a_default_database_unless_that_is_one() {
+    let default = pliantdb_core::DatabaseName::default_database();
+    for reserved in [default.clone(), NAME.parse().unwrap()] {
+        let first_node = BootstrapNode {
+            cluster: 7,
+            token: 0,
+            name: "machine-0".to_owned(),
+            attributes: BTreeMap::new(),
+            apply_version: pliantdb_core::APPLY_VERSION,
+        };
+        let seed = StandaloneContents {
+            databases: Vec::new(),
+            ..heritage()
+        };
+        let bootstrap = first_node
+            .bootstrap_from(&seed, &[], std::slice::from_ref(&reserved))
+            .unwrap();
+        assert!(bootstrap.groups.is_empty());
+        let host = Host::new(pliantdb_core::APPLY_VERSION);
+        host.log.write(&bootstrap.log, Durability::Synced).unwrap();
+        let stored: Checkpoint = crate::log::read_checkpoint(host.log.as_ref()).unwrap().unwrap();
+        assert_eq!(stored.record_version(), 7);
+        assert_eq!(Vec::from_iter(stored.meta.restoring()), [&reserved]);
+        assert_eq!(stored.meta.database(&default).is_some(), reserved != default);
+    }
 }

@@ -201,7 +201,9 @@ impl View<'_> {
     }
 
     pub(super) fn balancing_moves(self) -> (Steps, Vec<Blocked>, BTreeMap<NodeId, PlannedNode>) {
-        let mut model = self.model(|_, record| record.is_settled() && !self.has_failed_voter(record));
+        let mut model = self.model(|_, record| {
+            record.is_settled() && !self.has_failed_voter(record) && !self.meta.is_restoring_group(record)
+        });
         let Resharded {
             mut steps,
             shards,

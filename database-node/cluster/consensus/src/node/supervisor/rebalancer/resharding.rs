@@ -45,7 +45,9 @@ fn step(group: GroupId, kind: MoveKind, reason: MoveReason) -> Move {
 impl View<'_> {
     fn databases(self, model: &Model) -> Vec<(DatabaseName, u16, Database)> {
         let indexes: BTreeMap<GroupId, usize> = model.groups.iter().copied().zip(0..).collect();
-        let databases = self.meta.shard_maps().into_iter().filter_map(|(name, map)| {
+        let maps = self.meta.shard_maps().into_iter();
+        let served = maps.filter(|(name, _)| !self.meta.is_restoring(name));
+        let databases = served.filter_map(|(name, map)| {
             let shards = map
                 .ranges()
                 .into_iter()
