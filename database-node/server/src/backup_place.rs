@@ -22,15 +22,17 @@ pub(crate) fn backup_error(error: BackupError) -> Error {
     match error {
         BackupError::NotHere { .. } => Error::Unavailable(error.to_string()),
         // Their own messages quote the data directory, or a URL that may contain credentials.
-        BackupError::Running { .. } => {
-            Error::Unavailable("another backup is in progress; retry when it has finished".to_owned())
-        }
+        BackupError::Running { .. } => backup_in_progress(),
         BackupError::InvalidTarget { location, reason } => Error::Invalid(format!(
             "cannot use the destination {:?}: {reason}; specify a directory, or a URL such as s3://bucket/path",
             redact(&location)
         )),
         error => Error::Storage(error.to_string()),
     }
+}
+
+pub(crate) fn backup_in_progress() -> Error {
+    Error::Unavailable("another backup is in progress; retry when it has finished".to_owned())
 }
 
 /// Formats a destination for logs and errors: shortened, and without any embedded credentials.

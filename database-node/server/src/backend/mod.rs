@@ -23,6 +23,7 @@ use pliantdb_core::{
 };
 use pliantdb_query::{Call, Writes};
 use pliantdb_storage::backup::PreparedBackup;
+use pliantdb_storage::recovery::protocol::RECOVERY_VERSION;
 use pliantdb_storage::{AsyncDatabaseSnapshot, Found, SharedAccounts, StorageError};
 
 pub(crate) use crate::STORAGE_API;
@@ -428,6 +429,11 @@ impl Databases {
         }
         let target = tokio::task::spawn_blocking(move || backup_place::open(&to)).await;
         let target = target.map_err(|_| Error::Closed)?.map_err(backup_error)?;
+        if let Self::Clustered(node, _) = self
+            && self.apply_version()? >= RECOVERY_VERSION
+        {
+            return node.back_up(target).await;
+        }
         self.with_backup(move |prepared| Ok(prepared.upload(&target).map_err(backup_error)?.summary()))
             .await
     }

@@ -54,6 +54,7 @@ impl Cluster {
         let mut status = status.map_err(|error| AdminError::Unavailable(error.to_string()))?;
         Ok(admin::health::StatusWithHealth {
             health: status.health.take(),
+            restoring: self.restoring(),
             status: status::to_admin_status(status, self.member.disk_space().is_full()),
         })
     }

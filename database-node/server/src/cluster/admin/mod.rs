@@ -27,6 +27,7 @@ use pliantdb_cluster_member::{
 use pliantdb_cluster_transport::CertificateFiles;
 use pliantdb_core::admin::{self, ENCRYPTED};
 use pliantdb_storage::StateStore;
+use pliantdb_storage::encryption::KeyVault;
 use pliantdb_storage::memory::MemoryPlan;
 
 pub(crate) use changes::AdminError;
@@ -112,7 +113,8 @@ pub(crate) struct ReplicaHooks {
 /// A running cluster member.
 pub(crate) struct Cluster {
     member: Arc<Member>,
-    is_encrypted: bool,
+    /// The master key, if the node is encrypted.
+    pub(super) vault: Option<Arc<dyn KeyVault>>,
     placement_rule: Option<Arc<dyn PlacementRule>>,
 }
 
@@ -155,8 +157,8 @@ impl Cluster {
                 .map(|fingerprint| (SCHEMAS.to_owned(), fingerprint)),
         );
         let encryption = encryption::master_key(settings.master_key_file.as_deref())?;
-        let is_encrypted = encryption.is_some();
-        if is_encrypted {
+        let vault = encryption.clone();
+        if vault.is_some() {
             attributes.insert(ENCRYPTED.to_owned(), "yes".to_owned());
         }
         let options = Options {
@@ -188,7 +190,7 @@ impl Cluster {
         }
         Ok(Self {
             member: Arc::new(opening.start().await?),
-            is_encrypted,
+            vault,
             placement_rule: member_options.placement_rule,
         })
     }
@@ -196,7 +198,7 @@ impl Cluster {
     /// Warns if other nodes encrypt their data and this node does not. Each node needs its own master key.
     pub(crate) fn warn_if_unencrypted(&self, meta: &Meta) {
         let mut nodes = meta.nodes().values();
-        if !self.is_encrypted && nodes.any(|node| node.attributes.contains_key(ENCRYPTED)) {
+        if self.vault.is_none() && nodes.any(|node| node.attributes.contains_key(ENCRYPTED)) {
             tracing::warn!(
                 "Other nodes encrypt data at rest, but this node does not. To enable encryption, remove the \
                  node and rejoin it with an empty data directory and a master key"

@@ -1,15 +1,14 @@
-//! Backups of a cluster. The node checkpoints its own replicas and imports the other databases from their replicas. The result
-//! is the backup of a standalone storage.
+//! Backups of format 1, for older clients and for clusters below apply version 10. The node checkpoints its own replicas and
+//! imports the other databases from their replicas. The result is the backup of a standalone storage.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::thread;
 use std::time::Instant;
 
-use futures::future::join_all;
+use pliantdb_cluster::NodeId;
 use pliantdb_cluster::meta::ShardMap;
 use pliantdb_cluster::routing::{Failure, MAX_BACKOFF, RETRY_TIMEOUT};
-use pliantdb_cluster::{META, NodeId};
 use pliantdb_core::{Consistency, DatabaseName, Error, GroupId};
 use pliantdb_storage::backup::{NodeBackup, PreparedBackup};
 use pliantdb_storage::group::Chunk;
@@ -19,7 +18,6 @@ use pliantdb_storage::{DatabaseEntry, DatabaseId, StorageError};
 use tokio::task::spawn_blocking;
 
 use super::ClusterNode;
-use super::backup_shards::LocalShards;
 use super::backup_source::{CHUNK_BYTES, IDLE_TIMEOUT};
 use crate::backup_place::backup_error;
 use crate::cluster::router::rpc::{self, Rpc};
@@ -35,13 +33,9 @@ impl ClusterNode {
         self: &Arc<Self>,
         consume: impl FnOnce(&PreparedBackup<'_>) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
-        self.router
-            .replica(&self.router.groups.get(META))
-            .catch_up()
-            .await?;
-        let catalog = self.catalog()?;
+        let catalog = self.current_catalog().await?;
         let (inventory, filters) = (inventory(&catalog), placement_filters(&catalog));
-        let (mut read_indexes, mut sharded) = (BTreeMap::new(), Vec::new());
+        let mut read_indexes = BTreeMap::new();
         for (id, name, _) in &inventory.databases {
             let group = self.router.groups.get(*id);
             // The shards of a database must be from one point in time, which a checkpoint is not.
@@ -54,9 +48,6 @@ impl ClusterNode {
                     })
             };
             if !is_local() {
-                if let Some(map) = catalog.map_of(*id).filter(|map| map.was_ever_sharded()) {
-                    sharded.push(self.local_shards(name, map));
-                }
                 continue;
             }
             match self.router.replica(&group).catch_up().await {
@@ -66,11 +57,9 @@ impl ClusterNode {
                 Err(_) => {}
             }
         }
-        let sharded: Vec<_> = join_all(sharded).await.into_iter().flatten().collect();
         let cluster = Arc::clone(self);
-        let consumed = spawn_blocking(move || {
-            cluster.prepare_backup(inventory, &filters, &read_indexes, &sharded, consume)
-        });
+        let consumed =
+            spawn_blocking(move || cluster.prepare_backup(inventory, &filters, &read_indexes, consume));
         consumed.await.map_err(|_| Error::Closed)?
     }
 
@@ -80,11 +69,10 @@ impl ClusterNode {
         mut inventory: Inventory,
         filters: &[(DatabaseId, String)],
         read_indexes: &BTreeMap<GroupId, u64>,
-        sharded: &[LocalShards],
         consume: impl FnOnce(&PreparedBackup<'_>) -> Result<T, Error>,
     ) -> Result<T, Error> {
         let source = self.member().copy_source().ok_or(Error::Closed)?;
-        let (mut backup, joined) = self.begin_backup(&source, sharded)?;
+        let mut backup = NodeBackup::begin(&source).map_err(backup_error)?;
         backup.set_placement_filters(filters)?;
         backup.set_origin(self.catalog()?.meta.cluster())?;
         let mut importer = Importer {
@@ -96,8 +84,7 @@ impl ClusterNode {
         for (group, name, entry) in &inventory.databases {
             // The replica may have been removed or replaced since it caught up.
             let indexes = importer.backup.position(*group)?.zip(read_indexes.get(group));
-            let is_fresh = joined.contains(group)
-                || indexes.is_some_and(|(position, read_index)| position.index >= *read_index);
+            let is_fresh = indexes.is_some_and(|(position, read_index)| position.index >= *read_index);
             if !is_fresh && importer.import(*group, name, *entry)? == Imported::Deleted {
                 deleted.insert(*group);
             }

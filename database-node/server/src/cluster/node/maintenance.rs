@@ -65,6 +65,7 @@ fn run(cluster: &Weak<ClusterNode>, retention: Duration) {
         cluster.router.snapshots.remove_expired();
         cluster.router.shard_snapshots.remove_expired();
         cluster.backup_snapshots.remove_expired();
+        cluster.exports.remove_expired();
         let is_running = || !cluster.stop.is_cancelled();
         let is_due = round % FULL_ROUND_EVERY == 0;
         let can_upgrade = is_due && cluster.all_nodes_have_same_schemas();
@@ -73,7 +74,14 @@ fn run(cluster: &Weak<ClusterNode>, retention: Duration) {
                 return;
             }
             let database = database.blocking();
-            if database.shard().is_some_and(|shard| shard.slots().is_empty()) {
+            let is_served = cluster
+                .catalog()
+                .is_ok_and(|catalog| catalog.map_of(group.id).is_some());
+            if !is_served
+                || database
+                    .shard()
+                    .is_some_and(|shard| shard.slots().is_empty() || shard.monitor().status().is_loading)
+            {
                 continue;
             }
             let pacer = cluster.router.handle.pacer();

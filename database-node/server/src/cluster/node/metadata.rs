@@ -134,7 +134,7 @@ impl ClusterNode {
 
     /// Waits until every reachable node has applied the meta log up to `at`, so that the client's next request sees the
     /// change on any node.
-    async fn wait_for_propagation(&self, at: u64) {
+    pub(super) async fn wait_for_propagation(&self, at: u64) {
         let index = match at {
             0 => self.highest_meta_index().await,
             at => at,

@@ -5,18 +5,19 @@
 //! - `replicas`: opens each local replica as a database
 //! - `rpc_handler`: serves requests from other nodes
 //! - `pubsub`: delivers messages to subscribers on every node; `sessions`: shares logins between nodes
-//! - `maintenance`: background work on views and expiry; `backup`, `backup_source`: backups
+//! - `maintenance`: background work on views and expiry
+//! - `recovery`: backups, the archive and restores; `backup`, `backup_source`: backups for older nodes and clients
 //! - `readiness`: tracks whether the local replicas have caught up since startup
 //! - `shard_leaders`: the shard map for clients; `queue`: the route to the task queue's broker
 
 mod backup;
-mod backup_shards;
 mod backup_source;
 mod maintenance;
 mod metadata;
 mod pubsub;
 mod queue;
 mod readiness;
+mod recovery;
 mod replicas;
 mod rpc_handler;
 mod sessions;
@@ -36,7 +37,7 @@ use pliantdb_core::{DatabaseName, Error, Request, Response};
 use pliantdb_storage::group::GroupSnapshot;
 use pliantdb_storage::store::StoreError;
 use pliantdb_storage::{SharedAccounts, StateStore, Stats, StorageError};
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
@@ -50,7 +51,11 @@ use crate::security::login_sessions::Sessions;
 use pubsub::{Subscribers, Undelivered};
 pub(crate) use queue::QueueHandler;
 use readiness::LaggingGroups;
+use recovery::ExportPart;
 pub(crate) use replicas::ReplicaContext;
+
+/// How many pages of archived writes a node builds at once, which bounds their memory.
+const MAX_ARCHIVE_READS: usize = 4;
 
 pub(crate) struct ClusterNode {
     pub(crate) router: Arc<Router>,
@@ -64,6 +69,10 @@ pub(crate) struct ClusterNode {
     subscribers: Subscribers,
     undelivered: Undelivered,
     backup_snapshots: SnapshotRegistry<Arc<GroupSnapshot<StateStore>>>,
+    exports: SnapshotRegistry<Arc<ExportPart>>,
+    /// Held while the node writes a backup itself, to bound the memory for blocks.
+    backup_lock: tokio::sync::Mutex<()>,
+    archive_reads: Semaphore,
     lagging: LaggingGroups,
     runtime: tokio::runtime::Handle,
     /// Cancelled on close.
@@ -103,6 +112,9 @@ impl ClusterNode {
             subscribers: Subscribers::default(),
             undelivered: Undelivered::default(),
             backup_snapshots: SnapshotRegistry::new(),
+            exports: SnapshotRegistry::new(),
+            backup_lock: tokio::sync::Mutex::default(),
+            archive_reads: Semaphore::new(MAX_ARCHIVE_READS),
             lagging: LaggingGroups::default(),
             runtime: tokio::runtime::Handle::current(),
             stop: CancellationToken::new(),
@@ -120,6 +132,7 @@ impl ClusterNode {
         ));
         maintenance::start(&clustered, retention);
         clustered.track_catch_up();
+        clustered.guard_archive_space();
         Ok(clustered)
     }
 
@@ -258,6 +271,7 @@ impl ClusterNode {
         self.router.snapshots.close();
         self.router.shard_snapshots.close();
         self.backup_snapshots.close();
+        self.exports.close();
         if let Err(failure) = self.cluster.stop().await {
             tracing::error!(%failure, "The node had already failed before the shutdown");
         }

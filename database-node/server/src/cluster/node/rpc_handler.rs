@@ -34,6 +34,9 @@ impl ClusterNode {
         if rpc::is::<rpc::Forward>(bytes) {
             return self.handle_forward(bytes, false).await;
         }
+        if let Some(response) = self.handle_node_call(bytes) {
+            return response.await;
+        }
         let (router, groups) = (&self.router, &self.router.groups);
         dispatch! { bytes,
             ForwardBatch { requests } => serve_batch(requests.iter().map(|bytes| self.handle_forward(bytes, true))).await,

@@ -31,7 +31,7 @@ impl ClusterNode {
         }))
     }
 
-    fn likely_leader(&self, catalog: &Catalog, id: GroupId) -> Option<NodeId> {
+    pub(super) fn likely_leader(&self, catalog: &Catalog, id: GroupId) -> Option<NodeId> {
         let group = self.router.groups.get(id);
         // Without a replica, only forwarded requests update the cache. Clients that route by this map send none, so a
         // stale entry would never be corrected.

@@ -21,14 +21,29 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl<'r> Replica<'r> {
     /// Waits until the replica satisfies `consistency`. Fails with [`Failure::NotLeader`] and the leader if it lags too far.
-    pub(super) async fn barrier(self, consistency: Consistency) -> Result<(), Failure> {
+    pub(crate) async fn barrier(self, consistency: Consistency) -> Result<(), Failure> {
         match consistency {
             Consistency::Linearizable => self.linearizable().await,
             Consistency::Quorum => self.batched(Freshness::Quorum).await,
+            _ if self.lacks_restored_blocks()? => self.linearizable().await,
             Consistency::AtLeast(position) => Box::pin(self.at_least(position)).await,
             Consistency::Within(staleness) => Box::pin(self.within(staleness)).await,
         }?;
         self.wait_for_inherited_intents().await
+    }
+
+    /// Whether the replica may still be applying a restore. No staleness allows reading a part of one.
+    fn lacks_restored_blocks(self) -> Result<bool, Error> {
+        let (catalog, id) = (self.router.catalog()?, self.group.id);
+        let restored = catalog.meta.restored_at(id).zip(catalog.meta.group(id));
+        Ok(restored.is_some_and(|(at, record)| {
+            let position = LogPosition {
+                incarnation: record.incarnation,
+                term: at.term,
+                index: at.index,
+            };
+            !self.router.handle.has_position(id, position)
+        }))
     }
 
     /// Whether this replica holds the leader lease and has applied every acknowledged write.

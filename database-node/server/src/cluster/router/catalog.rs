@@ -10,6 +10,7 @@ use pliantdb_cluster_driver::MetaView;
 use pliantdb_core::protocol::DatabaseHandle;
 use pliantdb_core::sync::Mutex;
 use pliantdb_core::{DatabaseName, Error, GroupId};
+use pliantdb_storage::DatabaseId;
 use pliantdb_storage::group::Shard;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -17,8 +18,10 @@ use tokio::time::timeout;
 /// An index of the databases in one version of the meta state.
 pub(crate) struct Catalog {
     pub(crate) meta: Arc<Meta>,
-
+    /// The served databases.
     pub(crate) databases: HashMap<DatabaseName, Arc<ShardMap>>,
+    /// The databases that are being restored. No client request is routed to their groups.
+    hidden: HashMap<DatabaseName, Arc<ShardMap>>,
     by_group: HashMap<GroupId, Arc<ShardMap>>,
 }
 
@@ -28,7 +31,8 @@ impl Catalog {
             .shard_maps()
             .into_iter()
             .map(|(name, map)| (name, Arc::new(map)));
-        let databases: HashMap<_, _> = databases.collect();
+        let (hidden, databases): (HashMap<_, _>, HashMap<_, _>) =
+            databases.partition(|(name, _)| meta.is_restoring(name));
         let shards = meta
             .groups()
             .iter()
@@ -38,6 +42,7 @@ impl Catalog {
             .collect();
         Self {
             databases,
+            hidden,
             by_group,
             meta,
         }
@@ -50,10 +55,35 @@ impl Catalog {
                 .number
                 .is_none_or(|expected| expected == map.entry.id.get())
         });
-        found.ok_or_else(|| Error::UnknownDatabase(handle.name.clone()))
+        found.ok_or_else(|| {
+            let name = &handle.name;
+            // A handle of a deleted database stays invalid, even if a restore takes its name.
+            let is_same = handle.number.is_none() || handle.number == self.hidden.get(name).map(|map| map.entry.id.get());
+            if is_same && self.meta.is_restoring(name) {
+                Error::Unavailable(format!(
+                    "database {name} is being restored; wait for the restore, run it again if it was interrupted, or delete \
+                     the database"
+                ))
+            } else {
+                Error::UnknownDatabase(name.clone())
+            }
+        })
     }
 
-    /// The shards of a group's database.
+    /// The shards of a database, even if it is being restored.
+    pub(crate) fn any_map(&self, name: &DatabaseName) -> Option<&Arc<ShardMap>> {
+        self.databases.get(name).or_else(|| self.hidden.get(name))
+    }
+
+    /// Like [`Catalog::any_map`]. A database has the id of its first group, which no merge deletes.
+    pub(crate) fn by_id(&self, id: DatabaseId) -> Option<(&DatabaseName, &Arc<ShardMap>)> {
+        let shard = self
+            .shard(GroupId::new(id.get().into()))
+            .filter(|shard| shard.entry.id == id)?;
+        Some((&shard.database, self.any_map(&shard.database)?))
+    }
+
+    /// The shards of a group's database, if it is served.
     pub(crate) fn map_of(&self, group: GroupId) -> Option<&Arc<ShardMap>> {
         self.by_group.get(&group)
     }

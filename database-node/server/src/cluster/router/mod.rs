@@ -53,8 +53,9 @@ use peer::Peer;
 pub(crate) use peers::Peers;
 pub(crate) use remote_snapshot::RemoteSnapshot;
 use replica::Replica;
-pub(crate) use shards::{ClusterSnapshot, Purpose, ShardWork};
-use shards::{Coordinating, OpenSnapshot, SchemaChange, shard_of, target};
+pub(crate) use shards::target::moved;
+pub(crate) use shards::{ClusterSnapshot, OpenSnapshot, Purpose, ShardWork, shard_of};
+use shards::{Coordinating, SchemaChange, target};
 pub(crate) use snapshot_registry::SnapshotRegistry;
 
 /// Every read across shards holds one per shard while it runs.
@@ -215,6 +216,19 @@ impl Router {
             choose,
             |_, next, _| attempt(next),
         )
+        .await
+    }
+
+    /// Like [`Router::run_anywhere`], for a read that the caller sends to the given group and node itself.
+    pub(crate) async fn read_anywhere<T, F: Future<Output = Result<T, Failure>>>(
+        &self,
+        choose: impl Fn(&Catalog) -> Option<GroupId>,
+        attempt: impl Fn(GroupId, NodeId) -> F,
+    ) -> Result<T, Failure> {
+        let new_id = || RequestId::new(now_ms(), rand::random());
+        self.run_anywhere(Access::Read, identity, new_id, choose, |group, next, _| {
+            attempt(group.id, next.target)
+        })
         .await
     }
 

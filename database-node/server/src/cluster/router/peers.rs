@@ -72,7 +72,7 @@ impl Peers {
         rpc::decode_response::<rpc::ForwardBatch>(&self.send(node, pool, &request).await?)
     }
 
-    pub(super) fn is_connected(&self, node: NodeId) -> bool {
+    pub(crate) fn is_connected(&self, node: NodeId) -> bool {
         self.cluster.member().network().is_connected(node)
     }
 

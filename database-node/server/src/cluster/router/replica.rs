@@ -257,7 +257,7 @@ impl Replica<'_> {
         Ok(router.executor.run(database, work, None).await?)
     }
 
-    pub(super) fn database(self) -> Result<AsyncDatabase, Failure> {
+    pub(crate) fn database(self) -> Result<AsyncDatabase, Failure> {
         match self.group.database() {
             Some(database) => Ok(database),
             None => Err(Failure::NotLeader(

@@ -29,7 +29,7 @@ use crate::cluster::startup_progress::StartupProgress;
 use crate::protocol::app::App;
 use crate::protocol::session::Audience;
 use crate::telemetry::metrics::Metrics;
-use admin::{backups, cluster, health, rebalance, shards, startup};
+use admin::{backups, cluster, health, rebalance, recovery, shards, startup};
 use middleware::{auth, consistency, cors, framing, observe, unread_body};
 use response::problem;
 use routes::{accounts, declared, endpoints, tasks, upgrade};
@@ -91,6 +91,7 @@ pub(crate) fn admin(app: Arc<App>) -> Router {
         .merge(rebalance::router())
         .merge(shards::router())
         .merge(backups::router())
+        .merge(recovery::router())
         // For the operator, which trusts only this listener's certificate.
         .merge(accounts::routes().into_router())
         .merge(declared::admin_router())

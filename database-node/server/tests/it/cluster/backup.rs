@@ -1,4 +1,4 @@
-//! Backups of a cluster in which no node holds every database.
+//! Backups of a cluster in which no node holds every database, and the admin routes of recovery.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -12,13 +12,14 @@ use pliantdb_server::{Collection, Connection, Embedded, Options, Server, Storage
 use pliantdb_storage::backup::{BackupTarget, restore};
 use pliantdb_storage::check::check;
 use pliantdb_storage::encryption::MasterKey;
+use pliantdb_storage::recovery::protocol::{self, RECOVERY_VERSION};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::time::sleep;
 
-use super::nodes::{ADMIN, is_settled};
-use crate::node::{agent, command, http_request};
+use super::nodes::{ADMIN, TestCluster, is_settled, names, send, token, until};
+use crate::node::{HttpResponse, Node, agent, command, http_request, run};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
@@ -33,6 +34,7 @@ struct Cluster {
     nodes: Vec<Embedded>,
     /// The number of [`Cluster::write`] calls so far.
     rounds: usize,
+    apply_version: u16,
     root: TempDir,
 }
 
@@ -50,10 +52,11 @@ fn items(database: usize, round: usize) -> Vec<String> {
 }
 
 impl Cluster {
-    async fn start() -> Self {
+    async fn start(apply_version: u16) -> Self {
         let mut cluster = Self {
             nodes: Vec::new(),
             rounds: 0,
+            apply_version,
             root: tempfile::tempdir().unwrap(),
         };
         fs::write(cluster.path("key"), "a1".repeat(32)).unwrap();
@@ -101,7 +104,8 @@ impl Cluster {
             inputs.join = Some(vec![join_token["seeds"][0].as_str().unwrap().to_owned()]);
             inputs.join_token_file = Some(token);
         }
-        let builder = Server::builder(Settings::load(inputs, None).unwrap());
+        let builder =
+            Server::builder(Settings::load(inputs, None).unwrap()).max_apply_version(self.apply_version);
         self.nodes
             .push(builder.memory_limit(128 << 20).embed().await.unwrap());
     }
@@ -204,7 +208,15 @@ fn holds(database: &Value, node: &str) -> bool {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn any_node_backs_up_the_databases_that_it_does_not_hold() {
-    let mut cluster = Cluster::start().await;
+    assert_any_node_backs_up(Cluster::start(RECOVERY_VERSION).await).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn held_back_node_imports_the_databases_that_it_does_not_hold() {
+    assert_any_node_backs_up(Cluster::start(RECOVERY_VERSION - 1).await).await;
+}
+
+async fn assert_any_node_backs_up(mut cluster: Cluster) {
     let status = cluster.settled_status().await;
     for name in NAMES {
         let mut databases = status["databases"].as_array().unwrap().iter();
@@ -257,4 +269,114 @@ async fn any_node_backs_up_the_databases_that_it_does_not_hold() {
     for node in cluster.nodes {
         node.stop().await;
     }
+}
+
+#[test]
+fn nodes_with_different_master_keys_or_none_write_one_encrypted_backup() {
+    let cluster = TestCluster::new();
+    let path = |name: &str| cluster.path(name).display().to_string();
+    let [first_key, second_key] = ["a1", "b2"].map(|byte| {
+        fs::write(path(byte), byte.repeat(32)).unwrap();
+        fs::set_permissions(path(byte), fs::Permissions::from_mode(0o400)).unwrap();
+        format!("--master-key-file={}", path(byte))
+    });
+    let (backups, data) = (path("backups"), path("restored"));
+    // The key comes from the first encrypted node, and the blocks from the first follower.
+    let a = cluster.start("a", &[&first_key]);
+    let _b = cluster.join("b", &token(&a), &[&second_key]);
+    let c = cluster.join("c", &token(&a), &["--backup-places", &backups]);
+    until(&a, |status| names(status).len() == 3 && is_settled(status));
+    assert_eq!(a.put("/v1/default/items/1", "7").status, 201);
+    let output = run(&["backup", "--to", &backups, "--server", &c.quic_url()]);
+    assert!(output.status.success(), "{output:?}");
+    for (key, fits) in [(&second_key, false), (&first_key, true)] {
+        let output = run(&["restore", "--from", &backups, "--data", &data, key]);
+        assert_eq!(output.status.success(), fits, "{output:?}");
+    }
+    let restored = Node::start_with(Path::new(&data), &[&first_key]);
+    assert_eq!(restored.get("/v1/default/items/1").body, "7");
+    let keyless = recovery_request(&a, "open-export", &json!({"database": 1}), &[]);
+    assert!(
+        keyless.status == 409 && keyless.body.contains("encrypted"),
+        "{keyless:?}"
+    );
+}
+
+/// The message must be shorter than 128 bytes, so that its length is valid UTF-8.
+fn recovery_request(node: &Node, name: &str, message: &Value, headers: &[(&str, &str)]) -> HttpResponse {
+    let body = String::from_utf8(protocol::encode(message, &[]).unwrap()).unwrap();
+    node.admin_send("POST", &format!("/admin/v1/recovery/{name}"), headers, &body)
+}
+
+#[test]
+fn recovery_routes_refuse_bad_input_and_callers_who_do_not_administer() {
+    let cluster = TestCluster::new();
+    let node = cluster.start("a", &[]);
+    until(&node, is_settled);
+    let load = |database: u32| json!({"database": database, "slot": 0, "number": 0, "is_base": true});
+    for (name, message, status, detail) in [
+        ("stop-archive", json!({}), 200, "null"),
+        ("rewind", json!({}), 501, "rewind"),
+        ("open-export", json!({}), 409, "database"),
+        ("open-export", json!({"database": 9}), 410, "deleted"),
+        (
+            "read-export",
+            json!({"id": "x", "slot": 0, "after": []}),
+            409,
+            "open-export",
+        ),
+        ("load", load(1), 409, "default is not being restored"),
+        ("load", load(9), 409, "cancelled"),
+    ] {
+        let response = recovery_request(&node, name, &message, &[]);
+        assert!(
+            response.status == status && response.body.contains(detail),
+            "{name}: {response:?}"
+        );
+    }
+    let stop = |headers: &[(&str, &str)]| recovery_request(&node, "stop-archive", &json!({}), headers).status;
+    assert_eq!(stop(&[("Content-Type", "text/plain")]), 415);
+
+    let password = "correct horse battery";
+    let log_in = |user: &str, role: &str, headers: &[(&str, &str)]| {
+        let account = json!({"password": password, "roles": [role]}).to_string();
+        assert_eq!(
+            node.send("PUT", &format!("/v1/_users/{user}"), headers, &account)
+                .status,
+            204
+        );
+        let login = json!({"user": user, "password": password}).to_string();
+        let session = node.send("POST", "/v1/_login", &[], &login).json();
+        format!("Bearer {}", session["token"].as_str().unwrap())
+    };
+    let root = log_in("root", "administrator", &[]);
+    let writer = log_in("ada", "writer", &[("Authorization", root.as_str())]);
+    assert_eq!(stop(&[]), 401);
+    assert_eq!(stop(&[("Authorization", writer.as_str())]), 403);
+    assert_eq!(stop(&[("Authorization", root.as_str())]), 200);
+}
+
+#[test]
+fn reservation_is_listed_and_never_affects_a_served_database() {
+    let cluster = TestCluster::new();
+    let node = cluster.start("a", &[]);
+    until(&node, is_settled);
+    assert_eq!(send(&node, "PUT", "/restores/default", &json!({})).status, 409);
+    assert_eq!(send(&node, "PUT", "/restores/shop", &json!({})).status, 204);
+    assert_eq!(
+        send(&node, "GET", "/restores", &Value::Null).json(),
+        json!(["shop"])
+    );
+    assert_eq!(until(&node, is_settled)["restoring"], json!(["shop"]));
+    assert_eq!(node.get("/v1/shop/items/1").status, 503);
+    for name in ["default", "shop"] {
+        assert_eq!(
+            send(&node, "DELETE", &format!("/restores/{name}"), &Value::Null).status,
+            204
+        );
+    }
+    assert_eq!(
+        (node.get("/v1/default").status, node.put("/v1/shop", "").status),
+        (200, 201)
+    );
 }

@@ -12,7 +12,7 @@ mod forwarding;
 mod full_disk;
 mod guide;
 mod leader_transfer;
-mod nodes;
+pub(crate) mod nodes;
 mod queue;
 mod readiness;
 mod rebalancing;

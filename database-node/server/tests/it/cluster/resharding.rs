@@ -524,7 +524,7 @@ async fn planner_splits_spreads_and_merges_under_load() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_with_all_shards_uploads_only_new_files() {
+async fn repeated_backup_of_shards_uploads_no_unchanged_block() {
     const BYTES: u64 = 256 << 10;
     let cluster = Cluster::start().await;
     cluster.split(8, 2).await;
@@ -536,9 +536,8 @@ async fn a_node_with_all_shards_uploads_only_new_files() {
             .await
             .unwrap();
     }
-    // A backup flushes a file, and every fourth file starts a compaction that replaces them.
     let mut sizes = Vec::new();
-    for round in 0..4 {
+    for round in 0..2 {
         assert_eq!(cluster.backed_up_total(&format!("round-{round}")).await, TOTAL);
         let files = std::fs::read_dir(cluster.root.path().join("backups/files")).unwrap();
         sizes.push(
@@ -547,8 +546,5 @@ async fn a_node_with_all_shards_uploads_only_new_files() {
                 .sum::<u64>(),
         );
     }
-    assert!(
-        sizes[0] > BYTES && sizes.windows(2).any(|pair| pair[1] - pair[0] < BYTES),
-        "{sizes:?}"
-    );
+    assert!(sizes[0] > BYTES && sizes[1] - sizes[0] < BYTES / 10, "{sizes:?}");
 }

@@ -23,7 +23,7 @@ fn target_directory() -> PathBuf {
 }
 
 /// Builds a package, and returns the path of its component.
-fn build(package: &str, name: &str) -> String {
+pub(crate) fn build(package: &str, name: &str) -> String {
     let mut cargo = Command::new(env!("CARGO"));
     cargo
         .args(["build", "--release", "--locked", "--target", "wasm32-wasip2"])

@@ -1,7 +1,7 @@
 //! The task queue, the roles and functions.
 
 #[cfg(feature = "functions")]
-mod functions;
+pub(crate) mod functions;
 mod roles;
 pub(crate) mod schema_changes;
 mod tasks;

@@ -1,12 +1,13 @@
 //! Sets, explains and re-evaluates the placement rules of databases.
 
+mod restores;
 mod rule;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use pliantdb_cluster::meta::{Layout, NodeState, RebalanceCommand, Rule};
+use pliantdb_cluster::meta::{Layout, NodeState, Policy, RebalanceCommand, Rule};
 use pliantdb_cluster::{Meta, Mode, NodeId};
 use pliantdb_core::DatabaseName;
 use pliantdb_core::admin::placement::{Explanation, NodeExplanation, Placement, Topology};
@@ -80,25 +81,35 @@ impl Cluster {
         if !meta.supports_rebalancing() && rule == Rule::default() {
             return Ok(());
         }
-        let evaluation = self.evaluate(&meta, database, rule).await?;
-        if let Some(error) = evaluation.error {
-            return Err(error);
-        }
-        if let Some(refusal) = explain(&meta, database, &evaluation).refusal {
-            return Err(AdminError::Refused(refusal));
-        }
         let command = RebalanceCommand::SetPolicy {
             database: database.clone(),
-            policy: meta.storable(database, evaluation.policy),
+            policy: self.checked_policy(&meta, database, rule).await?,
             is_refresh: false,
         };
         self.change_rebalancing(command).await
     }
 
+    /// Evaluates a rule that the cluster must be able to meet, and returns the policy to propose.
+    async fn checked_policy(
+        &self,
+        meta: &Arc<Meta>,
+        database: &DatabaseName,
+        rule: Rule,
+    ) -> AdminResult<Policy> {
+        let evaluation = self.evaluate(meta, database, rule).await?;
+        if let Some(error) = evaluation.error {
+            return Err(error);
+        }
+        if let Some(refusal) = explain(meta, database, &evaluation).refusal {
+            return Err(AdminError::Refused(refusal));
+        }
+        Ok(meta.storable(database, evaluation.policy))
+    }
+
     /// Applies the program's own rule to a database that is about to be created, so that its first replicas obey it.
     pub(crate) async fn prepare_placement(&self, database: &DatabaseName) -> AdminResult {
         let meta = self.meta()?;
-        if self.placement_rule.is_none() || meta.database(database).is_some() {
+        if self.placement_rule.is_none() || meta.database(database).is_some() || meta.is_restoring(database) {
             return Ok(());
         }
         self.set_rule(database, meta.policy(database).rule.clone()).await

@@ -131,6 +131,14 @@ fn invalid_expression(field: &'static str, source: &str, problem: &str) -> Admin
     invalid(field, &shown, message)
 }
 
+pub(super) fn can_spread_by(meta: &Meta, attribute: &str) -> bool {
+    [ZONE, MACHINE].contains(&attribute)
+        || meta
+            .nodes()
+            .keys()
+            .any(|node| meta.attribute(*node, attribute).is_some())
+}
+
 /// Evaluates a rule for every node. The parser recurses deeply, so this needs a large stack.
 ///
 /// # Errors
@@ -184,12 +192,7 @@ pub(super) fn evaluate(
         policy.eligible = Some(nodes.filter(|node| !exclusions.contains_key(node)).collect());
     }
     let spread_by = policy.spread_by();
-    let is_known = [ZONE, MACHINE].contains(&spread_by)
-        || meta
-            .nodes()
-            .keys()
-            .any(|node| meta.attribute(*node, spread_by).is_some());
-    if !is_known {
+    if !can_spread_by(meta, spread_by) {
         let shown = pliantdb_core::shorten(spread_by);
         let message = format!(
             "spreadBy is {shown:?}, but no node has that attribute; name one that they have, such as zone"

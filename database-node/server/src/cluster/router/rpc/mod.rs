@@ -3,9 +3,11 @@
 //! A request is the version, its id and its fields. A response is the version, a tag and the value or the [`Failure`].
 //! Ids, tags and fields never change, because a cluster runs two versions during an upgrade.
 
+mod recovery;
 #[cfg(test)]
 mod tests;
 
+use std::ops::Range;
 use std::time::Duration;
 
 use pliantdb_cluster::node::LogPosition;
@@ -13,7 +15,9 @@ use pliantdb_cluster::routing::Failure;
 use pliantdb_cluster::wire::ChunkData;
 use pliantdb_cluster_transport::Pool;
 use pliantdb_core::{Error, GroupId, Message, Operation, Outcome, Position, Rejection, Request, Timestamp};
-use pliantdb_storage::shard::{ShardRead, ShardResponse};
+use pliantdb_storage::DatabaseMetadata;
+use pliantdb_storage::recovery::protocol::WrappedKey;
+use pliantdb_storage::shard::{ArchiveRead, ShardRead, ShardResponse};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
@@ -21,6 +25,7 @@ use serde_bytes::ByteBuf;
 use crate::execution::queue_protocol::{QueueRequest, QueueResponse};
 use crate::execution::work::{RequestOptions, Served, Work};
 use crate::security::login_sessions::SharedSession;
+pub(crate) use recovery::{FreeSpace, OpenedPart, SealedPage};
 
 const VERSION: u8 = 1;
 
@@ -95,6 +100,23 @@ rpcs! {
     20, Bulk: Queue { request: QueueRequest } -> [14] QueueResponse;
     /// Like [`Queue`], for a request that waits for a task.
     21, LongPoll: AwaitTask { request: QueueRequest } -> [14] QueueResponse;
+    /// Opens a shard's part of an export. This and the following are sent only from apply version 10 on.
+    22, Bulk: OpenExportPart { group: GroupId, slots: Range<u16>, key: Option<WrappedKey> } -> [15] OpenedPart;
+    23, Bulk: SealExportPart { number: u64, at: Timestamp } -> [16] DatabaseMetadata;
+    /// Reads the block after a cursor. Returns `None` if the part no longer exists.
+    24, Bulk: ReadExportPart { number: u64, slot: u16, after: Vec<u8> } -> [17] Option<SealedPage>;
+    /// Renews or ends a part's lease. Returns whether the part existed.
+    25, Control: HoldExportPart { number: u64, release: bool } -> [2] bool;
+    /// Reads archived writes from a shard. The inner error says why they no longer exist.
+    26, Bulk: ReadArchivePart { group: GroupId, read: ArchiveRead, key: Option<WrappedKey> } -> [18] Result<SealedPage, String>;
+    /// Counts the restored blocks of each slot of a shard.
+    27, Bulk: LoadedBlocks { group: GroupId, slots: Range<u16> } -> [19] Vec<u64>;
+    /// With `after`, it first waits briefly for the node's replica of that group to catch up.
+    28, Bulk: MeasureSpace { after: Option<GroupId> } -> [20] FreeSpace;
+    /// Returns `None` if the node has no master key.
+    29, Control: GenerateBackupKey {} -> [21] Option<WrappedKey>;
+    /// Returns the secret of a backup key, if the node has its master key.
+    30, Control: UnwrapBackupKey { key: WrappedKey } -> [22] Option<Vec<u8>>;
 }
 
 /// The tags of failures.

@@ -37,4 +37,4 @@ pub(super) use coordinator::{Coordinating, SchemaChange};
 pub(super) use declared::DeclaredCache;
 pub(super) use generated_ids::RecentKeys;
 pub(crate) use snapshot::{ClusterSnapshot, OpenSnapshot};
-pub(super) use work::shard_of;
+pub(crate) use work::shard_of;

@@ -30,7 +30,7 @@ const VIEW_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// One shard's part, on this node.
 pub(crate) struct OpenSnapshot {
     group: GroupId,
-    snapshot: ShardSnapshot<StateStore>,
+    pub(crate) snapshot: ShardSnapshot<StateStore>,
 }
 
 impl OpenSnapshot {
@@ -111,7 +111,7 @@ impl Router {
 
 impl Replica<'_> {
     /// Opens this replica's part. The caller has passed the read barrier.
-    pub(super) async fn open_snapshot(
+    pub(crate) async fn open_snapshot(
         self,
         database: &AsyncDatabase,
         purpose: Purpose,

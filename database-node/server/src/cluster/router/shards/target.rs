@@ -13,7 +13,7 @@ use crate::cluster::router::Router;
 use crate::execution::work::{DeclaredWork, Work};
 
 /// The failure of a request that was routed by an outdated shard map.
-pub(in crate::cluster::router) fn moved() -> Failure {
+pub(crate) fn moved() -> Failure {
     Failure::Retryable("the database's shards are being split or merged".to_owned())
 }
 

@@ -22,7 +22,7 @@ pub(super) fn unexpected() -> Failure {
     Error::unexpected_response().into()
 }
 
-pub(in crate::cluster::router) fn shard_of(database: &Database) -> Result<ShardReplica<'_>, Error> {
+pub(crate) fn shard_of(database: &Database) -> Result<ShardReplica<'_>, Error> {
     database.shard().ok_or(Error::Closed)
 }
 
@@ -78,7 +78,7 @@ impl Router {
         .await
     }
 
-    pub(super) async fn propose_to(
+    pub(crate) async fn propose_to(
         self: &Arc<Self>,
         group: GroupId,
         operation: ShardOperation,

@@ -4,6 +4,7 @@ pub(super) mod backups;
 pub(super) mod cluster;
 pub(super) mod health;
 pub(super) mod rebalance;
+pub(super) mod recovery;
 pub(super) mod shards;
 pub(super) mod split_warnings;
 pub(super) mod startup;

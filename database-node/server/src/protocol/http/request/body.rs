@@ -112,8 +112,31 @@ pub(crate) async fn text(app: &App, request: Request) -> Result<(String, Reserve
 
 async fn bytes(app: &App, request: Request) -> Result<(Vec<u8>, Reserved), Problem> {
     check_type(request.headers())?;
+    read_within(app, request, app.max_body_size).await
+}
+
+/// Reads a binary body, whose limit does not depend on `maxBodySize`.
+pub(crate) async fn binary(
+    app: &App,
+    request: Request,
+    limit: usize,
+) -> Result<(Vec<u8>, Reserved), Problem> {
+    // A browser sends the types of forms and plain text without a CORS preflight.
+    let is_accepted = |name: &str| matches!(name, "application/octet-stream" | "application/json");
+    if let Some(name) = media_type(request.headers()).filter(|name| !is_accepted(name)) {
+        let detail = "send Content-Type: application/octet-stream, or leave it out";
+        return Err(Problem::unsupported_media_type("Content-Type", &name, detail));
+    }
+    read_within(app, request, limit)
+        .await
+        .map_err(|problem| match problem.status() {
+            StatusCode::PAYLOAD_TOO_LARGE => Problem::too_large_for_route(limit),
+            _ => problem,
+        })
+}
+
+async fn read_within(app: &App, request: Request, limit: usize) -> Result<(Vec<u8>, Reserved), Problem> {
     let is_compressed = gzip::is_compressed(request.headers())?;
-    let limit = app.max_body_size;
     let content_length = parse_content_length(request.headers());
     if content_length.is_some_and(|length| length > limit as u64) {
         return Err(Problem::too_large(limit));

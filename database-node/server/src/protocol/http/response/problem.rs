@@ -164,6 +164,16 @@ impl Problem {
         .with("limit", limit)
     }
 
+    /// A body beyond a limit that no setting changes.
+    pub(crate) fn too_large_for_route(limit: usize) -> Self {
+        Self {
+            detail: format!(
+                "the request's body exceeds this route's limit of {limit} bytes; send less per request"
+            ),
+            ..Self::too_large(limit)
+        }
+    }
+
     /// A compressed body that expands beyond the limit.
     pub(crate) fn too_large_decompressed(limit: usize) -> Self {
         let detail = format!(

@@ -1,0 +1,34 @@
+//! The responses to the requests of exports, the archive and restores. Their field order is the encoding.
+
+use pliantdb_storage::shard::Bounds;
+use serde::{Deserialize, Serialize};
+
+/// A shard's part of an export, before it is sealed.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct OpenedPart {
+    pub(crate) number: u64,
+    pub(crate) bounds: Bounds,
+    /// The wall clock of its node.
+    pub(crate) now_ms: u64,
+    /// An estimate of its uncompressed size.
+    pub(crate) bytes: u64,
+}
+
+/// A block or a list of writes, as it will be stored.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct SealedPage {
+    /// Empty if there is no record.
+    #[serde(with = "serde_bytes")]
+    pub(crate) sealed: Vec<u8>,
+    /// The uncompressed size.
+    pub(crate) bytes: u64,
+    pub(crate) next: Option<Vec<u8>>,
+}
+
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct FreeSpace {
+    /// The bytes that the node can store before it rejects writes.
+    pub(crate) usable: u64,
+    /// With fewer usable bytes, its shards stop archiving.
+    pub(crate) archive_margin: u64,
+}
