@@ -8,12 +8,13 @@ data:
       for _, name in ipairs(names) do members[name] = true end
       return members
     end
-    local goodIfTrue = set({"Ready", "SchemaReady", "FunctionsReady", "Placed"})
+    local goodIfTrue = set({"Ready", "SchemaReady", "FunctionsReady", "Placed", "Archiving"})
     local badIfTrue = set({"Degraded", "Progressing", "BackupMissed", "RetentionFailed"})
     local suspended = set({"Paused", "Hibernated", "Suspended", "ClusterPaused", "ClusterHibernated"})
     local transient = set({
       "Creating", "NotCreated", "NodesNotReady", "ServersNotReady", "Hibernating", "ClusterNotFound", "ClusterUnavailable",
       "WaitingForQuorum", "SchemaNotApplied", "NotApplied", "Building", "Deploying", "Retrying",
+      "Restoring", "ClusterRestoring", "WaitingForArchive", "Starting", "TakingBase", "Stopping",
     })
     -- Moves can span several maintenance windows, and must not hold up a sync.
     local background = set({"Rebalancing", "MovesPending"})
