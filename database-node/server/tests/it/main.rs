@@ -38,6 +38,7 @@ mod permissions;
 mod protocols;
 mod queue;
 mod raw_quic;
+mod recovery;
 mod shutdown;
 mod startup;
 mod test_server;

@@ -15,32 +15,32 @@ use crate::node::{HttpResponse, Node, serve};
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The base path of the cluster admin API.
-pub(super) const ADMIN: &str = "/admin/v1/cluster";
+pub(crate) const ADMIN: &str = "/admin/v1/cluster";
 
 /// Starts nodes, each with its own directory under one temporary root.
-pub(super) struct TestCluster {
+pub(crate) struct TestCluster {
     root: TempDir,
     env: &'static [(&'static str, &'static str)],
 }
 
 impl TestCluster {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self::with_env(&[])
     }
 
     /// Every node gets these environment variables.
-    pub(super) fn with_env(env: &'static [(&'static str, &'static str)]) -> Self {
+    pub(crate) fn with_env(env: &'static [(&'static str, &'static str)]) -> Self {
         let root = tempfile::tempdir().unwrap();
         Self { root, env }
     }
 
     /// The data directory of a node.
-    pub(super) fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.root.path().join(name)
     }
 
     /// Starts a node. It bootstraps a cluster, unless its directory already belongs to one.
-    pub(super) fn start(&self, name: &str, args: &[&str]) -> Node {
+    pub(crate) fn start(&self, name: &str, args: &[&str]) -> Node {
         self.spawn(name, None, args)
     }
 
@@ -52,17 +52,17 @@ impl TestCluster {
     }
 
     /// Starts a node that joins with a response from [`token`].
-    pub(super) fn join(&self, name: &str, join_token: &Value, args: &[&str]) -> Node {
+    pub(crate) fn join(&self, name: &str, join_token: &Value, args: &[&str]) -> Node {
         let join = Join::from_response(join_token, self.path(&format!("{name}.token")));
         self.spawn(name, Some(join.unwrap()), args)
     }
 
     /// Starts three nodes: the leader `a`, `b` and `c`.
-    pub(super) fn three(&self) -> [Node; 3] {
+    pub(crate) fn three(&self) -> [Node; 3] {
         self.three_with(&[])
     }
 
-    pub(super) fn three_with(&self, args: &[&str]) -> [Node; 3] {
+    pub(crate) fn three_with(&self, args: &[&str]) -> [Node; 3] {
         let a = self.start("a", args);
         let [b, c] = ["b", "c"].map(|name| self.join(name, &token(&a), args));
         until(&a, |status| {
@@ -73,7 +73,7 @@ impl TestCluster {
 }
 
 /// Creates a join token. The response includes the seed addresses.
-pub(super) fn token(node: &Node) -> Value {
+pub(crate) fn token(node: &Node) -> Value {
     until(node, |status| status["supervised"] == true);
     let created = node.admin_send("POST", &format!("{ADMIN}/join-tokens"), &[], "{}");
     assert_eq!(created.status, 201, "{}", created.body);
@@ -81,7 +81,7 @@ pub(super) fn token(node: &Node) -> Value {
 }
 
 /// Sends a request to the cluster admin API.
-pub(super) fn send(node: &Node, method: &str, path: &str, body: &Value) -> HttpResponse {
+pub(crate) fn send(node: &Node, method: &str, path: &str, body: &Value) -> HttpResponse {
     let body = if body.is_null() {
         String::new()
     } else {
@@ -91,7 +91,7 @@ pub(super) fn send(node: &Node, method: &str, path: &str, body: &Value) -> HttpR
 }
 
 /// The cluster status, or `{}` if the request fails.
-pub(super) fn status(node: &Node) -> Value {
+pub(crate) fn status(node: &Node) -> Value {
     let response = node.admin_get(ADMIN, &[]);
     match response.status {
         200 => response.json(),
@@ -100,20 +100,20 @@ pub(super) fn status(node: &Node) -> Value {
 }
 
 /// Polls the cluster status until `condition` holds, and returns it.
-pub(super) fn until(node: &Node, condition: impl Fn(&Value) -> bool) -> Value {
+pub(crate) fn until(node: &Node, condition: impl Fn(&Value) -> bool) -> Value {
     let result = poll(TIMEOUT, Duration::from_millis(50), || status(node), condition);
     result.unwrap_or_else(|status| panic!("timed out at the cluster status {status:#}\n{}", node.log()))
 }
 
-pub(super) fn names(status: &Value) -> Vec<&str> {
+pub(crate) fn names(status: &Value) -> Vec<&str> {
     nodes(status).map(|node| node["name"].as_str().unwrap()).collect()
 }
 
-pub(super) fn node<'a>(status: &'a Value, name: &str) -> &'a Value {
+pub(crate) fn node<'a>(status: &'a Value, name: &str) -> &'a Value {
     nodes(status).find(|node| node["name"] == name).unwrap()
 }
 
 /// Whether there is a meta leader and no switch, every node is live and caught up, and every group has settled.
-pub(super) fn is_settled(status: &Value) -> bool {
+pub(crate) fn is_settled(status: &Value) -> bool {
     status["supervised"] == true && is_caught_up(status, 0)
 }

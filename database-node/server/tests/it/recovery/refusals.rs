@@ -1,0 +1,192 @@
+//! Existing data, damaged stores, wrong keys and unrecoverable times.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::time::Duration;
+
+use serde_json::json;
+
+use super::cluster::Cluster;
+use super::commands::{Store, parse_time};
+use super::data::{DOCUMENTS, body, contents, fill, shop};
+use super::{between_writes, request, urls};
+use crate::cluster::nodes::TestCluster;
+use crate::node::Node;
+
+#[test]
+fn restore_never_overwrites() {
+    let ((cluster, _), store) = (shop(1, 1), Store::directory());
+    let urls = cluster.urls();
+    store.backup(&urls, &[]).succeeds();
+    let in_shop = fill(cluster.http(), "shop", 0..3);
+    store
+        .restore(&["--into", &urls, "--database", "shop"])
+        .fails("shop");
+    store.restore(&["--into", &urls]).fails("exists");
+    store
+        .restore(&["--into", &urls, "--database", "unknown"])
+        .fails("unknown");
+
+    // Repeating a finished restore changes nothing, and another backup cannot replace it.
+    store.restore_copy(&urls, &[]).succeeds();
+    let in_copy = fill(cluster.http(), "copy", 3..6);
+    store.restore_copy(&urls, &[]).succeeds();
+    store.backup(&urls, &[]).succeeds();
+    store.restore_copy(&urls, &[]).fails("copy");
+    assert_eq!(contents(cluster.http(), "copy"), in_copy);
+    assert_eq!(contents(cluster.http(), "shop"), in_shop);
+
+    let (data, file) = (store.scratch("occupied"), store.scratch("occupied/notes"));
+    fs::create_dir(&data).unwrap();
+    fs::write(&file, "kept").unwrap();
+    store.restore(&["--data", &data]).fails(&data);
+    store.restore(&["--data", &data, "--seed"]).fails(&data);
+    assert_eq!(fs::read_to_string(file).unwrap(), "kept");
+}
+
+/// Removes, truncates and corrupts an object in turn, and then repairs it.
+fn assert_damage_is_named(store: &Store, cluster: &Cluster, object: &Path) {
+    let (name, original) = (
+        object.file_name().unwrap().to_str().unwrap(),
+        fs::read(object).unwrap(),
+    );
+    let (mut corrupt, middle) = (original.clone(), original.len() / 2);
+    corrupt[middle] ^= 1;
+    let data = store.scratch("restored");
+    for damaged in [None, Some(&original[..middle]), Some(&corrupt[..])] {
+        match damaged {
+            None => fs::remove_file(object).unwrap(),
+            Some(bytes) => fs::write(object, bytes).unwrap(),
+        }
+        store.restore(&["--verify"]).fails(name);
+        store
+            .restore(&["--data", &data, "--if-missing=start-empty"])
+            .fails(name);
+        assert!(!Path::new(&data).join("FORMAT").exists());
+        store.restore_copy(&cluster.urls(), &[]).fails(name);
+        cluster.assert_not_served("copy");
+    }
+    fs::write(object, original).unwrap();
+}
+
+#[test]
+fn missing_or_damaged_block_is_named() {
+    let ((cluster, written), store) = (shop(1, 1), Store::directory());
+    store.backup(&cluster.urls(), &[]).succeeds();
+    assert_damage_is_named(&store, &cluster, store.objects("files").last().unwrap());
+    assert_eq!(store.restored(&cluster, &[]), written);
+}
+
+#[test]
+fn missing_or_damaged_archived_writes_are_named() {
+    let (cluster, store) = (Cluster::start(1), Store::directory());
+    cluster.create("shop", 1);
+    let archiver = store.archive(&cluster.urls(), &[]);
+    let written = fill(cluster.http(), "shop", 0..DOCUMENTS);
+    archiver.catch_up();
+    archiver.terminate();
+    assert_damage_is_named(&store, &cluster, store.objects("archive").last().unwrap());
+    assert_eq!(store.restored(&cluster, &[]), written);
+}
+
+#[test]
+fn time_outside_the_recoverable_range_is_refused_with_the_range() {
+    let ((cluster, written), store) = (shop(1, 1), Store::directory());
+    let too_early = between_writes() - Duration::from_secs(60);
+    let archiver = store.archive(&cluster.urls(), &[]);
+    archiver.terminate();
+    let range = store.ranges()["recoverable"][0].take();
+    let [from, until] = ["from", "until"].map(|end| parse_time(&range[end]).unwrap());
+    let data = store.scratch("restored");
+    for time in [too_early, until + Duration::from_millis(2)] {
+        let time = format!("--time={time}");
+        let error = store
+            .restore(&["--data", &data, &time, "--if-missing=start-empty"])
+            .fails(range["from"].as_str().unwrap());
+        assert!(error.contains(range["until"].as_str().unwrap()), "{error}");
+        store
+            .restore_copy(&cluster.urls(), &[&time])
+            .fails(range["until"].as_str().unwrap());
+    }
+    store
+        .restore_copy(&cluster.urls(), &["--time=yesterday"])
+        .fails("yesterday");
+    assert_eq!(cluster.nodes[0].get("/v1/copy").status, 404);
+    for time in [from, until] {
+        assert_eq!(store.restored_at(&cluster, time), written);
+    }
+}
+
+#[test]
+fn standalone_node_refuses_a_restore() {
+    let ((cluster, _), store) = (shop(1, 1), Store::directory());
+    store.backup(&cluster.urls(), &[]).succeeds();
+    let node = Node::start(Path::new(&store.scratch("standalone")));
+    store.restore_copy(&urls(&[node.admin]), &[]).fails("standalone");
+}
+
+fn master_key(store: &Store, byte: &str) -> String {
+    let file = store.scratch(byte);
+    fs::write(&file, byte.repeat(32)).unwrap();
+    fs::set_permissions(&file, fs::Permissions::from_mode(0o400)).unwrap();
+    format!("--master-key-file={file}")
+}
+
+/// Backs up and archives a new cluster. Returns whether the store reveals a backed-up body, an archived body, an id and a role.
+fn revealed(store: &Store, cluster: &Cluster) -> [bool; 4] {
+    let [id, role] = [100, 101].map(|seed| load::text(seed, 40));
+    cluster.create("shop", 1);
+    fill(cluster.http(), "shop", 0..32);
+    request(
+        cluster.http(),
+        &format!("PUT /v1/shop/things/{id}"),
+        &[],
+        &json!(1),
+    );
+    request(
+        cluster.http(),
+        &format!("PUT /v1/_roles/{role}"),
+        &[],
+        &json!({"permissions": ["read on database shop"]}),
+    );
+    store.backup(&cluster.urls(), &["--verify"]).succeeds();
+    let second = store.backup(&cluster.urls(), &[]).succeeds();
+    assert!(
+        second["sentBytes"].as_u64().unwrap() < second["bytes"].as_u64().unwrap() / 10,
+        "{second}"
+    );
+    let archiver = store.archive(&cluster.urls(), &[]);
+    fill(cluster.http(), "shop", 32..33);
+    archiver.catch_up();
+    archiver.terminate();
+    let objects = Vec::from_iter(store.objects("").iter().map(|object| fs::read(object).unwrap())).concat();
+    let stored = String::from_utf8_lossy(&objects);
+    // Compression can interrupt a string, so any of its parts counts.
+    [body(0), body(32), id, role].map(|secret| (0..4).any(|part| stored.contains(&secret[part * 10..][..10])))
+}
+
+#[test]
+fn encrypted_cluster_stores_no_plaintext_and_needs_its_key() {
+    assert_eq!(revealed(&Store::directory(), &Cluster::start(1)), [true; 4]);
+    let store = Store::directory();
+    let (key, wrong_key) = (master_key(&store, "a1"), master_key(&store, "b2"));
+    let cluster = Cluster::start_in(TestCluster::new(), 1, &[&key]);
+    assert_eq!(revealed(&store, &cluster), [false; 4]);
+
+    let verified = store.restore(&["--verify"]).succeeds();
+    let (needed, data) = (verified["masterKey"].as_str().unwrap(), store.scratch("restored"));
+    store.restore_copy(&cluster.urls(), &[]).fails(needed);
+    store.restore_copy(&cluster.urls(), &[&wrong_key]).fails(needed);
+    store.restore(&["--data", &data, &wrong_key]).fails(needed);
+    assert_eq!(cluster.nodes[0].get("/v1/copy").status, 404);
+
+    let written = contents(cluster.http(), "shop");
+    assert_eq!(store.restored(&cluster, &[&key]), written);
+    store.restore(&["--data", &data, &key]).succeeds();
+    store
+        .spawn(&["check-data", "--data", &data], &[])
+        .fails("encrypted");
+    let node = Node::start_with(Path::new(&data), &[&key]);
+    assert_eq!(contents(node.address, "shop"), written);
+}
