@@ -169,6 +169,38 @@ fn standalone_directory_opens(fixture: &Fixture) {
 fn backup_restores(fixture: &Fixture) {
     fixture.run(&["restore", "--from", "backup", "--data", "restored"]);
     assert_intact(fixture, "restored");
+    // From apply version 10.
+    if fixture.path("encrypted-cluster.jsonl").exists() {
+        let key = format!("--master-key-file={}", fixture.path("master-key").display());
+        for kind in ["backup", "archive"] {
+            assert_blocks_restore(fixture, "cluster", kind, &[]);
+            assert_blocks_restore(fixture, "encrypted-cluster", kind, &[&key]);
+        }
+    }
+}
+
+/// Restores a backup of format 2, or the end of an archive, into a directory and into a seeded cluster.
+fn assert_blocks_restore(fixture: &Fixture, source: &str, kind: &str, key: &[&str]) {
+    let location = format!("{source}-{kind}");
+    let restore = |options: &[&str]| fixture.run(&[&["restore", "--from", &location], options, key].concat());
+    let (directory, seed) = (format!("{location}-restored"), format!("{location}-seed"));
+    restore(&["--data", &directory]);
+    fixture.run(&[&["check-data", "--data", &directory], key].concat());
+    restore(&["--data", &seed, "--seed"]);
+    let member = fixture.serve(
+        &seed,
+        &[&["--node-name=seeded", "--nodes-listen=127.0.0.1:0"], key].concat(),
+    );
+    member.wait_until_ready();
+    restore(&[
+        "--into",
+        &format!("http://{}", member.admin),
+        "--token-file=token",
+    ]);
+    for node in [member, fixture.serve(&directory, key)] {
+        fixture.assert_served_by(source, &node);
+        assert_writable(&node);
+    }
 }
 
 fn encrypted_directory_opens(fixture: &Fixture) {
