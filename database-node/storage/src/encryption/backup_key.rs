@@ -80,8 +80,7 @@ impl BackupKey {
         let secret = vault
             .unwrap(&key.wrapped)
             .map_err(|reason| failed(vault, reason))?;
-        let derived = secret.strip_prefix(PURPOSE).and_then(Self::derive);
-        derived.ok_or_else(|| {
+        Self::from_unwrapped(&secret).ok_or_else(|| {
             failed(
                 vault,
                 VaultError("the unwrapped data is not a backup key".to_owned()),
@@ -89,8 +88,10 @@ impl BackupKey {
         })
     }
 
-    fn derive(secret: &[u8]) -> Option<Self> {
-        let root = hmac::Key::new(hmac::HMAC_SHA256, secret);
+    /// The key in the result of [`KeyVault::unwrap`]. `None` if that is another kind of key.
+    #[must_use]
+    pub fn from_unwrapped(secret: &[u8]) -> Option<Self> {
+        let root = hmac::Key::new(hmac::HMAC_SHA256, secret.strip_prefix(PURPOSE)?);
         let subkey = |label: &str| Zeroizing::new(hmac::sign(&root, label.as_bytes()).as_ref().to_vec());
         Some(Self {
             cipher: SecretKey::take(&mut subkey("cipher"))?,
