@@ -278,8 +278,12 @@ groups:
 
       - alert: PliantDBArchiveGap
         expr: |
-          max by (cluster_namespace, cluster_name, schedule) (pliant_operator_archive_last_gap_timestamp_seconds{job="${operatorJob}"} > 0)
-          > time() - 3600
+          max by (cluster_namespace, cluster_name, schedule) (
+            pliant_operator_archive_last_gap_timestamp_seconds{job="${operatorJob}"} > 0 and (
+              pliant_operator_archive_last_gap_timestamp_seconds{job="${operatorJob}"} > time() - 3600
+              or changes(pliant_operator_archive_last_gap_timestamp_seconds{job="${operatorJob}"}[1h]) > 0
+            )
+          )
         labels: {severity: warning}
         annotations:
           summary: The continuous archive has a gap.

@@ -257,7 +257,7 @@ impl Restore<'_> {
             source.report.resume.join(" ")
         ));
         let (client, progress) = (Client::new(&transport), progress("restored", self.out));
-        recovery::restore_into(
+        let has_loaded = recovery::restore_into(
             client,
             self.location,
             plan,
@@ -267,7 +267,8 @@ impl Restore<'_> {
         )
         .map_err(failed)?;
         Ok(match &self.args.source.new_name {
-            Some(name) => format!("was restored as {name:?}"),
+            _ if !has_loaded => "was restored earlier or is empty, so no database was changed; to restore one again, delete it first".to_owned(),
+Some(name) => format!("was restored as {name:?}"),
             None => "was restored into the cluster".to_owned(),
         })
     }

@@ -10,6 +10,8 @@ use super::{describe_others, failed, newest_of_others};
 use crate::failure::Failure;
 use crate::output::Output;
 
+const MAX_REPORTED_WARNINGS: usize = 5;
+
 #[derive(Debug, clap::Args)]
 pub(super) struct SourceArgs {
     /// Backup location to read from
@@ -62,6 +64,8 @@ pub(super) struct Report {
     pub(super) databases: Option<usize>,
     /// The arguments that select exactly this state again.
     pub(super) resume: Vec<String>,
+    /// Why this may not be the expected state.
+    pub(super) warnings: Vec<String>,
 }
 
 impl SourceArgs {
@@ -102,20 +106,24 @@ impl SourceArgs {
             database: self.database.as_ref(),
         };
         let choice = inventory.select(selector, Time::now()).map_err(failed)?;
-        for warning in inventory.warnings(selector, choice) {
-            out.warning(&warning);
+        let mut warnings = inventory.warnings(selector, choice);
+        for warning in &warnings {
+            out.warning(warning);
         }
-        match choice {
-            Choice::Backup(backup) => Source::of_backup(location, &info(&backup.id)?, out),
+        let mut source = match choice {
+            Choice::Backup(backup) => Source::of_backup(location, &info(&backup.id)?, out)?,
             Choice::Archive(archive, time) => {
                 let plan = inventory
                     .plan(location, archive, selector.database, time)
                     .map_err(failed)?;
                 let mut source = Source::of_archive(plan, time);
                 source.note_others(&inventory.origins(&archive.cluster), out);
-                Ok(source)
+                source
             }
-        }
+        };
+        // The last ones concern the whole cluster.
+        source.report.warnings = warnings.split_off(warnings.len().saturating_sub(MAX_REPORTED_WARNINGS));
+        Ok(source)
     }
 }
 

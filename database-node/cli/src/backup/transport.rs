@@ -150,7 +150,7 @@ impl HttpTransport {
                 Some(Fault::Unreachable(reason)) => failures.push(Failure::new(Kind::Unreachable, reason)),
                 Some(Fault::Denied(reason)) => failures.insert(0, Failure::new(Kind::Denied, reason)),
                 Some(Fault::Unsupported(_)) | None => {
-                    deadline = deadline.or(Some(Instant::now() + STRAGGLER_TIMEOUT))
+                    deadline = deadline.or(Some(Instant::now() + STRAGGLER_TIMEOUT));
                 }
             }
         }

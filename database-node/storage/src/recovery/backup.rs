@@ -30,6 +30,7 @@ pub fn backup(
         )));
     }
     let (description, accounts) = describe(client, target)?;
+    description.check_complete()?;
     let _lock = Lock::for_backup(target)?;
     let folder = Folder::open(target, FILES)?;
     let catalog = Catalog {

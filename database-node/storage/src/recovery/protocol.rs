@@ -124,6 +124,17 @@ pub struct Description {
     pub last_database: u32,
     /// Without those that are being restored.
     pub databases: Vec<DatabaseDescription>,
+    /// The databases that the cluster lacks until their restore has finished.
+    pub missing: Vec<DatabaseName>,
+}
+
+impl Description {
+    /// The state of an incomplete cluster must not become the latest one in a store.
+    pub(super) fn check_complete(&self) -> Result<(), CallError> {
+        self.missing.first().map_or(Ok(()), |name| Err(CallError::Refused(format!(
+"the cluster lacks database {name} until its restore has finished; run `pliant-node restore --into`, or delete the database"
+))))
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -125,7 +125,7 @@ fn unreachable_store_causes_a_gap_only_past_the_backlog() {
             store.location.as_str(),
             RenameFlags::EXCHANGE,
         )
-        .unwrap()
+        .unwrap();
     };
     let write_during_outage = |numbers| {
         exchange();

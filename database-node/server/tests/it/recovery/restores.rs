@@ -88,6 +88,7 @@ fn seeded_cluster_restores_onto_more_nodes_and_obeys_the_filter() {
     target.assert_not_served("shop");
     assert!(target.nodes[1].put("/v1/shop", "").status >= 400);
     let urls = target.urls();
+    store.backup(&urls, &[]).fails("until its restore has finished");
     let mut options = vec!["--into", &urls];
     options.extend(
         report["resume"]
@@ -99,6 +100,7 @@ fn seeded_cluster_restores_onto_more_nodes_and_obeys_the_filter() {
     store.restore(&options).succeeds();
     assert_eq!(contents(target.nodes[3].address, "shop"), written);
     assert_eq!(contents(target.http(), "default"), in_default);
+    store.backup(&urls, &[]).succeeds();
     target.settle();
     let replicas = target.replicas("shop");
     assert_eq!(

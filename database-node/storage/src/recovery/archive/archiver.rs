@@ -143,6 +143,9 @@ impl Archiver {
                 "the nodes no longer belong to the cluster {cluster}, so its archive ends"
             )));
         }
+        if stored.is_none() {
+            description.check_complete()?;
+        }
         let (draft, events) = self.draft(stored.as_ref(), &description);
         let appended = self.monitor.waiting_for(STORE, || {
             append(store, stored.as_ref(), draft, &description, accounts)

@@ -41,6 +41,8 @@ pub(super) struct Database {
     pub name: DatabaseName,
     /// A later state of the cluster is incomplete without this database.
     pub created: Timestamp,
+    /// The time of the last list without it. It precedes `created` by the time that the first base took.
+    pub absent: Timestamp,
     /// Whether it appeared after the archive began, and awaits its first base.
     pub is_new: bool,
     /// The time of the first list without it.
@@ -221,6 +223,7 @@ impl Index {
                     id: listed.entry.id,
                     name: listed.name.clone(),
                     created: previous,
+                    absent: previous,
                     is_new: previous != Timestamp::ZERO,
                     deleted: None,
                     next_timeline: xxh3_64(seed.map(u64::to_le_bytes).as_flattened()),

@@ -253,6 +253,17 @@ impl Inventory {
                         replay.database.name, replay.time
                     ));
                 }
+                for database in archive
+                    .head
+                    .index
+                    .databases
+                    .iter()
+                    .filter(|_| selector.database.is_none())
+                {
+                    if Time::of(database.absent) < time && time <= Time::of(database.created) {
+                        warnings.push(format!("the database {:?} was created around that time, and is left out; to include it, choose a time after {}", database.name, Time::of(database.created)));
+                    }
+                }
                 Some(archive.cluster.as_str())
             }
         };

@@ -11,6 +11,7 @@ use crate::recovery::protocol::{BeginRestore, Describe, FinishRestore, Load, Res
 use crate::recovery::{Client, DatabasePlan, Plan, Progress, RecoveryError, block, sealing};
 
 /// Creates and loads the plan's databases. Each is served once it is complete. Repeating the call resumes it.
+/// Returns `false` if an earlier call has restored them all.
 ///
 /// # Errors
 /// Nothing is created if an object is missing or has the wrong size, the key is wrong, or a name is taken. A block with a wrong
@@ -22,7 +23,7 @@ pub fn restore_into(
     vault: Option<&dyn KeyVault>,
     with_accounts: bool,
     progress: Progress<'_>,
-) -> Result<(), RecoveryError> {
+) -> Result<bool, RecoveryError> {
     check_complete(target, plan)?;
     let reader = Reader::new(Source::Target(target), plan, vault)?;
     let accounts = with_accounts.then(|| reader.accounts(plan)).transpose()?;
@@ -30,7 +31,7 @@ pub fn restore_into(
         reader.metadata(&database.base).map(drop)
     })?;
     let unfinished = begin_all(client, plan)?;
-    let total = plan.bytes();
+    let (total, has_work) = (plan.bytes(), !unfinished.is_empty());
     let mut before = total
         - unfinished
             .iter()
@@ -58,7 +59,7 @@ pub fn restore_into(
         client.call(None, &RestoreAccounts {}, &sealing::encode_accounts(&accounts)?)?;
     }
     progress(total, total);
-    Ok(())
+    Ok(has_work)
 }
 
 /// Reserves all names, and returns the databases that remain to be loaded.

@@ -130,7 +130,7 @@ impl<'a> Replay<'a> {
             let blocks = &mut self.pending.entry(slot).or_insert(empty).blocks;
             match blocks.last_mut() {
                 Some(last) if last.len() + write.bytes.len() <= BATCH_BYTES => {
-                    last.extend_from_slice(write.bytes)
+                    last.extend_from_slice(write.bytes);
                 }
                 _ => {
                     blocks.push(write.bytes.to_vec());

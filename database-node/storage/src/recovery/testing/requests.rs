@@ -157,6 +157,7 @@ impl State {
             policy: database.policy.clone(),
         });
         let description = Description {
+            missing: Vec::new(),
             cluster: format!("{:032x}", self.id),
             node: "a".to_owned(),
             now,

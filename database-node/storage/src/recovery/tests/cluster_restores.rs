@@ -16,6 +16,7 @@ fn restore(into: &MemoryCluster, target: &BackupTarget, plan: &Plan) -> Result<(
         false,
         &|done, total| assert!(done <= total),
     )
+    .map(drop)
 }
 
 #[test]

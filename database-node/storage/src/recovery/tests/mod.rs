@@ -29,7 +29,7 @@ fn shop(key: Option<u8>) -> MemoryCluster {
 
 fn back_up(cluster: &MemoryCluster, target: &BackupTarget) -> (BackupReport, Plan) {
     let report = backup(cluster.client(), target, None, &|done, total| {
-        assert!(done <= total)
+        assert!(done <= total);
     })
     .unwrap();
     let manifest = target.info(Some(&report.backup.id)).unwrap();

@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::Job;
 use kube::api::ListParams;
 use kube::{Resource, ResourceExt};
-use pliant_crds::{PliantBackup, PliantBackupSchedule, PliantCluster};
+use pliant_crds::{PliantBackup, PliantBackupSchedule, PliantCluster, PliantDatabase};
 
 use super::planner::address;
 use crate::controllers::backup::jobs::{self, JobState};
@@ -44,6 +44,11 @@ pub(super) async fn prune(
         }
         if let Some(name) = restoring_cluster(context, schedule).await? {
             return Ok(Pruning::Deferred(connection::restoring(&name).1));
+        }
+        if let Some(name) = restoring_database(context, schedule).await? {
+            return Ok(Pruning::Deferred(format!(
+                "waiting for the restore of the PliantDatabase {name}; see its status.restore"
+            )));
         }
         let ready = connection::ready_pods(context, cluster).await?;
         // A cluster without a ready node may need its backups.
@@ -117,6 +122,25 @@ async fn restoring_cluster(
             .as_ref()
             .map(|bootstrap| address(&bootstrap.backup.source));
         cluster.is_restoring() && source == Some(address(&schedule.spec.destination))
+    });
+    Ok(found.map(ResourceExt::name_any))
+}
+
+/// An interrupted Job must find its backup again.
+async fn restoring_database(
+    context: &Context,
+    schedule: &PliantBackupSchedule,
+) -> Result<Option<String>, Error> {
+    let api = context.api::<PliantDatabase>(&schedule.namespace().unwrap_or_default());
+    let databases = api.list(&ListParams::default()).await;
+    let databases = databases.map_err(Error::api("list the PliantDatabases"))?.items;
+    let found = databases.iter().find(|database| {
+        let source = database
+            .spec
+            .bootstrap
+            .as_ref()
+            .map(|bootstrap| address(&bootstrap.backup.source));
+        database.is_restoring() && source == Some(address(&schedule.spec.destination))
     });
     Ok(found.map(ResourceExt::name_any))
 }

@@ -104,6 +104,9 @@ async fn restore(
             *status = Some(report.status());
             let note = format!("restored the database {name} from {}", report.describe());
             resource_events::normal(context, database, "RestoredBackup", &note).await;
+            if let Some(note) = report.warning() {
+                resource_events::warning(context, database, "RestoreWarning", &note).await;
+            }
             return Ok(());
         }
         LoadState::Missing => {

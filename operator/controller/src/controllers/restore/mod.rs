@@ -32,6 +32,7 @@ pub(super) struct Report {
     seeded: bool,
     missing: bool,
     resume: Vec<String>,
+    warnings: Vec<String>,
 }
 
 impl Report {
@@ -49,6 +50,11 @@ impl Report {
             arguments: self.resume.clone(),
             finished_at: (phase != RestorePhase::Pending).then(|| Time(resources::now())),
         }
+    }
+
+    /// The note of the event `RestoreWarning`.
+    pub(super) fn warning(&self) -> Option<String> {
+        (!self.warnings.is_empty()).then(|| self.warnings.join(". Also, "))
     }
 
     /// Names the restored data.

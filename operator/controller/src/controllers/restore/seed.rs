@@ -250,6 +250,9 @@ async fn publish_report(context: &Context, cluster: &PliantCluster, report: Repo
         let note = format!("restored {backup} into {pvc}");
         resource_events::normal(context, cluster, "RestoredBackup", &note).await;
     }
+    if let Some(note) = report.warning() {
+        resource_events::warning(context, cluster, "RestoreWarning", &note).await;
+    }
     if !report.newest_of_other_origins.is_empty() {
         let note = format!(
             "using {backup}, but the source also has backups of other or unknown clusters (the newest of each: {}). If \

@@ -86,6 +86,7 @@ impl Meta {
                 .map_err(|error| MetaRejection::Invalid(error.to_string()))?,
         };
         let id = self.next_database_id()?;
+        let is_seeded = self.restore(name).is_some_and(|restore| restore.is_seeded);
         if self.is_replaceable(name) {
             self.delete_database(name)?;
         }
@@ -116,6 +117,7 @@ impl Meta {
             fingerprint,
             bytes: new.bytes,
             has_rule,
+            is_seeded,
             completed_at: BTreeMap::new(),
         };
         Ok(())

@@ -40,6 +40,8 @@ pub struct Restore {
     bytes: u64,
     /// Whether the user has set a placement rule, which then replaces that of the backup even if it is empty.
     has_rule: bool,
+    /// Whether the database belongs to the state that the cluster was bootstrapped from.
+    pub(crate) is_seeded: bool,
     /// For each group, an entry that follows all its blocks.
     completed_at: BTreeMap<GroupId, EntryId>,
 }
@@ -135,6 +137,14 @@ impl Meta {
             .restores
             .keys()
             .filter(|name| self.is_restoring(name))
+    }
+
+    /// The unserved databases without which the cluster is incomplete. A new copy beside the others is not one of them.
+    pub fn missing_databases(&self) -> impl Iterator<Item = &DatabaseName> {
+        self.restoring().filter(|name| {
+            self.restore(name)
+                .is_some_and(|restore| restore.is_seeded || restore.phase == RestorePhase::Truncated)
+        })
     }
 
     pub(crate) fn is_restoring_group(&self, record: &GroupRecord) -> bool {

@@ -68,7 +68,7 @@ impl BootstrapNode {
             meta.inherit_filter(database, filter);
         }
         for name in reserved {
-            meta.reserve(name);
+            meta.reserve(name).is_seeded = true;
         }
         let mut groups = Vec::new();
         let mut records = Batch::default();

@@ -26,6 +26,8 @@ const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const ABANDON_TIMEOUT: Duration = Duration::from_secs(2);
 /// A read moves the shard's clock to its end, which would expire keys early if that were far ahead.
 const MAX_CLOCK_LEAD_MS: u64 = 1000;
+/// How far a shard's clock may be ahead of a node's. The writes of this period count as archived before they are.
+const MAX_SHARD_LEAD_MS: u64 = 5000;
 /// How many databases stop recording at once.
 const STOP_BATCH: usize = 32;
 
@@ -61,6 +63,18 @@ fn backlog_limit(source: &Source, spaces: &BTreeMap<NodeId, FreeSpace>) -> Resul
     Ok(limit)
 }
 
+/// A shard's clock never goes back. While it is ahead, reads up to the present would miss its writes, and report no lag.
+fn check_shard_clock(shard: Timestamp, now_ms: u64) -> Result<(), Error> {
+    let lead = shard.millis().saturating_sub(now_ms);
+    if lead > MAX_SHARD_LEAD_MS {
+        return Err(Error::Unavailable(format!(
+            "a shard's clock is {} s ahead; synchronize the clocks of the nodes, and take backups until that time has passed",
+            lead / 1000
+        )));
+    }
+    Ok(())
+}
+
 impl ClusterNode {
     pub(super) async fn start_archive(&self, request: StartArchive) -> Handled<Timestamp> {
         let StartArchive {
@@ -79,7 +93,9 @@ impl ClusterNode {
             max_bytes,
         };
         let started = self.propose_to_shards(&source.map, start).await?;
-        Ok(started.into_iter().map(|(_, at)| at).max().unwrap_or_default())
+        let at = started.into_iter().map(|(_, at)| at).max().unwrap_or_default();
+        check_shard_clock(at, now_ms())?;
+        Ok(at)
     }
 
     pub(super) async fn read_archive(&self, request: ReadArchive) -> Handled<(ArchivePage, Vec<u8>)> {
@@ -234,6 +250,7 @@ impl NodeCall for rpc::ReadArchivePart {
         let key = node.open_key(key.as_ref()).await?;
         let database = node.current_replica(group, None).await?;
         let monitor = Arc::clone(shard_of(database.blocking())?.monitor());
+        check_shard_clock(monitor.status().applied, now_ms())?;
         let lead = read
             .until
             .millis()
@@ -254,5 +271,17 @@ impl NodeCall for rpc::ReadArchivePart {
             Err(Error::Closed | Error::Rejected(Rejection::WrongShard { .. })) => Err(moved()),
             page => Ok(page?),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shard_clock_may_lag_but_not_lead() {
+        let check = |shard| check_shard_clock(Timestamp::at_millis(shard), 100_000);
+        assert!(check(0).is_ok() && check(101_000).is_ok());
+        assert!(check(160_000).unwrap_err().to_string().contains("60 s ahead"));
     }
 }

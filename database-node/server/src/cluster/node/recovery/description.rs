@@ -79,6 +79,7 @@ impl ClusterNode {
             key: wrapped,
             last_database: u32::try_from(meta.last_group()).unwrap_or(u32::MAX),
             databases,
+            missing: meta.missing_databases().cloned().collect(),
         };
         Ok((
             description,

@@ -67,6 +67,7 @@ impl Model {
     /// The databases `shop` and `logs` are recoverable.
     pub fn new(cluster: &str, start: Time) -> Self {
         let cluster = Description {
+            missing: Vec::new(),
             cluster: cluster.to_owned(),
             node: String::new(),
             now: Timestamp::at_millis(start.0),

@@ -162,6 +162,9 @@ fn changed_database_list_breaks_the_range_only_while_the_archiver_is_down() {
     let (stored, selector) = (inventory(&[&model]), at(Time(last.0 + 1)));
     let warnings = stored.warnings(selector, stored.select(selector, model.now()).unwrap());
     assert_contains(&warnings.concat(), &["\"shop\" was deleted", &last.to_string()]);
+    let selector = at(Time::of(model.head().index.databases.last().unwrap().created));
+    let warnings = stored.warnings(selector, stored.select(selector, model.now()).unwrap());
+    assert_contains(&warnings.concat(), &["was created around that time"]);
     let id = |time| {
         Some(
             model.coverage().replays(Some(&name("shop")), time)?[0]

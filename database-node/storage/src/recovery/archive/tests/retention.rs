@@ -35,7 +35,7 @@ fn random_round(model: &mut Model, rng: &mut StdRng) {
             model.cluster.key = Some(WrappedKey {
                 master_key: database.to_owned(),
                 wrapped: Vec::new(),
-            })
+            });
         }
         5..10 => drop(model.back_up([0, 3_000, 90_000][rng.random_range(0..3_usize)])),
         _ => {}
