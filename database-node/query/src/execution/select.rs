@@ -10,7 +10,7 @@ use crate::execution::protocol::{
     too_large,
 };
 use crate::limits::MAX_RESULT_BYTES;
-use crate::planning::access::{Pass, Planner};
+use crate::planning::access::{Pass, Planner, Side};
 use crate::planning::filter::Filter;
 use crate::planning::location::KnownOwners;
 use crate::planning::plan::{Constraints, Source};
@@ -21,7 +21,23 @@ use crate::schema::index::{Index, TUPLE_END};
 use crate::values::json::Doc;
 use crate::values::key::{Key, KeySet};
 
+/// The lookups of this many keys take several times as long as starting a thread.
+const WIDE_KEYS: usize = 16;
+
 impl Schema {
+    /// Whether a read is worth dividing among threads. An aggregate has no page that every part would fill.
+    #[must_use]
+    pub fn is_wide(&self, read: &Read) -> bool {
+        let ReadKind::Step(selection, strategy, _) = &read.kind else {
+            return false;
+        };
+        strategy.side != Side::Own
+            && strategy.resolved.values().any(|keys| keys.len() >= WIDE_KEYS)
+            && self
+                .query_of(selection)
+                .is_ok_and(|query| query.aggregation.is_some())
+    }
+
     /// Executes a read on one shard.
     ///
     /// # Errors

@@ -12,7 +12,7 @@ use pliantdb_query::{
     Call, CombinedWrites, Conflicts, CursorKey, CursorSeal, Parameters, Reader, Schema, User, Writes,
 };
 
-use super::store::LocalReader;
+use super::local_reader::InlineReader;
 use super::{record, tasks};
 use crate::embedded::database::Database;
 use crate::embedded::storage::generate_document_id;
@@ -161,7 +161,7 @@ impl Database {
         if !schema.is_short(call) || !self.engine.extent(self.name()).ok()?.is_whole() {
             return None;
         }
-        let reader = LocalReader::inline(&self.engine, self.name()).ok()?;
+        let reader = InlineReader::new(&self.engine, self.name()).ok()?;
         let body = schema.run_read(call, &reader).ok();
         if reader.has_exceeded_bytes() {
             schema.report_long(call);

@@ -2,13 +2,14 @@
 //!
 //! - `record`: where a schema is stored, and how it is replaced
 //! - `tasks`: makes a replacement wait for accepted tasks
-//! - `store`: reads for queries, which `limit` bounds
+//! - `store`, `local_reader`: reads for queries, which `limit` bounds
 //! - `writes`: prepares transactions
 //! - `interface`, `find`: the methods of [`crate::Database`]
 
 mod find;
 mod interface;
 mod limit;
+mod local_reader;
 pub(crate) mod record;
 mod store;
 mod tasks;

@@ -2,18 +2,18 @@
 
 use std::sync::LazyLock;
 
-use pliantdb_core::{CollectionName, DatabaseName, DocumentId, Error, Order, Slot, ViewId, ViewName};
-use pliantdb_query::{Partial, RawDocument, Read, Reader, Scan, Schema, Store};
+use pliantdb_core::{CollectionName, DocumentId, Error, Order, Slot, ViewId, ViewName};
+use pliantdb_query::{Partial, RawDocument, Read, Scan, Schema, Store};
 
 use super::limit::Limit;
-use crate::engine::Engine;
 use crate::error::StorageError;
 use crate::layout::catalog::ViewState;
 use crate::layout::keys::{self, Space};
 use crate::layout::records::{self, corrupt};
 use crate::reads::merge::MergedScan;
 use crate::reads::point_in_time::PointInTime;
-use crate::store::{Cursor, KeyRange, OrderedStore, Snapshot, StoreError};
+use crate::sharding::extent::Extent;
+use crate::store::{Cursor, KeyRange, Snapshot, StoreError};
 
 type Visit<'v> = &'v mut dyn FnMut(RawDocument<'_>) -> Result<bool, Error>;
 
@@ -33,6 +33,17 @@ impl PointInTime {
         read: &Read,
         limit: &Limit,
     ) -> Result<Partial, Error> {
+        self.read_declared_in(self.extent, snapshot, read, limit)
+    }
+
+    /// Treats some of the slots as a shard of their own.
+    pub(super) fn read_declared_in(
+        &self,
+        extent: Extent,
+        snapshot: &impl Snapshot,
+        read: &Read,
+        limit: &Limit,
+    ) -> Result<Partial, Error> {
         // Its generation refuses every read but a `find` that expects no schema.
         static UNDECLARED: LazyLock<Schema> = LazyLock::new(Schema::undeclared);
         let schema = self.declared.as_deref().unwrap_or(&*UNDECLARED);
@@ -41,64 +52,18 @@ impl PointInTime {
             &SnapshotStore {
                 snapshot,
                 point: self,
+                extent,
                 limit,
             },
         )
     }
 }
 
-/// A snapshot of a database that one engine has all slots of.
-pub(super) struct LocalReader<'e, S: OrderedStore> {
-    snapshot: S::Snapshot<'e>,
-    point: PointInTime,
-    /// The limit that all reads share, if the thread must not block.
-    inline_limit: Option<Limit>,
-}
-
-impl<'e, S: OrderedStore> LocalReader<'e, S> {
-    pub(super) fn new(engine: &'e Engine<S>, name: &DatabaseName) -> Result<Self, Error> {
-        Self::with(engine, name, S::snapshot, None)
-    }
-
-    /// A reader that fails rather than read from the disk or work for long.
-    pub(super) fn inline(engine: &'e Engine<S>, name: &DatabaseName) -> Result<Self, Error> {
-        Self::with(engine, name, S::snapshot_cached, Some(Limit::inline()))
-    }
-
-    pub(super) fn has_exceeded_bytes(&self) -> bool {
-        self.inline_limit.as_ref().is_some_and(Limit::has_exceeded_bytes)
-    }
-
-    fn with(
-        engine: &'e Engine<S>,
-        name: &DatabaseName,
-        take: fn(&'e S) -> S::Snapshot<'e>,
-        inline_limit: Option<Limit>,
-    ) -> Result<Self, Error> {
-        let database = engine.entry(name)?.id;
-        let (snapshot, captured) = engine.take_snapshot(database, || take(&engine.store))?;
-        Ok(Self {
-            point: PointInTime::new(&snapshot, name, database, captured)?,
-            snapshot,
-            inline_limit,
-        })
-    }
-}
-
-impl<S: OrderedStore> Reader for LocalReader<'_, S> {
-    fn read(&self, read: &Read) -> Result<Vec<Partial>, Error> {
-        Ok(vec![match &self.inline_limit {
-            Some(limit) => self.point.read_declared(&self.snapshot, read, limit)?,
-            None => self
-                .point
-                .read_declared(&self.snapshot, read, &Limit::blocking())?,
-        }])
-    }
-}
-
 struct SnapshotStore<'a, S> {
     snapshot: &'a S,
     point: &'a PointInTime,
+    /// The slots to read: those of `point`, or some of them.
+    extent: Extent,
     limit: &'a Limit,
 }
 
@@ -114,7 +79,7 @@ impl<S: Snapshot> SnapshotStore<'_, S> {
 
     /// This shard's slots, or those among them that have one of the keys.
     fn slots(&self, shard_keys: Option<&[String]>) -> Vec<Slot> {
-        let extent = self.point.extent;
+        let extent = self.extent;
         let wanted: Option<Vec<_>> = shard_keys.map(|keys| {
             keys.iter()
                 .map(|key| extent.database.slots.slot_of(key.as_bytes()))
@@ -144,7 +109,7 @@ impl<S: Snapshot> SnapshotStore<'_, S> {
     ) -> Result<bool, Error> {
         let key = keys::document(&self.point.state, collection, id);
         // The node's other shards share the store.
-        if self.point.extent.check(&key).is_err() {
+        if self.extent.check(&key).is_err() {
             return Ok(true);
         }
         self.snapshot
@@ -160,7 +125,7 @@ impl<S: Snapshot> SnapshotStore<'_, S> {
         after: Option<&str>,
         visit: Visit<'_>,
     ) -> Result<(), Error> {
-        let extent = self.point.extent;
+        let extent = self.extent;
         let bases = self
             .slots(shard_keys)
             .into_iter()
@@ -200,16 +165,39 @@ impl<S: Snapshot> SnapshotStore<'_, S> {
         order: Order,
         visit: Visit<'_>,
     ) -> Result<(), Error> {
-        let extent = self.point.extent;
+        let extent = self.extent;
         let suffix = key.unwrap_or_default();
         let prefix = |slot| {
             let mut prefix = keys::view(extent.database.id, slot, Space::Entries, view, suffix.len());
             prefix.extend_from_slice(suffix);
             prefix
         };
-        let mut prefixes: Vec<_> = self.slots(shard_keys).into_iter().map(prefix).collect();
-        if key.is_some() {
-            self.snapshot.discard_unused(&mut prefixes).map_err(failed)?;
+        let prefixes: Vec<_> = self.slots(shard_keys).into_iter().map(prefix).collect();
+        let mut visit_entry = |entry: &[u8]| {
+            let id = keys::split_entry(entry).and_then(|(_, id)| str::from_utf8(id).ok()?.parse().ok());
+            self.document(
+                collection,
+                &id.ok_or_else(|| failed(corrupt("entry", "it has no id")))?,
+                visit,
+            )
+        };
+        if let Some(first) = key.and(prefixes.first())
+            && let Some(found) = self.snapshot.few_keys(&prefixes).map_err(failed)?
+        {
+            let entries = found
+                .iter()
+                .filter_map(|key| key.get(first.len() - suffix.len()..));
+            let mut entries: Vec<_> = entries.filter(|entry| *range.start <= **entry && range.end.as_deref().is_none_or(|end| *entry < end)).collect();
+            entries.sort_unstable();
+            if order == Order::Descending {
+                entries.reverse();
+            }
+            for entry in entries {
+                if !visit_entry(entry)? {
+                    break;
+                }
+            }
+            return Ok(());
         }
         let bases = prefixes.into_iter().map(|mut prefix| {
             prefix.truncate(prefix.len() - suffix.len());
@@ -221,12 +209,7 @@ impl<S: Snapshot> SnapshotStore<'_, S> {
         };
         let mut scan = MergedScan::scan(self.snapshot, bases, within, order).map_err(failed)?;
         while let Some((entry, _)) = scan.entry().map_err(failed)? {
-            let id = keys::split_entry(entry).and_then(|(_, id)| str::from_utf8(id).ok()?.parse().ok());
-            if !self.document(
-                collection,
-                &id.ok_or_else(|| failed(corrupt("entry", "it has no id")))?,
-                visit,
-            )? {
+            if !visit_entry(entry)? {
                 break;
             }
             scan.advance().map_err(failed)?;

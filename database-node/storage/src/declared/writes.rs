@@ -3,7 +3,7 @@
 use pliantdb_core::{CollectionName, DatabaseName, DocumentId, Error, Operation, Request, RequestId};
 use pliantdb_query::{Additions, Reader};
 
-use super::store::LocalReader;
+use super::local_reader::LocalReader;
 use crate::embedded::storage::generate_document_id;
 use crate::engine::{self, Engine};
 use crate::sharding::cross_shard::ShardRouter;

@@ -50,6 +50,14 @@ impl Extent {
         self.end - self.first
     }
 
+    /// At most `parts` ranges that have each slot once.
+    pub(crate) fn divide(self, parts: u16) -> impl Iterator<Item = Self> {
+        let size = self.slot_count().div_ceil(parts);
+        self.range()
+            .step_by(size.into())
+            .map(move |first| Self::new(self.database, first, self.end.min(first + size)))
+    }
+
     pub(crate) fn is_whole(self) -> bool {
         self == self.database.into()
     }

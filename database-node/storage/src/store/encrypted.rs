@@ -506,8 +506,8 @@ impl<S: OrderedStore> Snapshot for KeptEncryptedSnapshot<S> {
         self.snapshot.restrict(range);
     }
 
-    fn discard_unused(&self, prefixes: &mut Vec<Vec<u8>>) -> Result<(), StoreError> {
-        self.snapshot.discard_unused(prefixes)
+    fn few_keys(&self, prefixes: &[Vec<u8>]) -> Result<Option<Vec<Vec<u8>>>, StoreError> {
+        self.snapshot.few_keys(prefixes)
     }
 }
 
@@ -539,8 +539,8 @@ impl<'s, S: OrderedStore> Snapshot for EncryptedSnapshot<'s, S> {
         self.snapshot.restrict(range);
     }
 
-    fn discard_unused(&self, prefixes: &mut Vec<Vec<u8>>) -> Result<(), StoreError> {
-        self.snapshot.discard_unused(prefixes)
+    fn few_keys(&self, prefixes: &[Vec<u8>]) -> Result<Option<Vec<Vec<u8>>>, StoreError> {
+        self.snapshot.few_keys(prefixes)
     }
 }
 

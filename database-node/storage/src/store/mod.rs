@@ -267,7 +267,13 @@ pub trait Snapshot {
         Ok(0)
     }
 
-    /// Removes prefixes that no key starts with, as far as the store can tell that faster than by a scan.
+    /// All keys with these prefixes, if they are few and the store finds them faster than by a scan of each prefix.
+    #[doc(hidden)]
+    fn few_keys(&self, _prefixes: &[Vec<u8>]) -> Result<Option<Vec<Vec<u8>>>, StoreError> {
+        Ok(None)
+    }
+
+    /// May remove prefixes that no key starts with. The engine does not call it.
     ///
     /// # Errors
     /// As [`OrderedStore::get`].

@@ -647,7 +647,7 @@ fn entry_key(slot: u8, number: u8, id: &str) -> Vec<u8> {
 
 /// The entries are in the memtable, in table files, and under both kinds of deletion.
 #[test]
-fn prefix_filters_discard_unused_prefixes_and_do_not_affect_scans() {
+fn prefix_filters_find_every_key_and_do_not_affect_scans() {
     let directory = tempfile::tempdir().unwrap();
     let store = encrypted(rocks(directory.path()));
     let mut model = BTreeMap::new();
@@ -672,10 +672,11 @@ fn prefix_filters_discard_unused_prefixes_and_do_not_affect_scans() {
         let snapshot = store.snapshot();
         for number in 1..=200 {
             let all: Vec<_> = (0..16).map(|slot| entry_key(slot, number, "")).collect();
-            let mut kept = all.clone();
-            snapshot.discard_unused(&mut kept).unwrap();
-            let is_used = |prefix: &&Vec<u8>| model.keys().any(|key| key.starts_with(prefix));
-            assert_eq!(kept, all.iter().filter(is_used).cloned().collect::<Vec<_>>());
+            let has_prefix = |key: &&Vec<u8>| all.iter().any(|prefix| key.starts_with(prefix));
+            assert_eq!(
+                snapshot.few_keys(&all).unwrap(),
+                Some(model.keys().filter(has_prefix).cloned().collect())
+            );
 
             let start = entry_key(number % 16, number, "");
             let expected = model

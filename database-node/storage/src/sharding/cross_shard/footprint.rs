@@ -82,11 +82,11 @@ impl<S: Snapshot> Snapshot for Traced<'_, S> {
         self.snapshot.uncounted_keys(range)
     }
 
-    fn discard_unused(&self, prefixes: &mut Vec<Vec<u8>>) -> Result<(), StoreError> {
+    fn few_keys(&self, prefixes: &[Vec<u8>]) -> Result<Option<Vec<Vec<u8>>>, StoreError> {
         self.ranges
             .borrow_mut()
             .extend(prefixes.iter().map(|prefix| KeyRange::prefixed(prefix)));
-        self.snapshot.discard_unused(prefixes)
+        self.snapshot.few_keys(prefixes)
     }
 }
 

@@ -11,8 +11,8 @@ use super::{RocksStore, store_error};
 use crate::layout::keys;
 use crate::store::{Cursor, Holds, KeyRange, OrderedStore, Snapshot, StoreError};
 
-/// After this many prefixes in use, the others probably are too. A hit costs a seek that the scan then repeats.
-const MAX_PREFIX_HITS: usize = 3;
+/// With more keys, a merged scan is faster, because it can stop at the end of a page.
+const FEW_KEYS: usize = 64;
 /// A cache-only read must be quick, so it fails rather than step over more deleted or overwritten keys.
 const MAX_CACHED_SKIPS: u64 = 1000;
 
@@ -80,23 +80,27 @@ impl Snapshot for RocksSnapshot<'_> {
         self.cursor(options, range, Order::Ascending)
     }
 
-    fn discard_unused(&self, prefixes: &mut Vec<Vec<u8>>) -> Result<(), StoreError> {
+    fn few_keys(&self, prefixes: &[Vec<u8>]) -> Result<Option<Vec<Vec<u8>>>, StoreError> {
         let mut options = self.options();
         options.set_prefix_same_as_start(true);
         let mut iterator = self.snapshot.raw_iterator_opt(options);
-        let mut kept = Vec::new();
-        for prefix in prefixes.drain(..) {
-            if kept.len() < MAX_PREFIX_HITS && keys::entry_prefix(&prefix) == Some(&prefix) {
-                iterator.seek(&prefix);
-                if !iterator.valid() {
-                    iterator.status().map_err(store_error)?;
-                    continue;
-                }
+        let mut found = Vec::new();
+        for prefix in prefixes {
+            if keys::entry_prefix(prefix) != Some(prefix) {
+                return Ok(None);
             }
-            kept.push(prefix);
+            // One iterator serves all prefixes, and the Bloom filters spare it most files.
+            iterator.seek(prefix);
+            while let Some(key) = iterator.key().filter(|key| key.starts_with(prefix)) {
+                if found.len() == FEW_KEYS {
+                    return Ok(None);
+                }
+                found.push(key.to_vec());
+                iterator.next();
+            }
+            iterator.status().map_err(store_error)?;
         }
-        *prefixes = kept;
-        Ok(())
+        Ok(Some(found))
     }
 }
 
@@ -138,8 +142,8 @@ impl Snapshot for KeptRocksSnapshot {
         self.0.with_dependent_mut(|_, snapshot| snapshot.reader = reader);
     }
 
-    fn discard_unused(&self, prefixes: &mut Vec<Vec<u8>>) -> Result<(), StoreError> {
-        self.0.borrow_dependent().discard_unused(prefixes)
+    fn few_keys(&self, prefixes: &[Vec<u8>]) -> Result<Option<Vec<Vec<u8>>>, StoreError> {
+        self.0.borrow_dependent().few_keys(prefixes)
     }
 }
 

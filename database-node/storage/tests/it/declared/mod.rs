@@ -2,6 +2,7 @@
 
 mod checks;
 mod cursors;
+mod lookups;
 mod migration_constraints;
 mod migrations;
 mod references;

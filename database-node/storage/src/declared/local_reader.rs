@@ -1,0 +1,102 @@
+//! Snapshots of a database that one engine has all slots of.
+
+use std::sync::{Arc, LazyLock, Mutex};
+use std::thread;
+
+use pliantdb_core::{DatabaseName, Error};
+use pliantdb_query::{Partial, Read, Reader};
+
+use super::limit::Limit;
+use crate::engine::Engine;
+use crate::reads::point_in_time::PointInTime;
+use crate::store::{OrderedStore, Snapshot};
+
+/// The parts of a wide read. Their number does not depend on the load, so that sums always round the same way.
+static PARTS: LazyLock<u16> =
+    LazyLock::new(|| thread::available_parallelism().map_or(1, |cores| cores.get().min(4) as u16));
+/// Held by the one read that runs on several threads. Concurrent reads keep the cores busy anyway.
+static SPARE_CORES: Mutex<()> = Mutex::new(());
+
+fn open<S: OrderedStore, T: Snapshot>(
+    engine: &Engine<S>,
+    name: &DatabaseName,
+    take: impl FnOnce() -> T,
+) -> Result<(PointInTime, T), Error> {
+    let database = engine.entry(name)?.id;
+    let (snapshot, captured) = engine.take_snapshot(database, take)?;
+    Ok((PointInTime::new(&snapshot, name, database, captured)?, snapshot))
+}
+
+pub(super) struct LocalReader<S: OrderedStore> {
+    snapshot: S::Kept,
+    point: PointInTime,
+}
+
+impl<S: OrderedStore> LocalReader<S> {
+    pub(super) fn new(engine: &Engine<S>, name: &DatabaseName) -> Result<Self, Error> {
+        let (point, snapshot) = open(engine, name, || S::keep(Arc::<S>::clone(&engine.store)))?;
+        Ok(Self { snapshot, point })
+    }
+}
+
+impl<S: OrderedStore> Reader for LocalReader<S> {
+    fn read(&self, read: &Read) -> Result<Vec<Partial>, Error> {
+        let Self { snapshot, point } = self;
+        let run = |extent| point.read_declared_in(extent, snapshot, read, &Limit::blocking());
+        if !point.declared.as_ref().is_some_and(|schema| schema.is_wide(read)) {
+            return Ok(vec![run(point.extent)?]);
+        }
+        let spare_cores = SPARE_CORES.try_lock();
+        thread::scope(|scope| {
+            let start = |(number, extent)| {
+                let spawn = || {
+                    thread::Builder::new()
+                        .spawn_scoped(scope, move || run(extent))
+                        .ok()
+                };
+                (extent, (number > 0 && spare_cores.is_ok()).then(spawn).flatten())
+            };
+            let parts: Vec<_> = point.extent.divide(*PARTS).enumerate().map(start).collect();
+            let partials = parts.into_iter().map(|(extent, thread)| match thread {
+                Some(thread) => thread
+                    .join()
+                    .unwrap_or_else(|panic| std::panic::resume_unwind(panic)),
+                None => run(extent),
+            });
+            partials.collect()
+        })
+    }
+}
+
+/// Fails rather than read from the disk or work for long.
+pub(super) struct InlineReader<'e, S: OrderedStore> {
+    snapshot: S::Snapshot<'e>,
+    point: PointInTime,
+    /// All reads share it.
+    limit: Limit,
+}
+
+impl<'e, S: OrderedStore> InlineReader<'e, S> {
+    pub(super) fn new(engine: &'e Engine<S>, name: &DatabaseName) -> Result<Self, Error> {
+        let (point, snapshot) = open(engine, name, || engine.store.snapshot_cached())?;
+        Ok(Self {
+            snapshot,
+            point,
+            limit: Limit::inline(),
+        })
+    }
+
+    pub(super) fn has_exceeded_bytes(&self) -> bool {
+        self.limit.has_exceeded_bytes()
+    }
+}
+
+impl<S: OrderedStore> Reader for InlineReader<'_, S> {
+    fn read(&self, read: &Read) -> Result<Vec<Partial>, Error> {
+        Ok(vec![self.point.read_declared(
+            &self.snapshot,
+            read,
+            &self.limit,
+        )?])
+    }
+}
