@@ -19,6 +19,11 @@ macro_rules! build {
             // Above the request timeout, so that a stalled request is retried. A retry keeps its signature, which
             // expires after 15 minutes.
             retry_timeout: std::time::Duration::from_secs(14 * 60),
+            // The ten retries then take about 25 s, which outlasts a restart of the store.
+            backoff: object_store::BackoffConfig {
+                init_backoff: std::time::Duration::from_secs(1),
+                ..object_store::BackoffConfig::default()
+            },
             ..object_store::RetryConfig::default()
         };
         let mut builder = <$builder>::new().with_url($url.as_str()).with_retry(retry);

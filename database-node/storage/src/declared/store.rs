@@ -187,7 +187,11 @@ impl<S: Snapshot> SnapshotStore<'_, S> {
             let entries = found
                 .iter()
                 .filter_map(|key| key.get(first.len() - suffix.len()..));
-            let mut entries: Vec<_> = entries.filter(|entry| *range.start <= **entry && range.end.as_deref().is_none_or(|end| *entry < end)).collect();
+            let mut entries: Vec<_> = entries
+                .filter(|entry| {
+                    *range.start <= **entry && range.end.as_deref().is_none_or(|end| *entry < end)
+                })
+                .collect();
             entries.sort_unstable();
             if order == Order::Descending {
                 entries.reverse();

@@ -1,5 +1,6 @@
 //! Helpers that run a cluster of node processes.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -41,12 +42,17 @@ impl TestCluster {
 
     /// Starts a node. It bootstraps a cluster, unless its directory already belongs to one.
     pub(crate) fn start(&self, name: &str, args: &[&str]) -> Node {
-        self.spawn(name, None, args)
+        self.start_at(name, reserved_address(), args)
     }
 
-    fn spawn(&self, name: &str, join: Option<Join>, args: &[&str]) -> Node {
+    /// Like [`Self::start`], with this address for the other nodes.
+    pub(crate) fn start_at(&self, name: &str, address: SocketAddr, args: &[&str]) -> Node {
+        self.spawn(name, address, None, args)
+    }
+
+    fn spawn(&self, name: &str, address: SocketAddr, join: Option<Join>, args: &[&str]) -> Node {
         let mut command = serve(&self.path(name), args);
-        command.args(MemberConfig::new(name, reserved_address(), join).arguments());
+        command.args(MemberConfig::new(name, address, join).arguments());
         command.envs(self.env.iter().copied());
         Node::spawn(command)
     }
@@ -54,7 +60,7 @@ impl TestCluster {
     /// Starts a node that joins with a response from [`token`].
     pub(crate) fn join(&self, name: &str, join_token: &Value, args: &[&str]) -> Node {
         let join = Join::from_response(join_token, self.path(&format!("{name}.token")));
-        self.spawn(name, Some(join.unwrap()), args)
+        self.spawn(name, reserved_address(), Some(join.unwrap()), args)
     }
 
     /// Starts three nodes: the leader `a`, `b` and `c`.

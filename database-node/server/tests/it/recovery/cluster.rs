@@ -1,4 +1,4 @@
-//! A cluster whose nodes keep their client and admin addresses across restarts.
+//! A cluster whose nodes keep their addresses across restarts.
 
 use std::net::SocketAddr;
 
@@ -10,6 +10,7 @@ use crate::node::Node;
 
 pub(super) struct Cluster {
     pub(super) nodes: Vec<Node>,
+    peer_addresses: Vec<SocketAddr>,
     arguments: Vec<String>,
     directories: TestCluster,
 }
@@ -27,6 +28,7 @@ impl Cluster {
     pub(super) fn start_in(directories: TestCluster, count: usize, arguments: &[&str]) -> Self {
         let mut cluster = Self {
             nodes: vec![directories.start(&node_name(0), arguments)],
+            peer_addresses: Vec::new(),
             arguments: arguments.iter().map(ToString::to_string).collect(),
             directories,
         };
@@ -37,7 +39,7 @@ impl Cluster {
         if count >= 3 {
             cluster.switch("Quorum");
         }
-        cluster.settle();
+        cluster.record_addresses();
         cluster
     }
 
@@ -47,7 +49,15 @@ impl Cluster {
             .directories
             .join(&node_name(self.nodes.len()), &token(&self.nodes[0]), &arguments);
         self.nodes.push(node);
-        self.settle();
+        self.record_addresses();
+    }
+
+    fn record_addresses(&mut self) {
+        let status = self.settle();
+        let nodes = status["nodes"].as_array().unwrap().iter();
+        self.peer_addresses = nodes
+            .map(|node| node["address"].as_str().unwrap().parse().unwrap())
+            .collect();
     }
 
     /// Starts a killed node.
@@ -58,7 +68,9 @@ impl Cluster {
         );
         let mut arguments = vec!["--listen", &http, "--admin-listen", &admin];
         arguments.extend(self.arguments.iter().map(String::as_str));
-        self.nodes[index] = self.directories.start(&node_name(index), &arguments);
+        self.nodes[index] =
+            self.directories
+                .start_at(&node_name(index), self.peer_addresses[index], &arguments);
     }
 
     /// Kills the leader of a database's last shard, and returns its index.

@@ -12,12 +12,12 @@ use super::{get, request};
 use crate::cluster::nodes::TestCluster;
 use crate::node::Node;
 
-const ROLE: &str = "/v1/_roles/clerk";
+const ROLES: &str = "/v1/_roles";
 
 fn add_role(cluster: &Cluster) {
     request(
         cluster.http(),
-        &format!("PUT {ROLE}"),
+        &format!("PUT {ROLES}/clerk"),
         &[],
         &json!({"permissions": ["read on database shop"]}),
     );
@@ -27,22 +27,22 @@ fn add_role(cluster: &Cluster) {
 fn sharded_backup_restores_onto_one_node_and_into_a_directory() {
     let ((source, written), store) = (shop(3, 4), Store::directory());
     add_role(&source);
-    let role = get(source.http(), ROLE);
+    let roles = get(source.http(), ROLES);
     store.backup(&source.urls(), &[]).succeeds();
     drop(source);
 
     let target = Cluster::start(1);
     assert_eq!(store.restored(&target, &[]), written);
-    assert_eq!(target.nodes[0].get(ROLE).status, 404);
+    assert_ne!(get(target.http(), ROLES), roles);
     store.restore_copy(&target.urls(), &["--accounts"]).succeeds();
-    assert_eq!(get(target.http(), ROLE), role);
+    assert_eq!(get(target.http(), ROLES), roles);
 
     let data = store.scratch("restored");
     store.restore(&["--data", &data]).succeeds();
     store.spawn(&["check-data", "--data", &data], &[]).succeeds();
     let node = Node::start(Path::new(&data));
     assert_eq!(contents(node.address, "shop"), written);
-    assert_eq!(get(node.address, ROLE), role);
+    assert_eq!(get(node.address, ROLES), roles);
     for (node, database) in [(node.address, "shop"), (target.http(), "copy")] {
         fill(node, database, DOCUMENTS - 1..DOCUMENTS + 1);
         assert_eq!(
@@ -83,7 +83,7 @@ fn seeded_cluster_restores_onto_more_nodes_and_obeys_the_filter() {
     assert_eq!(seed()["resume"], report["resume"]);
 
     let target = Cluster::start_in(directories, 5, &[]);
-    assert_eq!(target.nodes[0].get(ROLE).status, 200);
+    assert!(get(target.http(), ROLES).to_string().contains("clerk"));
     target.assert_not_served("default");
     target.assert_not_served("shop");
     assert!(target.nodes[1].put("/v1/shop", "").status >= 400);
