@@ -102,8 +102,8 @@ spec:
                     properties:
                       claimName:
                         description: >-
-                          A PersistentVolumeClaim in the same namespace. Only Jobs mount it, so
-                          ReadWriteOnce is enough.
+                          A PersistentVolumeClaim in the same namespace. ReadWriteOnce is enough, because
+                          the pods that mount it then share a Kubernetes node.
                         maxLength: 253
                         minLength: 1
                         pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
@@ -132,6 +132,11 @@ spec:
                 minLength: 2
                 pattern: ^([0-9]{1,5}h)?([0-9]{1,5}m)?([0-9]{1,5}s)?$
                 type: string
+              verify:
+                description: >-
+                  If true, the backup completes only after all its objects have been read back
+                  and their checksums verified.
+                type: boolean
             required:
             - cluster
             - destination
@@ -197,6 +202,9 @@ spec:
                 format: int64
                 nullable: true
                 type: integer
+              verified:
+                description: Whether the stored backup has passed the check of spec.verify.
+                type: boolean
             required:
             - phase
             type: object

@@ -60,20 +60,39 @@ spec:
             description: The desired state of the cluster.
             properties:
               bootstrap:
-                description: Creates the cluster from a backup. It is ignored once the nodes exist.
+                description: >-
+                  Creates the cluster from a backup. It is ignored once the restore has finished,
+                  and in an existing cluster.
                 nullable: true
                 properties:
                   backup:
-                    description: The backup to restore. It must fit on the first node's volume.
+                    description: The backup or point in time to restore.
                     properties:
+                      clusterId:
+                        description: >-
+                          The status.cluster of the original PliantCluster, if the source has the data of
+                          several.
+                        maxLength: 32
+                        nullable: true
+                        pattern: ^[0-9a-f]{32}$
+                        type: string
                       id:
-                        description: The status.id of its PliantBackup. Defaults to the newest backup in the source.
+                        description: >-
+                          The status.id of a PliantBackup. Without id and time, the latest recoverable
+                          state in the source is restored.
                         maxLength: 64
                         nullable: true
                         pattern: ^[A-Za-z0-9][A-Za-z0-9._-]*$
                         type: string
+                      ifMissing:
+                        description: What happens if there is nothing to restore.
+                        enum:
+                        - Fail
+                        - StartEmpty
+                        nullable: true
+                        type: string
                       source:
-                        description: The destination that the backup was written to.
+                        description: The destination that the backups were written to.
                         properties:
                           credentialsSecret:
                             description: >-
@@ -114,8 +133,8 @@ spec:
                             properties:
                               claimName:
                                 description: >-
-                                  A PersistentVolumeClaim in the same namespace. Only Jobs mount it, so
-                                  ReadWriteOnce is enough.
+                                  A PersistentVolumeClaim in the same namespace. ReadWriteOnce is enough, because
+                                  the pods that mount it then share a Kubernetes node.
                                 maxLength: 253
                                 minLength: 1
                                 pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
@@ -137,9 +156,21 @@ spec:
                           rule: >-
                             has(self.url) || !(has(self.credentialsSecret) || has(self.endpoint) ||
                             has(self.region))
+                      time:
+                        description: >-
+                          Restores the writes before this time, such as 2027-01-02T03:04:05Z, from the
+                          archive of a schedule with spec.continuous. With id, it uses the archive of that
+                          backup's cluster.
+                        format: date-time
+                        maxLength: 40
+                        nullable: true
+                        type: string
                     required:
                     - source
                     type: object
+                    x-kubernetes-validations:
+                    - message: set only one of id and clusterId
+                      rule: "!has(self.id) || !has(self.clusterId)"
                 required:
                 - backup
                 type: object
@@ -2870,6 +2901,45 @@ spec:
                 required:
                 - message
                 - state
+                type: object
+              restore:
+                description: The progress or result of spec.bootstrap.
+                nullable: true
+                properties:
+                  arguments:
+                    description: >-
+                      The arguments of pliant-node restore with which every attempt selects the same
+                      data.
+                    items:
+                      type: string
+                    type: array
+                  backup:
+                    description: The id of the restored backup. Absent for a restore from the archive.
+                    nullable: true
+                    type: string
+                  finishedAt:
+                    description: When the restore was completed or skipped.
+                    format: date-time
+                    nullable: true
+                    type: string
+                  phase:
+                    description: Pending, Running, Completed or Skipped. The conditions report errors.
+                    enum:
+                    - Pending
+                    - Running
+                    - Completed
+                    - Skipped
+                    type: string
+                  progress:
+                    description: How much data the running attempt has restored.
+                    nullable: true
+                    type: string
+                  time:
+                    description: The point in time of the restored data.
+                    nullable: true
+                    type: string
+                required:
+                - phase
                 type: object
               roles:
                 description: The servers and workers, while there are any.

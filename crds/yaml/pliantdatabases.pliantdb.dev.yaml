@@ -57,6 +57,123 @@ spec:
           spec:
             description: The desired state of the database.
             properties:
+              bootstrap:
+                description: >-
+                  Restores the database from a backup if it is missing, instead of creating it
+                  empty. It never overwrites a database.
+                nullable: true
+                properties:
+                  backup:
+                    description: The backup or point in time to restore.
+                    properties:
+                      clusterId:
+                        description: >-
+                          The status.cluster of the original PliantCluster, if the source has the data of
+                          several.
+                        maxLength: 32
+                        nullable: true
+                        pattern: ^[0-9a-f]{32}$
+                        type: string
+                      database:
+                        description: >-
+                          The name of the database in the source. Defaults to the name of the new
+                          database.
+                        maxLength: 63
+                        minLength: 1
+                        nullable: true
+                        pattern: ^[A-Za-z0-9][A-Za-z0-9._-]*$
+                        type: string
+                      id:
+                        description: >-
+                          The status.id of a PliantBackup. Without id and time, the latest recoverable
+                          state in the source is restored.
+                        maxLength: 64
+                        nullable: true
+                        pattern: ^[A-Za-z0-9][A-Za-z0-9._-]*$
+                        type: string
+                      source:
+                        description: The destination that the backups were written to.
+                        properties:
+                          credentialsSecret:
+                            description: >-
+                              A Secret whose keys become environment variables, such as AWS_ACCESS_KEY_ID and
+                              AWS_SECRET_ACCESS_KEY, GOOGLE_SERVICE_ACCOUNT_KEY, or AZURE_STORAGE_ACCOUNT_NAME
+                              and AZURE_STORAGE_ACCOUNT_KEY. Without credentials, the workload identity of the
+                              cluster's ServiceAccount is used.
+                            maxLength: 253
+                            minLength: 1
+                            nullable: true
+                            pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                            type: string
+                          endpoint:
+                            description: >-
+                              The URL of the object store, such as https://minio.example.com:9000. Defaults
+                              to the cloud provider's.
+                            maxLength: 1024
+                            nullable: true
+                            pattern: ^https?://[^\s@$?]+$
+                            type: string
+                          region:
+                            description: The region of an S3 bucket. Defaults to us-east-1.
+                            maxLength: 63
+                            nullable: true
+                            pattern: ^[A-Za-z0-9_-]+$
+                            type: string
+                          url:
+                            description: >-
+                              s3://BUCKET/PATH for S3 and compatible stores, gs://BUCKET/PATH for Google
+                              Cloud Storage, or az://CONTAINER/PATH for Azure Blob Storage.
+                            maxLength: 1024
+                            nullable: true
+                            pattern: ^(s3|gs|az)://[A-Za-z0-9][A-Za-z0-9._/=-]*$
+                            type: string
+                          volume:
+                            description: A directory on a volume. Mutually exclusive with url.
+                            nullable: true
+                            properties:
+                              claimName:
+                                description: >-
+                                  A PersistentVolumeClaim in the same namespace. ReadWriteOnce is enough, because
+                                  the pods that mount it then share a Kubernetes node.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                                type: string
+                              path:
+                                description: A relative path on the volume. Defaults to its root.
+                                maxLength: 255
+                                nullable: true
+                                pattern: ^[A-Za-z0-9_][A-Za-z0-9._-]*(/[A-Za-z0-9_][A-Za-z0-9._-]*)*$
+                                type: string
+                            required:
+                            - claimName
+                            type: object
+                        type: object
+                        x-kubernetes-validations:
+                        - message: set exactly one of url and volume
+                          rule: has(self.url) != has(self.volume)
+                        - message: credentialsSecret, endpoint and region apply only to a url
+                          rule: >-
+                            has(self.url) || !(has(self.credentialsSecret) || has(self.endpoint) ||
+                            has(self.region))
+                      time:
+                        description: >-
+                          Restores the writes before this time, such as 2027-01-02T03:04:05Z, from the
+                          archive of a schedule with spec.continuous. With id, it uses the archive of that
+                          backup's cluster.
+                        format: date-time
+                        maxLength: 40
+                        nullable: true
+                        type: string
+                    required:
+                    - source
+                    type: object
+                    x-kubernetes-validations:
+                    - message: set only one of id and clusterId
+                      rule: "!has(self.id) || !has(self.clusterId)"
+                required:
+                - backup
+                type: object
               cluster:
                 description: The PliantCluster, in the same namespace. Immutable.
                 maxLength: 40
@@ -330,6 +447,45 @@ spec:
                 format: int32
                 nullable: true
                 type: integer
+              restore:
+                description: The progress or result of spec.bootstrap.
+                nullable: true
+                properties:
+                  arguments:
+                    description: >-
+                      The arguments of pliant-node restore with which every attempt selects the same
+                      data.
+                    items:
+                      type: string
+                    type: array
+                  backup:
+                    description: The id of the restored backup. Absent for a restore from the archive.
+                    nullable: true
+                    type: string
+                  finishedAt:
+                    description: When the restore was completed or skipped.
+                    format: date-time
+                    nullable: true
+                    type: string
+                  phase:
+                    description: Pending, Running, Completed or Skipped. The conditions report errors.
+                    enum:
+                    - Pending
+                    - Running
+                    - Completed
+                    - Skipped
+                    type: string
+                  progress:
+                    description: How much data the running attempt has restored.
+                    nullable: true
+                    type: string
+                  time:
+                    description: The point in time of the restored data.
+                    nullable: true
+                    type: string
+                required:
+                - phase
+                type: object
               schema:
                 description: The schema that the database serves. Present only with spec.schema.
                 nullable: true

@@ -33,7 +33,7 @@ metadata:
     helm.sh/chart: pliant-operator-0.1.1
 rules:
   - apiGroups: [pliantdb.dev]
-    resources: [pliantclusters, pliantbackupschedules]
+    resources: [pliantclusters]
     verbs: [get, list, watch]
   - apiGroups: [pliantdb.dev]
     resources:
@@ -47,7 +47,7 @@ rules:
     verbs: [patch]
   # The operator patches only the finalizers.
   - apiGroups: [pliantdb.dev]
-    resources: [pliantdatabases, pliantusers, pliantroles]
+    resources: [pliantdatabases, pliantusers, pliantroles, pliantbackupschedules]
     verbs: [get, list, watch, patch]
   - apiGroups: [pliantdb.dev]
     resources: [pliantbackups]
@@ -57,15 +57,20 @@ rules:
     verbs: [list, create, patch, delete]
   # Needed to own objects where the admission plugin OwnerReferencesPermissionEnforcement is on.
   - apiGroups: [pliantdb.dev]
-    resources: [pliantclusters/finalizers, pliantbackups/finalizers, pliantbackupschedules/finalizers, pliantusers/finalizers]
+    resources:
+      - pliantclusters/finalizers
+      - pliantdatabases/finalizers
+      - pliantbackups/finalizers
+      - pliantbackupschedules/finalizers
+      - pliantusers/finalizers
     verbs: [update]
   - apiGroups: [apps]
     resources: [statefulsets]
     verbs: [get, list, watch, create, patch, delete]
-  # For clusters whose spec.roles is ServerWorker.
+  # For servers, workers and archivers.
   - apiGroups: [apps]
     resources: [deployments]
-    verbs: [get, list, create, patch, delete]
+    verbs: [get, list, create, update, patch, delete]
   # To read the template of a running pod, for Jobs and for hibernation during a rollout.
   - apiGroups: [apps]
     resources: [controllerrevisions, replicasets]
@@ -92,6 +97,10 @@ rules:
   - apiGroups: [""]
     resources: [pods]
     verbs: [list, watch, create, patch, delete]
+  # To report the progress of a restore Job.
+  - apiGroups: [""]
+    resources: [pods/log]
+    verbs: [get]
   # The operator creates a PVC only to restore a backup. It deletes only PVCs of nodes that have left their cluster,
   # unbound ones whose size was reverted, and those of an unfinished restore.
   - apiGroups: [""]
@@ -112,7 +121,6 @@ rules:
   - apiGroups: [""]
     resources: [nodes]
     verbs: [get]
-
 ---
 # Source: pliant-operator/templates/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -134,7 +142,6 @@ subjects:
   - kind: ServiceAccount
     name: pliant-operator
     namespace: pliant-system
-
 ---
 # Source: pliant-operator/templates/rbac.yaml
 # Access to the Lease used for leader election among operator replicas.
@@ -158,7 +165,6 @@ rules:
     resources: [leases]
     resourceNames: [pliant-operator]
     verbs: [get, update]
-
 ---
 # Source: pliant-operator/templates/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1

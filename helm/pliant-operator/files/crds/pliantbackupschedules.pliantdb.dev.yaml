@@ -44,6 +44,16 @@ spec:
       jsonPath: .status.lastSuccess.duration
       name: Duration
       type: string
+    - description: The earliest recoverable time
+      jsonPath: .status.recoverable.from
+      name: Recoverable from
+      priority: 1
+      type: string
+    - description: The latest recoverable time
+      jsonPath: .status.recoverable.until
+      name: Recoverable until
+      priority: 1
+      type: string
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
@@ -63,6 +73,38 @@ spec:
                 minLength: 1
                 pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?$
                 type: string
+              continuous:
+                description: >-
+                  Archives every write to the destination, for point-in-time recovery. Only one
+                  schedule of a cluster can do so.
+                nullable: true
+                properties:
+                  enabled:
+                    description: Whether writes are archived. Disabling it keeps the stored archive.
+                    type: boolean
+                  interval:
+                    default: 10s
+                    description: >-
+                      How often new writes are uploaded, from 1s to 5m. A disaster loses about this
+                      much.
+                    maxLength: 18
+                    minLength: 2
+                    pattern: ^([0-9]{1,5}h)?([0-9]{1,5}m)?([0-9]{1,5}s)?$
+                    type: string
+                    x-kubernetes-validations:
+                    - message: interval must be between 1s and 5m
+                      rule: duration(self) >= duration('1s') && duration(self) <= duration('5m')
+                  maxBacklog:
+                    description: >-
+                      The size of unarchived writes that the nodes keep for each database. Beyond it,
+                      the archive gets a gap. Defaults to 1Gi.
+                    maxLength: 24
+                    nullable: true
+                    pattern: ^[0-9]{1,15}(\.[0-9]{1,3})?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
+                    type: string
+                required:
+                - enabled
+                type: object
               deadline:
                 default: 1h
                 description: >-
@@ -114,8 +156,8 @@ spec:
                     properties:
                       claimName:
                         description: >-
-                          A PersistentVolumeClaim in the same namespace. Only Jobs mount it, so
-                          ReadWriteOnce is enough.
+                          A PersistentVolumeClaim in the same namespace. ReadWriteOnce is enough, because
+                          the pods that mount it then share a Kubernetes node.
                         maxLength: 253
                         minLength: 1
                         pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
@@ -173,7 +215,7 @@ spec:
                   rule: self.matches('^ *(@[A-Za-z]+|[^ ]+( +[^ ]+){4}) *$')
               suspend:
                 default: false
-                description: If true, no backup is created or deleted.
+                description: If true, no backup is created or deleted. Continuous archiving is unaffected.
                 type: boolean
               timeZone:
                 default: UTC
@@ -188,6 +230,11 @@ spec:
                 minLength: 2
                 pattern: ^([0-9]{1,5}h)?([0-9]{1,5}m)?([0-9]{1,5}s)?$
                 type: string
+              verify:
+                description: >-
+                  If true, each backup is read back and its checksums are verified. A damaged
+                  backup fails, and expires no other.
+                type: boolean
             required:
             - cluster
             - destination
@@ -207,10 +254,15 @@ spec:
                 format: date-time
                 nullable: true
                 type: string
+              archiveLagSeconds:
+                description: How many seconds the archive is behind the cluster.
+                format: int64
+                nullable: true
+                type: integer
               conditions:
                 description: >-
-                  Ready, BackupMissed, ForeignBackups and, with spec.retention, RetentionFailed.
-                  docs/reference/conditions.md lists their reasons.
+                  Ready, BackupMissed, ForeignBackups, RetentionFailed with spec.retention, and
+                  Archiving with spec.continuous. docs/reference/conditions.md lists their reasons.
                 items:
                   description: >-
                     Condition contains details for one aspect of the current state of this API
@@ -260,6 +312,25 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              lastGap:
+                description: The latest break in the archive.
+                nullable: true
+                properties:
+                  at:
+                    description: The last archived time before it.
+                    format: date-time
+                    type: string
+                  database:
+                    description: The name of the database.
+                    type: string
+                  reason:
+                    description: The cause.
+                    type: string
+                required:
+                - at
+                - database
+                - reason
+                type: object
               lastScheduleTime:
                 description: The latest scheduled time for which a backup was created.
                 format: date-time
@@ -323,6 +394,9 @@ spec:
                     format: int64
                     nullable: true
                     type: integer
+                  verified:
+                    description: Whether the stored backup has passed the check of spec.verify.
+                    type: boolean
                 required:
                 - phase
                 type: object
@@ -336,6 +410,24 @@ spec:
                 format: int64
                 nullable: true
                 type: integer
+              recoverable:
+                description: >-
+                  The newest unbroken range of times to which the whole cluster can be restored,
+                  as the archiver last reported it.
+                nullable: true
+                properties:
+                  from:
+                    description: The earliest time.
+                    format: date-time
+                    type: string
+                  until:
+                    description: The latest time.
+                    format: date-time
+                    type: string
+                required:
+                - from
+                - until
+                type: object
             type: object
         required:
         - spec
