@@ -1,16 +1,38 @@
-//! A database that is larger than any node's disk.
+//! A database that is larger than any node's disk, and an archive on a nearly full one.
 
 use std::path::PathBuf;
 use std::process::Command;
 
+use serde_json::Value;
+
 use super::cluster::{Cluster, node_name};
 use super::commands::Store;
-use super::data::{DOCUMENT_BYTES, contents, fill};
+use super::data::fill;
+use super::{get, request, wait_for};
 use crate::cluster::nodes::TestCluster;
 
 /// With three replicas, each node holds a quarter of the data. That leaves space for its log and its reserve.
 const NODES: usize = 12;
 const DISK_BYTES: usize = 256 << 20;
+const DOCUMENT_BYTES: usize = 60 << 10;
+const CLIENTS: usize = 8;
+
+/// Passes each document's path and body to `visit`. Single requests cost far less than transactions and listings of all shards.
+fn for_each_document(database: &str, visit: impl Fn(&str, Value) + Sync) {
+    let run = |client: usize| {
+        for number in (client..DISK_BYTES / DOCUMENT_BYTES * 21 / 20).step_by(CLIENTS) {
+            visit(
+                &format!("/v1/{database}/things/{number}"),
+                load::text(number as u64, DOCUMENT_BYTES).into(),
+            );
+        }
+    };
+    std::thread::scope(|scope| {
+        for client in 0..CLIENTS {
+            scope.spawn(move || run(client));
+        }
+    });
+}
 
 /// A small tmpfs, unmounted on drop.
 struct Disk(PathBuf);
@@ -46,12 +68,14 @@ fn with_small_disks<T>(nodes: usize, run: impl FnOnce(&Cluster) -> T) -> T {
 #[ignore = "needs root to mount disks: run e2e/test recovery"]
 fn database_larger_than_any_disk_is_backed_up_and_restored() {
     let store = Store::directory();
-    let written = with_small_disks(NODES, |source| {
+    with_small_disks(NODES, |source| {
         source.create("shop", 16);
-        let written = fill(source.http(), "shop", 0..DISK_BYTES / DOCUMENT_BYTES * 21 / 20);
+        let node = source.http();
+        for_each_document("shop", |path, body| {
+            drop(request(node, &format!("PUT {path}"), &[], &body))
+        });
         let report = store.backup(&source.urls(), &[]).succeeds();
         assert!(report["bytes"].as_u64() > Some(DISK_BYTES as u64), "{report}");
-        written
     });
     with_small_disks(1, |too_small| {
         store.restore_copy(&too_small.urls(), &[]).fails("free");
@@ -62,6 +86,34 @@ fn database_larger_than_any_disk_is_backed_up_and_restored() {
         store.restore_copy(&target.urls(), &[]).succeeds();
         target.settle();
         assert_eq!(target.replicas("copy").iter().sum::<usize>(), 16 * 3);
-        assert!(contents(target.http(), "copy") == written);
+        let node = target.http();
+        for_each_document("copy", |path, body| assert!(get(node, path) == body, "{path}"));
+    });
+}
+
+#[test]
+#[ignore = "needs root to mount disks: run e2e/test recovery"]
+fn nearly_full_disk_interrupts_the_archive_but_not_writes() {
+    with_small_disks(1, |cluster| {
+        let store = Store::directory();
+        cluster.create("shop", 1);
+        store.archive(&cluster.urls(), &[]).terminate();
+        let disk = cluster.directories.path(&node_name(0));
+        let (space, ballast) = (rustix::fs::statvfs(&disk).unwrap(), disk.join("ballast"));
+        // This leaves 12 MiB above the reserve, and the archive needs 16.
+        let bytes = usize::try_from(space.f_bavail * space.f_frsize).unwrap() - (28 << 20);
+        std::fs::write(&ballast, vec![0; bytes]).unwrap();
+        wait_for(
+            || cluster.nodes[0].log(),
+            |log| log.matches("stopped archiving").count() >= 2,
+        );
+        let written = fill(cluster.http(), "shop", 0..8);
+
+        std::fs::remove_file(ballast).unwrap();
+        let archiver = store.archive(&cluster.urls(), &[]);
+        archiver.catch_up();
+        assert!(archiver.status()["lastGap"].is_object());
+        archiver.terminate();
+        assert_eq!(store.restored(cluster, &[]), written);
     });
 }

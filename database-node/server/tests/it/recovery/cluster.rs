@@ -12,7 +12,7 @@ pub(super) struct Cluster {
     pub(super) nodes: Vec<Node>,
     peer_addresses: Vec<SocketAddr>,
     arguments: Vec<String>,
-    directories: TestCluster,
+    pub(super) directories: TestCluster,
 }
 
 pub(super) fn node_name(index: usize) -> String {
