@@ -72,7 +72,7 @@ fn database_larger_than_any_disk_is_backed_up_and_restored() {
         source.create("shop", 16);
         let node = source.http();
         for_each_document("shop", |path, body| {
-            drop(request(node, &format!("PUT {path}"), &[], &body))
+            drop(request(node, &format!("PUT {path}"), &[], &body));
         });
         let report = store.backup(&source.urls(), &[]).succeeds();
         assert!(report["bytes"].as_u64() > Some(DISK_BYTES as u64), "{report}");
