@@ -258,7 +258,7 @@ mod tests {
             if let Ok(status) = request.parse::<StatusCode>() {
                 return (status, name.as_bytes().to_vec());
             }
-            let description = serde_json::json!({"cluster": cluster, "node": name, "now": 1, "last_database": 0, "databases": []});
+            let description = serde_json::json!({"cluster": cluster, "node": name, "now": 1, "last_database": 0, "databases": [], "missing": []});
             (StatusCode::OK, protocol::encode(&description, &[]).unwrap())
         };
         let routes = Router::new().route("/admin/v1/recovery/{request}", post(respond));
