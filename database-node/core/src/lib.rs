@@ -121,6 +121,8 @@ pub use values::name::{
 };
 pub use values::revision::{InvalidRevision, Revision};
 pub use values::slot::{InvalidSlotCount, Slot, SlotCount};
+#[doc(hidden)]
+pub use values::subslot::{SEGMENTS_VERSION, Subslot};
 pub use values::timestamp::{Clock, Timestamp};
 
 #[doc(hidden)]

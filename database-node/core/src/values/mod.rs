@@ -9,4 +9,5 @@ pub mod key_json;
 pub mod name;
 pub mod revision;
 pub mod slot;
+pub(crate) mod subslot;
 pub mod timestamp;
