@@ -43,7 +43,7 @@ impl History {
         history.node.split(6);
         history.replace_view();
         history.resolve_all();
-        // The archive starts amid unresolved transactions.
+        // Some transactions are unresolved when the archive starts.
         for _ in 0..6 {
             history.change_documents();
         }
