@@ -10,7 +10,7 @@ use pliantdb_core::GroupId;
 use super::manifest::{BackupFile, BackupInfo, hex};
 use super::node_copy::{CopySource, ImportError, Inventory, StateCopy};
 use super::{BackupError, BackupReport, BackupTarget, origin, upload};
-use crate::directory::DataDirectory;
+use crate::directory::{DataDirectory, raise_format};
 use crate::embedded::storage::Storage;
 use crate::encryption;
 use crate::error::StorageError;
@@ -43,6 +43,10 @@ pub fn prepare(storage: &Storage) -> Result<PreparedBackup<'_>, BackupError> {
     )?;
     let copied = storage.engine().store.inner().checkpoint(&checkpoint.state());
     copied.map_err(StorageError::from)?;
+    // A repack may have begun since the format was copied.
+    if storage.directory().has_segments() {
+        raise_format(&checkpoint.path())?;
+    }
     PreparedBackup::new(checkpoint)
 }
 
@@ -147,7 +151,9 @@ impl<'a> NodeBackup<'a> {
     /// # Errors
     /// [`BackupError::NotHere`] and [`BackupError::Storage`].
     pub fn prepare(self, inventory: &Inventory) -> Result<PreparedBackup<'a>, BackupError> {
-        self.state.finish(inventory, &self.checkpoint.state())?;
+        if self.state.finish(inventory, &self.checkpoint.state())? {
+            raise_format(&self.checkpoint.path())?;
+        }
         PreparedBackup::new(self.checkpoint)
     }
 }

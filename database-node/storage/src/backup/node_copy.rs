@@ -19,12 +19,15 @@ use crate::error::StorageError;
 use crate::layout::catalog::{DatabaseEntry, DatabaseId, DatabaseMetadata};
 use crate::layout::keys;
 use crate::layout::records::{self, Applied};
+use crate::layout::segment::Segment;
+use crate::layout::segment_map::SegmentMap;
 use crate::node::{Locked, with_encryption};
 use crate::resources::memory::MemoryPlan;
 use crate::sharding::replica::{self, Chunk, ChunkReader, GroupSnapshot, Position, Shard};
 use crate::store::{
     Batch, Cursor, Durability, KeyRange, OrderedStore, RocksStore, Snapshot, StoreError, TableId, Tables,
 };
+use crate::views::location::EntryLocation;
 
 /// The contents that a copy must have, according to the cluster's metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -212,13 +215,23 @@ impl StateCopy {
         Ok(batch)
     }
 
-    /// Converts the copy into the state of a standalone storage in `to`, which must not exist.
-    pub(crate) fn finish(self, inventory: &Inventory, to: &Path) -> Result<(), BackupError> {
+    /// Converts the copy into the state of a standalone storage in `to`, which must not exist. Returns whether it has packed
+    /// segments. Unfinished repacks are dropped, because those of several shards do not add up to one.
+    pub(crate) fn finish(self, inventory: &Inventory, to: &Path) -> Result<bool, BackupError> {
         let mut batch = standalone_batch(&self.store, inventory)?;
-        let ranges = inventory
-            .databases
-            .iter()
-            .flat_map(|(_, _, entry)| keys::recovery_ranges(*entry));
+        let (mut ranges, mut is_packed) = (Vec::new(), false);
+        for (_, _, entry) in &inventory.databases {
+            let segments =
+                SegmentMap::read(&self.store.snapshot(), (*entry).into()).map_err(StorageError::from)?;
+            is_packed |= segments.iter().any(Segment::is_packed);
+            ranges.extend(keys::recovery_ranges(&segments));
+            let outputs = segments
+                .filling()
+                .iter()
+                .copied()
+                .chain(EntryLocation::Local.filling(&segments));
+            ranges.extend(outputs.map(|output| keys::segment_range(entry.id, output)));
+        }
         batch.append(&self.deletions(ranges).map_err(StorageError::from)?);
         let Self { store, path } = self;
         store
@@ -227,17 +240,18 @@ impl StateCopy {
         // A second checkpoint leaves out the lock and log files of the open store.
         store.inner().checkpoint(to).map_err(StorageError::from)?;
         drop(store);
-        fs::remove_dir_all(&path).map_err(|error| StorageError::io("remove", &path, error).into())
+        fs::remove_dir_all(&path).map_err(|error| StorageError::io("remove", &path, error))?;
+        Ok(is_packed)
     }
 }
 
 /// Appends the slots of `next`. Returns `None` if they do not follow, or if the views differ.
-fn concatenate((mut shard, mut metadata, mut position): Head, next: &Head) -> Option<Head> {
+fn concatenate((shard, mut metadata, mut position): Head, next: &Head) -> Option<Head> {
     let (next_shard, next_metadata, next_position) = next;
-    if next_shard.first_slot != shard.end_slot || next_metadata.views != metadata.views {
+    if next_shard.range().start != shard.range().end || next_metadata.views != metadata.views {
         return None;
     }
-    shard.end_slot = next_shard.end_slot;
+    let shard = shard.with_range(shard.range().start..next_shard.range().end);
     metadata.changes_from = metadata.changes_from.max(next_metadata.changes_from);
     position.timestamp = position.timestamp.max(next_position.timestamp);
     Some((shard, metadata, position))
@@ -263,10 +277,8 @@ fn standalone_batch(copy: &StateStore, inventory: &Inventory) -> Result<Batch, B
     let mut applied = Applied::default();
     for (group, name, entry) in &inventory.databases {
         let head = replica::head_at(&snapshot, *group).map_err(StorageError::from)?;
-        let head = head.filter(|(shard, ..)| {
-            let is_whole = shard.first_slot == 0 && shard.end_slot == entry.slots.get();
-            shard.database == *name && shard.entry == *entry && is_whole
-        });
+        let head =
+            head.filter(|(shard, ..)| shard.database == *name && shard.entry == *entry && shard.is_whole());
         let (_, metadata, position) = head.ok_or_else(|| BackupError::NotHere {
             database: name.clone(),
         })?;

@@ -2,21 +2,22 @@
 //!
 //! ```text
 //! block        repeated: kind u8 | key | value, or the end of the range, unless the kind is a deletion
-//! write list   repeated: kind u8 | slot u16 | commit timestamp u64 | block or database metadata
+//! write list   repeated: kind u8 | end u16, if it is shared | subslot u16 | commit timestamp u64 | block or database metadata
 //! compressed   repeated: plain length u32 | compressed length u32 | LZ4 block
 //! ```
-//! Numbers are little-endian, and a byte string starts with its length in LEB128. Keys lack the database id and the slot. None of
+//! Numbers are little-endian, and a byte string starts with its length in LEB128. Keys lack the database id and the segment. None of
 //! the encodings has a header, so each can be concatenated.
 
 use std::iter;
 use std::ops::Range;
 
-use pliantdb_core::{Timestamp, ViewId};
+use pliantdb_core::{Subslot, Timestamp, ViewId};
 
-use crate::layout::catalog::{DatabaseEntry, DatabaseId, DatabaseMetadata};
+use super::SegmentLayout;
+use crate::layout::catalog::{DatabaseId, DatabaseMetadata};
 use crate::layout::keys::{self, Space};
 use crate::layout::records::{self, corrupt};
-use crate::sharding::extent::Extent;
+use crate::layout::segment::Segment;
 use crate::store::{Batch, Change, KeyRange, StoreError};
 
 const PUT: u8 = 1;
@@ -70,7 +71,7 @@ fn frames(compressed: &[u8]) -> impl Iterator<Item = Result<(usize, &[u8]), Stor
     })
 }
 
-/// Appends a change whose keys are relative to their slot.
+/// Appends a change whose keys are relative to their segment.
 pub fn push(block: &mut Vec<u8>, change: Change<'_>) {
     let (kind, second) = match change {
         Change::Put(_, value) => (PUT, Some(value)),
@@ -93,9 +94,9 @@ pub fn changes(block: &[u8]) -> impl Iterator<Item = Result<Change<'_>, StoreErr
     })
 }
 
-/// Places a block in a slot. Fails if it changes anything but the data that backups contain.
-pub fn to_batch(block: &[u8], database: DatabaseId, slot: u16) -> Result<Batch, StoreError> {
-    let (prefix, mut batch) = (keys::slot_prefix(database, slot), Batch::default());
+/// Places a block in a segment. Fails if it changes anything but the data that backups contain.
+pub(crate) fn to_batch(block: &[u8], database: DatabaseId, segment: Segment) -> Result<Batch, StoreError> {
+    let (prefix, mut batch) = (keys::segment_prefix(database, segment), Batch::default());
     batch.reserve(0, block.len() + block.len() / 8);
     let mut key = prefix.to_vec();
     for change in changes(block) {
@@ -128,17 +129,23 @@ pub fn to_batch(block: &[u8], database: DatabaseId, slot: u16) -> Result<Batch, 
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WriteKind {
-    Block = 1,
+    /// Changes anywhere in a slot, from an original segment.
+    Block,
     /// The database's metadata after a change of its schema or views.
-    Schema = 2,
+    Schema,
     /// A shard's metadata after it has trimmed its change log. Its views may be outdated.
-    Trim = 3,
+    Trim,
+    /// Changes in one subslot, from a packed segment.
+    SubslotBlock,
+    /// Changes that every segment makes, from the packed segment that ends here: schema records and range deletions.
+    SharedBlock { end: Subslot },
 }
 
-/// A part of a committed write. The parts with the same slot and timestamp must keep their order.
+/// A part of a committed write. The parts with the same subslot and timestamp must keep their order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Write<'a> {
-    pub slot: u16,
+    /// The first subslot that it changes. A pending write is stored and listed with this subslot.
+    pub slot: Subslot,
     pub at: Timestamp,
     pub kind: WriteKind,
     pub bytes: &'a [u8],
@@ -146,20 +153,55 @@ pub struct Write<'a> {
 
 impl Write<'_> {
     pub fn push(&self, list: &mut Vec<u8>) {
-        list.push(self.kind as u8);
-        list.extend_from_slice(&self.slot.to_le_bytes());
+        match self.kind {
+            WriteKind::Block => list.push(1),
+            WriteKind::Schema => list.push(2),
+            WriteKind::Trim => list.push(3),
+            WriteKind::SubslotBlock => list.push(4),
+            WriteKind::SharedBlock { end } => {
+                list.push(5);
+                list.extend_from_slice(&end.code().to_le_bytes());
+            }
+        }
+        list.extend_from_slice(&self.slot.code().to_le_bytes());
         list.extend_from_slice(&self.at.bits().to_le_bytes());
         push_bytes(list, self.bytes);
+    }
+
+    /// The indexes of the segments of an earlier base that replay it.
+    pub fn targets(&self, base: &SegmentLayout) -> Result<Range<usize>, StoreError> {
+        let unplaced = || {
+            corrupt(
+                "write list",
+                format!("no segment of the base contains slot {}", self.slot),
+            )
+        };
+        let (index, end) = base.find(self.slot).ok_or_else(unplaced)?;
+        match self.kind {
+            WriteKind::Schema | WriteKind::Trim => Ok(0..0),
+            // A slot that has been divided never becomes an original segment again.
+            WriteKind::Block if end.slot() == self.slot.slot() => Err(unplaced()),
+            WriteKind::Block | WriteKind::SubslotBlock => Ok(index..index + 1),
+            // The other segments have recorded the same, so each segment of the base gets it once.
+            WriteKind::SharedBlock { end } => Ok(base.starting_in(&(self.slot..end))),
+        }
     }
 }
 
 pub fn writes(list: &[u8]) -> impl Iterator<Item = Result<Write<'_>, StoreError>> {
     Decoder(list).repeat("write list", |decoder| {
-        let [kind] = decoder.array::<1>()?;
-        let kinds = [WriteKind::Block, WriteKind::Schema, WriteKind::Trim];
         Some(Write {
-            kind: kinds.into_iter().find(|known| *known as u8 == kind)?,
-            slot: u16::from_le_bytes(decoder.array()?),
+            kind: match decoder.array::<1>()? {
+                [1] => WriteKind::Block,
+                [2] => WriteKind::Schema,
+                [3] => WriteKind::Trim,
+                [4] => WriteKind::SubslotBlock,
+                [5] => WriteKind::SharedBlock {
+                    end: decoder.subslot()?,
+                },
+                _ => return None,
+            },
+            slot: decoder.subslot()?,
             at: Timestamp::from_bits(u64::from_le_bytes(decoder.array()?)),
             bytes: decoder.bytes()?,
         })
@@ -182,7 +224,7 @@ impl MetadataReplay {
     }
 
     pub fn apply(&mut self, write: &Write<'_>) -> Result<(), StoreError> {
-        if write.kind == WriteKind::Block {
+        if !matches!(write.kind, WriteKind::Schema | WriteKind::Trim) {
             return Ok(());
         }
         let (written, before) = (records::decode_metadata(write.bytes)?, self.metadata.changes_from);
@@ -208,9 +250,9 @@ impl MetadataReplay {
 ///
 /// The archive alone can leave such entries. A shard continues a view's build until it resolves the view's removal, and a merge
 /// resolves a schema change without a commit timestamp.
-pub fn obsolete_ranges(
-    database: DatabaseEntry,
-    slots: Range<u16>,
+pub(crate) fn obsolete_ranges(
+    database: DatabaseId,
+    segments: &[Segment],
     metadata: &DatabaseMetadata,
 ) -> Vec<KeyRange> {
     let (mut removed, mut first) = (Vec::new(), ViewId::FIRST);
@@ -222,15 +264,15 @@ pub fn obsolete_ranges(
         first = end.next();
     }
     let mut ranges = Vec::new();
-    for slot in Extent::new(database, slots.start, slots.end).slots() {
+    for &segment in segments {
         for space in [Space::Entries, Space::Emitted, Space::Owners] {
             ranges.extend(removed.iter().map(|(first, end)| KeyRange {
-                start: keys::view(database.id, slot, space, *first, 0),
-                end: Some(keys::view(database.id, slot, space, *end, 0)),
+                start: keys::view(database, segment, space, *first, 0),
+                end: Some(keys::view(database, segment, space, *end, 0)),
             }));
         }
         if metadata.changes_from > Timestamp::ZERO {
-            ranges.push(keys::changes_before(database.id, slot, metadata.changes_from));
+            ranges.push(keys::changes_before(database, segment, metadata.changes_from));
         }
     }
     ranges
@@ -257,6 +299,10 @@ impl<'a> Decoder<'a> {
 
     fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
         self.take(N)?.try_into().ok()
+    }
+
+    fn subslot(&mut self) -> Option<Subslot> {
+        self.array().map(u16::from_le_bytes).map(Subslot::from_code)
     }
 
     fn bytes(&mut self) -> Option<&'a [u8]> {
@@ -305,7 +351,7 @@ mod tests {
         assert_eq!(block, b"\x01\x02\x09k\x01v\x02\x02\x09l\x03\x01\x02\x02\x02z");
         assert_eq!(changes(&block).map(Result::unwrap).collect::<Vec<_>>(), all);
         let write = Write {
-            slot: 3,
+            slot: 3.into(),
             at: Timestamp::from_bits(0x0102),
             kind: WriteKind::Block,
             bytes: &[7; 300],
@@ -313,6 +359,22 @@ mod tests {
         write.push(&mut list);
         assert_eq!(list[..14], *b"\x01\x03\0\x02\x01\0\0\0\0\0\0\xac\x02\x07");
         assert_eq!(writes(&list).collect::<Vec<_>>(), [Ok(write)]);
+        for (kind, start) in [
+            (WriteKind::SubslotBlock, &b"\x04\x11\xa0"[..]),
+            (WriteKind::SharedBlock { end: 8.into() }, b"\x05\x08\0\x11\xa0"),
+        ] {
+            let (write, mut list) = (
+                Write {
+                    slot: Subslot::from_code(0xa011),
+                    kind,
+                    ..write
+                },
+                Vec::new(),
+            );
+            write.push(&mut list);
+            assert!(list.starts_with(start));
+            assert_eq!(writes(&list).collect::<Vec<_>>(), [Ok(write)]);
+        }
         assert_eq!(compress(b"ab").unwrap(), b"\x02\0\0\0\x03\0\0\0\x20ab");
     }
 
@@ -321,6 +383,7 @@ mod tests {
         for change in [
             Change::Put(b"", b""),
             Change::Put(b"\x0cintent", b""),
+            Change::Delete(b"\0"),
             Change::Delete(b"\x11"),
             Change::DeleteRange(b"\x09", None),
             Change::DeleteRange(b"\x09", Some(b"\x12")),
@@ -328,7 +391,10 @@ mod tests {
         ] {
             let mut block = Vec::new();
             push(&mut block, change);
-            assert!(to_batch(&block, DatabaseId::FIRST, 0).is_err(), "{change:?}");
+            assert!(
+                to_batch(&block, DatabaseId::FIRST, Segment::original(0)).is_err(),
+                "{change:?}"
+            );
         }
     }
 
@@ -343,7 +409,7 @@ mod tests {
         }
 
         #[test]
-        fn decoding_stops_at_the_first_error(bytes in vec(prop_oneof![0..4u8, any::<u8>()], 0..40)) {
+        fn decoding_stops_at_the_first_error(bytes in vec(prop_oneof![0..6u8, any::<u8>()], 0..40)) {
             prop_assert!(changes(&bytes).skip_while(Result::is_ok).count() <= 1);
             prop_assert!(writes(&bytes).skip_while(Result::is_ok).count() <= 1);
             prop_assert!(frames(&bytes).skip_while(Result::is_ok).count() <= 1);

@@ -1,4 +1,4 @@
-//! The catalog of a backup of format 2, which is stored as JSON. It assigns the backup's files to databases and slots.
+//! The catalog of a backup of format 2, which is stored as JSON. It assigns the backup's files to databases and segments.
 
 use std::iter;
 
@@ -6,8 +6,9 @@ use pliantdb_core::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::protocol::{DatabaseDescription, WrappedKey};
-use super::{Content, Object, RecoveryError, Sealed};
+use super::{Content, Object, RecoveryError, Sealed, SegmentLayout};
 use crate::backup::{BLOCKS_FORMAT, BackupError, BackupFile, BackupInfo, BackupTarget};
+use crate::layout::segment::Segment;
 
 /// The catalog's name in the manifest.
 pub(super) const CATALOG_FILE: &str = "CATALOG";
@@ -34,7 +35,10 @@ pub struct Base {
     /// The folder of the metadata and the blocks, relative to the location.
     pub folder: String,
     pub metadata: Content,
-    /// The blocks of each slot, in key order.
+    /// Absent if all segments are original.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub packed: Option<SegmentLayout>,
+    /// The blocks of each segment, in key order.
     pub slots: Vec<Vec<StoredBlock>>,
 }
 
@@ -52,11 +56,18 @@ impl Base {
         contents.map(|content| content.in_folder(&self.folder))
     }
 
-    pub(super) fn blocks(&self, slot: u16) -> &[StoredBlock] {
-        self.slots
-            .get(usize::from(slot))
-            .map(Vec::as_slice)
-            .unwrap_or_default()
+    pub(super) fn layout(&self) -> SegmentLayout {
+        self.packed
+            .clone()
+            .unwrap_or_else(|| SegmentLayout::original(self.database.entry.slots))
+    }
+
+    /// The segments that a restore creates, and their blocks.
+    pub(super) fn segments(&self) -> impl Iterator<Item = (Segment, &[StoredBlock])> {
+        self.layout()
+            .segments(self.database.entry.slots)
+            .into_iter()
+            .zip(self.slots.iter().map(Vec::as_slice))
     }
 }
 
@@ -85,9 +96,12 @@ impl Catalog {
         for base in self.databases {
             let id = base.database.entry.id.get();
             files.push(file(format!("database-{id}/metadata"), base.metadata));
-            for (slot, blocks) in base.slots.into_iter().enumerate() {
+            for (segment, blocks) in base.slots.into_iter().enumerate() {
                 for (number, block) in blocks.into_iter().enumerate() {
-                    files.push(file(format!("database-{id}/slot-{slot}.{number}"), block.content));
+                    files.push(file(
+                        format!("database-{id}/segment-{segment}.{number}"),
+                        block.content,
+                    ));
                 }
             }
         }

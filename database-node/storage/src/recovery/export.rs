@@ -1,8 +1,12 @@
 //! Copying a snapshot of one database from its nodes to a store.
 
+use std::collections::BTreeMap;
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::thread;
 use std::time::Duration;
+
+use pliantdb_core::Subslot;
+use pliantdb_core::sync::Mutex;
 
 use super::parallel::{self, Meter};
 use super::protocol::{
@@ -29,13 +33,13 @@ pub fn export_database(
         key: key.cloned(),
     };
     let attempt = || -> Result<Option<Base>, RecoveryError> {
-        let (export, metadata) = match client.call(parallel::node_of(&database.shards, 0), &request, &[]) {
-            Err(CallError::Gone(_)) if is_deleted(client, &request)? => return Ok(None),
-            opened => opened?,
-        };
-        let count = database.entry.slots.get();
+        let (export, metadata) =
+            match client.call(parallel::node_of(&database.shards, Subslot::ZERO), &request, &[]) {
+                Err(CallError::Gone(_)) if is_deleted(client, &request)? => return Ok(None),
+                opened => opened?,
+            };
         let slots = with_lease(client, &export, RENEW_INTERVAL, || {
-            copy(client, folder, &export, count, progress)
+            copy(client, folder, &export, progress)
         })?;
         Ok(Some(Base {
             database: DatabaseDescription {
@@ -46,6 +50,7 @@ pub fn export_database(
             key: key.cloned(),
             folder: folder.path.clone(),
             metadata: folder.store(metadata)?,
+            packed: export.layout.is_packed.then_some(export.layout),
             slots,
         }))
     };
@@ -96,47 +101,55 @@ pub(super) fn with_lease<T>(
     })
 }
 
-/// Returns the blocks of each slot.
+/// Returns the blocks of each segment. A node reads the next block while the previous one is uploaded.
 fn copy(
     client: Client<'_>,
     folder: &Folder<'_>,
     export: &Export,
-    slots: u16,
     progress: Progress<'_>,
 ) -> Result<Vec<Vec<StoredBlock>>, RecoveryError> {
     let client = Client {
         retry_timeout: client.retry_timeout.min(READ_TIMEOUT),
         ..client
     };
-    let (meter, order) = (
-        Meter::new(progress, export.bytes),
-        parallel::interleave(&export.parts, slots),
-    );
-    let mut copied = parallel::map_cancellable(parallel::threads(0), &order, |&slot, is_cancelled| {
+    let (meter, copied) = (Meter::new(progress, export.bytes), Mutex::new(BTreeMap::new()));
+    let firsts = export
+        .layout
+        .starts()
+        .iter()
+        .map(|slot| (*slot, 0_u64, Vec::new()));
+    let firsts = parallel::interleave(&export.parts, firsts, |(slot, ..)| *slot);
+    parallel::pipeline(parallel::threads(0), firsts, |(slot, number, after), start| {
+        let request = ReadExport {
+            id: export.id.clone(),
+            slot,
+            after,
+        };
         let node = parallel::node_of(&export.parts, slot);
-        let (mut blocks, mut next) = (Vec::new(), Some(Vec::new()));
-        while let Some(after) = next.filter(|_| !is_cancelled()) {
-            let request = ReadExport {
-                id: export.id.clone(),
-                slot,
-                after,
-            };
-            let (page, block) = client.call(node, &request, &[]).map_err(|error| match error {
-                CallError::Unavailable(reason) => CallError::Gone(reason),
-                error => error,
-            })?;
-            if !block.is_empty() {
-                blocks.push(StoredBlock {
-                    content: folder.store(block)?,
-                    plain: page.bytes,
-                });
-                meter.add(page.bytes);
-            }
-            next = page.next;
+        let (page, block) = client.call(node, &request, &[]).map_err(|error| match error {
+            CallError::Unavailable(reason) => CallError::Gone(reason),
+            error => error,
+        })?;
+        if let Some(next) = page.next {
+            start((slot, number + 1, next));
         }
-        Ok::<_, RecoveryError>((slot, blocks))
+        if !block.is_empty() {
+            let stored = StoredBlock {
+                content: folder.store(block)?,
+                plain: page.bytes,
+            };
+            copied.lock().insert((slot, number), stored);
+            meter.add(page.bytes);
+        }
+        Ok::<_, RecoveryError>(())
     })?;
     meter.finish();
-    copied.sort_by_key(|(slot, _)| *slot);
-    Ok(copied.into_iter().map(|(_, blocks)| blocks).collect())
+    let copied = copied.into_inner();
+    let blocks = |&slot: &Subslot| {
+        copied
+            .range((slot, 0)..(slot, u64::MAX))
+            .map(|(_, stored)| stored.clone())
+            .collect()
+    };
+    Ok(export.layout.starts().iter().map(blocks).collect())
 }

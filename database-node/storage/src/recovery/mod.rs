@@ -1,6 +1,6 @@
 //! Backups by shard, the continuous archive, and restores from both.
 //!
-//! A client process holds the store's credentials and calls the nodes through [`protocol`]. Nodes cut each slot into
+//! A client process holds the store's credentials and calls the nodes through [`protocol`]. Nodes cut each segment into
 //! [`block`]s and seal them ([`sealing`]). A backup or the [`archive`] yields a [`Plan`], which is restored into a cluster or a
 //! directory. All functions block.
 
@@ -11,6 +11,7 @@ mod catalog;
 mod client;
 mod error;
 mod export;
+mod layout;
 mod objects;
 pub(crate) mod parallel;
 pub mod protocol;
@@ -26,6 +27,7 @@ pub use catalog::{Base, Catalog, StoredBlock};
 pub use client::Client;
 pub use error::RecoveryError;
 pub use export::export_database;
+pub use layout::{SegmentLayout, divides};
 pub use objects::{Content, Folder, Object, Sealed};
 pub use parallel::Progress;
 pub use restore::cluster::restore_into;

@@ -1,8 +1,11 @@
 //! Blocking work on a bounded number of threads, and its progress.
 
+use std::collections::BTreeMap;
 use std::sync::OnceLock;
+use std::sync::mpsc::{Sender, channel};
 use std::thread;
 
+use pliantdb_core::Subslot;
 use pliantdb_core::sync::Mutex;
 
 use super::protocol::Location;
@@ -87,20 +90,59 @@ pub(super) fn map_cancellable<T: Sync, U: Send, E: Send + Sync>(
     }
 }
 
-/// The node that serves a slot.
-pub(super) fn node_of(shards: &[Location], slot: u16) -> Option<&str> {
+/// Works on the items in parallel. `work` can pass a successor to its second argument, which another thread starts at once. After
+/// an error, no further item is started.
+pub(super) fn pipeline<T: Send, E: Send + Sync>(
+    threads: usize,
+    items: Vec<T>,
+    work: impl Fn(T, &dyn Fn(T)) -> Result<(), E> + Sync,
+) -> Result<(), E> {
+    /// Each unfinished item has a sender, so the queue closes with the last of them.
+    struct Queued<T>(T, Sender<Self>);
+    let push = |sender: &Sender<Queued<T>>, item| drop(sender.send(Queued(item, sender.clone())));
+    let (sender, queue) = channel();
+    for item in items {
+        push(&sender, item);
+    }
+    drop(sender);
+    let (queue, failure) = (Mutex::new(queue), OnceLock::new());
+    let next = || queue.lock().recv().ok();
+    thread::scope(|scope| {
+        for _ in 0..threads {
+            scope.spawn(|| {
+                while let Some(Queued(item, sender)) = next() {
+                    if failure.get().is_none()
+                        && let Err(error) = work(item, &|successor| push(&sender, successor))
+                    {
+                        drop(failure.set(error));
+                    }
+                }
+            });
+        }
+    });
+    failure.into_inner().map_or(Ok(()), Err)
+}
+
+/// The node that serves a subslot.
+pub(super) fn node_of(shards: &[Location], slot: Subslot) -> Option<&str> {
     let shard = shards.iter().find(|shard| shard.slots.contains(&slot))?;
     Some(&shard.node)
 }
 
-/// All slots, ordered so that concurrent requests go to different shards.
-pub(super) fn interleave(shards: &[Location], slots: u16) -> Vec<u16> {
-    let mut order: Vec<u16> = (0..slots).collect();
-    order.sort_by_cached_key(|slot| {
-        let shard = shards.iter().find(|shard| shard.slots.contains(slot));
-        shard.map(|shard| slot - shard.slots.start)
-    });
-    order
+/// Orders items so that concurrent requests go to different shards. Those of one shard keep their order.
+pub(super) fn interleave<T>(
+    shards: &[Location],
+    items: impl IntoIterator<Item = T>,
+    slot: impl Fn(&T) -> Subslot,
+) -> Vec<T> {
+    let (mut counts, mut rounds) = (BTreeMap::<_, usize>::new(), BTreeMap::new());
+    for item in items {
+        let shard = shards.iter().position(|shard| shard.slots.contains(&slot(&item)));
+        let count = counts.entry(shard).or_default();
+        *count += 1;
+        rounds.insert((*count, shard), item);
+    }
+    rounds.into_values().collect()
 }
 
 #[cfg(test)]
@@ -126,11 +168,27 @@ mod tests {
     }
 
     #[test]
+    fn a_successor_starts_before_its_predecessor_ends_and_an_error_ends_the_chain() {
+        let all_running = std::sync::Barrier::new(3);
+        let result = pipeline(3, vec![0_u64], |number, start| {
+            start(number + 1);
+            if number < 3 {
+                all_running.wait();
+            }
+            if number == 10 { Err(number) } else { Ok(()) }
+        });
+        assert_eq!(result, Err(10));
+    }
+
+    #[test]
     fn alternates_between_shards_and_omits_no_slot() {
-        let shards = [0..2, 2..5].map(|slots| Location {
+        let shards = [0.into()..2.into(), 2.into()..5.into()].map(|slots| Location {
             slots,
             node: String::new(),
         });
-        assert_eq!(interleave(&shards, 6), [5, 0, 2, 1, 3, 4]);
+        assert_eq!(
+            interleave(&shards, 0..6, |slot| Subslot::from_code(*slot)),
+            [5, 0, 2, 1, 3, 4]
+        );
     }
 }

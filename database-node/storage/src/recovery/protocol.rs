@@ -1,14 +1,15 @@
 //! The requests of backups, restores and the archive: `POST /admin/v1/recovery/NAME` on any node of a cluster.
 //!
 //! A body is the length of a JSON message as a little-endian u32, that message, and a binary payload, which may be empty. Every
-//! request can be repeated. Requests name slots and never shards, so splits, merges and moves do not affect them.
+//! request can be repeated. Requests name subslots and never shards, so splits, merges, moves and repacks do not affect them.
 
 use std::ops::Range;
 
-use pliantdb_core::{DatabaseName, SlotCount, Timestamp};
+use pliantdb_core::{DatabaseName, SlotCount, Subslot, Timestamp};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::SegmentLayout;
 use crate::layout::catalog::{DatabaseEntry, DatabaseId};
 
 /// The apply version that every node must support.
@@ -150,7 +151,7 @@ pub struct DatabaseDescription {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Location {
-    pub slots: Range<u16>,
+    pub slots: Range<Subslot>,
     /// The name of the node that serves these slots without forwarding.
     pub node: String,
 }
@@ -180,15 +181,18 @@ pub struct Export {
     /// The lineage both before and after the snapshot was taken.
     pub lineage: u64,
     pub parts: Vec<Location>,
+    /// The segments in the snapshot.
+    pub layout: SegmentLayout,
     /// An estimate of the uncompressed size, for progress.
     pub bytes: u64,
 }
 
-/// The response's payload is one sealed block of sorted puts, or empty if the slot has no further record.
+/// The response's payload is one sealed block of sorted puts, or empty if the segment has no further record.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ReadExport {
     pub id: String,
-    pub slot: u16,
+    /// The segment's first subslot.
+    pub slot: Subslot,
     /// Empty at first, and then the previous page's `next`.
     pub after: Vec<u8>,
 }
@@ -207,7 +211,7 @@ pub struct HoldExport {
     pub release: bool,
 }
 
-/// Makes every slot record its writes. All writes after the returned timestamp are recorded. It is refused while another
+/// Makes every segment record its writes. All writes after the returned timestamp are recorded. It is refused while another
 /// `owner` has trimmed within the last five minutes, and otherwise replaces the previous timeline.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct StartArchive {
@@ -221,7 +225,7 @@ pub struct StartArchive {
 }
 
 /// Reads the writes in `after < timestamp <= until`, once no other can commit in that range. The response's payload is one sealed
-/// list of writes, or empty. The pages list each slot's writes in timestamp order. Fails with [`CallError::Gone`] if any is
+/// list of writes, or empty. The pages list each subslot's writes in timestamp order. Fails with [`CallError::Gone`] if any is
 /// missing, or if the timeline or the lineage differs.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ReadArchive {
@@ -229,7 +233,7 @@ pub struct ReadArchive {
     pub timeline: u64,
     pub lineage: u64,
     /// Need not be the slots of one shard.
-    pub slots: Range<u16>,
+    pub slots: Range<Subslot>,
     pub after: Timestamp,
     pub until: Timestamp,
     /// Empty at first, and then the previous page's `next`.
@@ -262,6 +266,8 @@ pub struct BeginRestore {
     /// Identifies the sequence of blocks: their source, database and time.
     pub fingerprint: u64,
     pub slots: SlotCount,
+    /// A shard gets whole segments. Packed ones need apply version 11.
+    pub layout: SegmentLayout,
     /// The source's shard count. The cluster uses what its mode and nodes allow.
     pub shards: u16,
     /// Applies unless the cluster already has a policy for the name.
@@ -275,7 +281,7 @@ pub struct RestoreState {
     pub database: DatabaseId,
     /// The shards and their leaders.
     pub shards: Vec<Location>,
-    /// The number of blocks that each slot has loaded.
+    /// The number of the first block that each segment lacks.
     pub loaded: Vec<u64>,
     /// Whether this restore has finished, so that the database is served.
     pub is_finished: bool,
@@ -286,18 +292,20 @@ pub struct RestoreState {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Load {
     pub database: DatabaseId,
-    pub slot: u16,
-    /// The block's number in its slot, from 0.
+    /// The segment's first subslot.
+    pub slot: Subslot,
+    /// The block's number in its segment, from 0.
     pub number: u64,
-    /// Whether it has only sorted puts, which follow all keys of the slot.
+    /// Whether it has only sorted puts, which follow those of the previous block. A packed segment takes these in any order.
     pub is_base: bool,
 }
 
-/// Starts to serve the database, if every slot has all its blocks. The payload is the encoded database metadata.
+/// Starts to serve the database, if every segment has all its blocks. The payload is the encoded database metadata.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct FinishRestore {
     pub database: DatabaseId,
-    /// The number of blocks of each slot.
+    pub layout: SegmentLayout,
+    /// The number of blocks of each segment.
     pub blocks: Vec<u64>,
     /// New writes get later timestamps.
     pub at: Timestamp,

@@ -57,14 +57,16 @@ fn sent_bytes(report: &Value) -> usize {
 }
 
 #[test]
-fn unchanged_data_is_not_uploaded_after_a_split_or_from_another_replica() {
+fn unchanged_data_is_not_uploaded_after_a_merge_or_from_another_replica() {
     let ((mut cluster, written), store) = (shop(3, 2), Store::directory());
     let first = store.backup(&cluster.urls(), &[]).succeeds();
     assert!(
         sent_bytes(&first) > DOCUMENTS * DOCUMENT_BYTES * 9 / 10,
         "{first}"
     );
-    cluster.split("shop");
+    cluster.switch("OneLeader");
+    assert_eq!(cluster.shards("shop").len(), 1);
+    cluster.switch("Quorum");
     let killed = cluster.kill_leader("shop");
     let second = store.backup(&cluster.urls(), &[]).succeeds();
     assert!(sent_bytes(&second) < sent_bytes(&first) / 50, "{second}");
@@ -77,8 +79,8 @@ fn unchanged_data_is_not_uploaded_after_a_split_or_from_another_replica() {
 #[test]
 fn backup_after_appending_one_percent_uploads_under_a_tenth() {
     let (cluster, store) = (Cluster::start(1), Store::directory());
-    // An append changes the last blocks of every slot. This slot is as large as one of sixteen in a database of 2 GiB.
-    assert_eq!(cluster.nodes[0].put("/v1/shop", r#"{"slots": 1}"#).status, 201);
+    // An append changes the last blocks of every segment.
+    cluster.create("shop", 1);
     let count = (128 << 20) / DOCUMENT_BYTES;
     fill(cluster.http(), "shop", 0..count);
     let first = store.backup(&cluster.urls(), &[]).succeeds();

@@ -13,7 +13,7 @@ use super::{get, request};
 pub(super) const DOCUMENT_BYTES: usize = 16 << 10;
 /// Enough for several documents in every slot.
 pub(super) const DOCUMENTS: usize = 128;
-/// A transfer of [`DOCUMENTS`] that stops after this many bytes has finished some slots, and has not started others.
+/// A transfer of [`DOCUMENTS`] that stops after this many bytes is incomplete.
 pub(super) const MIDWAY: usize = DOCUMENTS * DOCUMENT_BYTES / 3;
 
 /// Hashes of the documents with their revisions, and of the key-value entries.

@@ -1,4 +1,4 @@
-//! The archive's state in each slot.
+//! The archive's state in each segment.
 //!
 //! ```text
 //! no header ── start ──► recording ── overflow, low disk space ──► gap
@@ -8,27 +8,37 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
+use std::ops::Range;
 
-use pliantdb_core::Timestamp;
+use pliantdb_core::{SlotCount, Subslot, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use crate::layout::catalog::DatabaseId;
+use crate::layout::catalog::{DatabaseEntry, DatabaseId};
 use crate::layout::keys::{self, Space};
 use crate::layout::records;
+use crate::layout::segment::Segment;
+use crate::layout::segment_map::SegmentMap;
 use crate::machine::Pending;
 use crate::sharding::cross_shard::ShardOutcome;
-use crate::sharding::extent::Extent;
-use crate::store::{OrderedStore, Snapshot, StoreError};
+use crate::store::{Batch, OrderedStore, Snapshot, StoreError};
 
 const KIND: &str = "archive header";
 /// Another owner can take over this long after the last trim.
 const OWNER_TIMEOUT_MS: u64 = 5 * 60 * 1000;
+
+/// The part of the `bytes` of a range that falls to an overlapping segment.
+fn share(bytes: u64, of: &Range<Subslot>, to: Segment, slots: SlotCount) -> u64 {
+    let width = |start: Subslot, end: Subslot| u128::from(end.index(slots) - start.index(slots));
+    let common = width(of.start.max(to.range().start), of.end.min(to.range().end));
+    (u128::from(bytes) * common / width(of.start, of.end)) as u64
+}
 
 /// Why a timeline ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Gap {
     Overflow,
     LowDiskSpace,
+    UnknownSubslot,
 }
 
 /// Records that are counted together, so that a trim need not read them.
@@ -44,10 +54,10 @@ pub(crate) struct Header {
     /// When the owner took over, or last trimmed.
     active_at: Timestamp,
     timeline: u64,
-    /// The slot has the records of all writes that committed later, and no others.
+    /// The segment has the records of all writes that committed later, and no others.
     horizon: Timestamp,
     gap: Option<Gap>,
-    /// The slot's share of the bound.
+    /// The segment's share of the bound.
     max_bytes: u64,
     /// A generation counts until all of it is trimmed. New records join the newer one.
     older: Generation,
@@ -57,29 +67,95 @@ pub(crate) struct Header {
 }
 
 impl Header {
-    fn read(snapshot: &impl Snapshot, database: DatabaseId, slot: u16) -> Result<Option<Self>, StoreError> {
-        let key = keys::slot_record(database, slot, Space::ArchiveHeader);
+    fn read(
+        snapshot: &impl Snapshot,
+        database: DatabaseId,
+        segment: Segment,
+    ) -> Result<Option<Self>, StoreError> {
+        let key = keys::segment_record(database, segment, Space::ArchiveHeader);
         snapshot
             .get(&key, |value| records::decode(KIND, value))?
             .transpose()
     }
 
-    /// The reason why a slot lacks some of a timeline's writes since `after`, if it does.
+    /// The reason why a segment lacks some of a timeline's writes since `after`, if it does.
     pub(crate) fn find_gap(
         snapshot: &impl Snapshot,
-        (database, slot): (DatabaseId, u16),
+        (database, segment): (DatabaseId, Segment),
         timeline: u64,
         after: Timestamp,
     ) -> Result<Option<&'static str>, StoreError> {
-        let Some(header) = Self::read(snapshot, database, slot)? else {
+        let Some(header) = Self::read(snapshot, database, segment)? else {
             return Ok(Some("the recording of writes was stopped"));
         };
         Ok(match header.gap {
             _ if header.timeline != timeline => Some("the recording of writes was restarted"),
             Some(Gap::Overflow) => Some("the backlog of unarchived writes exceeded its limit"),
             Some(Gap::LowDiskSpace) => Some("a node dropped its unarchived writes to free disk space"),
+            Some(Gap::UnknownSubslot) => Some("a write changed a record whose subslot is unknown"),
             None => (after < header.horizon).then_some("the nodes no longer have the requested writes"),
         })
+    }
+
+    /// Writes the header of a repack's output, and deletes the records that it does not cover.
+    ///
+    /// The trims of each source have also deleted the other sources' records from the output, so it gets the latest horizon.
+    pub(super) fn repack(
+        snapshot: &impl Snapshot,
+        database: DatabaseEntry,
+        sources: &[Segment],
+        output: Segment,
+        batch: &mut Batch,
+    ) -> Result<(), StoreError> {
+        let (mut joined, mut timelines) = (Self::default(), BTreeSet::new());
+        for &source in sources {
+            let header = Self::read(snapshot, database.id, source)?;
+            timelines.insert(header.as_ref().map(|header| (header.owner, header.timeline)));
+            if let Some(header) = header {
+                joined.add(header, |bytes| {
+                    share(bytes, &source.range(), output, database.slots)
+                });
+            }
+        }
+        // Sources differ if a start or a stop has reached only some of them. No timeline is then complete.
+        let timeline = timelines.pop_first().flatten().filter(|_| timelines.is_empty());
+        let (has_records, mut unneeded) = (joined.bytes() > 0, joined.horizon);
+        if timeline.is_none() || joined.gap.is_some() {
+            unneeded = mem::take(&mut joined.older)
+                .last
+                .max(mem::take(&mut joined.newer).last);
+        }
+        if has_records {
+            batch.delete_range(keys::archived_between(
+                database.id,
+                output,
+                Timestamp::ZERO,
+                unneeded,
+            ));
+        }
+        if let Some(timeline) = timeline {
+            (joined.owner, joined.timeline) = timeline;
+            batch.put(
+                keys::segment_record(database.id, output, Space::ArchiveHeader),
+                records::encode(KIND, &joined)?,
+            );
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, source: Self, share: impl Fn(u64) -> u64) {
+        self.active_at = self.active_at.max(source.active_at);
+        self.horizon = self.horizon.max(source.horizon);
+        self.gap = self.gap.or(source.gap);
+        self.max_bytes = self.max_bytes.saturating_add(share(source.max_bytes));
+        for (sum, part) in [(&mut self.older, source.older), (&mut self.newer, source.newer)] {
+            // The sizes are estimates until the next trims, which skip a segment whose size is zero.
+            sum.bytes += share(part.bytes).max(part.bytes.min(1));
+            sum.last = sum.last.max(part.last);
+        }
+        self.builds.extend(source.builds);
+        self.builds.sort_unstable();
+        self.builds.dedup();
     }
 
     fn bytes(&self) -> u64 {
@@ -89,12 +165,12 @@ impl Header {
     fn trim(
         &mut self,
         pending: &mut Pending<'_, impl OrderedStore>,
-        (database, slot): (DatabaseId, u16),
+        (database, segment): (DatabaseId, Segment),
         until: Timestamp,
     ) {
         // RocksDB needs quadratic memory for range deletions that overlap.
         if self.bytes() > 0 {
-            pending.delete_range(keys::archived_between(database, slot, self.horizon, until));
+            pending.delete_range(keys::archived_between(database, segment, self.horizon, until));
         }
         self.horizon = self.horizon.max(until);
         self.builds.retain(|build| *build > until);
@@ -106,26 +182,26 @@ impl Header {
         }
     }
 
-    fn clear(&mut self, pending: &mut Pending<'_, impl OrderedStore>, slot: (DatabaseId, u16)) {
-        self.trim(pending, slot, self.older.last.max(self.newer.last));
+    fn clear(&mut self, pending: &mut Pending<'_, impl OrderedStore>, segment: (DatabaseId, Segment)) {
+        self.trim(pending, segment, self.older.last.max(self.newer.last));
     }
 }
 
-/// The headers of a shard's slots. Those that change are written once, at the end of the batch.
+/// The headers of a shard's segments. Those that change are written once, at the end of the batch.
 #[derive(Debug, Default)]
 pub(crate) struct Archive {
-    headers: BTreeMap<u16, Header>,
-    changed: BTreeSet<u16>,
-    /// How many more bytes the recording slots may have together. `None` if no slot records.
+    headers: BTreeMap<Segment, Header>,
+    changed: BTreeSet<Segment>,
+    /// How many more bytes the recording segments may have together. `None` if no segment records.
     capacity: Option<i128>,
 }
 
 impl Archive {
-    pub(super) fn read(snapshot: &impl Snapshot, extent: Extent) -> Result<Self, StoreError> {
+    pub(super) fn read(snapshot: &impl Snapshot, segments: &SegmentMap) -> Result<Self, StoreError> {
         let mut archive = Self::default();
-        for slot in extent.range() {
-            if let Some(header) = Header::read(snapshot, extent.database.id, slot)? {
-                archive.headers.insert(slot, header);
+        for segment in segments.iter() {
+            if let Some(header) = Header::read(snapshot, segments.database(), segment)? {
+                archive.headers.insert(segment, header);
             }
         }
         archive.update_capacity();
@@ -137,9 +213,9 @@ impl Archive {
         pending: &mut Pending<'_, impl OrderedStore>,
         database: DatabaseId,
     ) -> Result<(), StoreError> {
-        for slot in mem::take(&mut self.changed) {
-            let key = keys::slot_record(database, slot, Space::ArchiveHeader);
-            match self.headers.get(&slot) {
+        for segment in mem::take(&mut self.changed) {
+            let key = keys::segment_record(database, segment, Space::ArchiveHeader);
+            match self.headers.get(&segment) {
                 Some(header) => pending.put_unread(key, records::encode(KIND, header)?),
                 None => pending.delete_unread(key),
             }
@@ -165,7 +241,7 @@ impl Archive {
     pub(super) fn start(
         &mut self,
         pending: &mut Pending<'_, impl OrderedStore>,
-        extent: Extent,
+        segments: &SegmentMap,
         (owner, timeline): (u64, u64),
         max_bytes: u64,
         time: Timestamp,
@@ -180,14 +256,14 @@ impl Archive {
                     .to_owned(),
             );
         }
-        for slot in extent.range() {
+        for segment in segments.iter() {
             let is_own = self
                 .headers
-                .get(&slot)
+                .get(&segment)
                 .is_some_and(|header| header.owner == owner);
-            let header = self.headers.entry(slot).or_default();
+            let header = self.headers.entry(segment).or_default();
             if !is_own || header.timeline != timeline || header.gap.is_some() {
-                header.clear(pending, (extent.database.id, slot));
+                header.clear(pending, (segments.database(), segment));
                 *header = Header {
                     owner,
                     // Two owners that keep retrying must not hold some of the shards each forever.
@@ -197,8 +273,9 @@ impl Archive {
                     ..Header::default()
                 };
             }
-            header.max_bytes = max_bytes / u64::from(extent.database.slots.get());
-            self.changed.insert(slot);
+            let slots = segments.extent().database.slots;
+            header.max_bytes = share(max_bytes, &slots.subslots(), segment, slots);
+            self.changed.insert(segment);
         }
         self.update_capacity();
         ShardOutcome::Done(time)
@@ -212,20 +289,20 @@ impl Archive {
         until: Timestamp,
         time: Timestamp,
     ) {
-        for (slot, header) in &mut self.headers {
+        for (segment, header) in &mut self.headers {
             if header.timeline == timeline {
-                header.trim(pending, (database, *slot), until);
+                header.trim(pending, (database, *segment), until);
                 header.active_at = time;
-                self.changed.insert(*slot);
+                self.changed.insert(*segment);
             }
         }
         self.update_capacity();
     }
 
     pub(super) fn stop(&mut self, pending: &mut Pending<'_, impl OrderedStore>, database: DatabaseId) {
-        for (slot, mut header) in mem::take(&mut self.headers) {
-            header.clear(pending, (database, slot));
-            self.changed.insert(slot);
+        for (segment, mut header) in mem::take(&mut self.headers) {
+            header.clear(pending, (database, segment));
+            self.changed.insert(segment);
         }
         self.capacity = None;
     }
@@ -236,41 +313,41 @@ impl Archive {
         database: DatabaseId,
         gap: Gap,
     ) {
-        for (slot, header) in &mut self.headers {
-            header.clear(pending, (database, *slot));
+        for (segment, header) in &mut self.headers {
+            header.clear(pending, (database, *segment));
             header.gap.get_or_insert(gap);
-            self.changed.insert(*slot);
+            self.changed.insert(*segment);
         }
         self.capacity = None;
     }
 
-    /// Counts a record, and returns whether the slot needs it.
-    pub(super) fn admit(&mut self, slot: u16, at: Timestamp, bytes: u64) -> bool {
-        let header = self.headers.get_mut(&slot);
+    /// Counts a record, and returns whether the segment needs it.
+    pub(super) fn admit(&mut self, segment: Segment, at: Timestamp, bytes: u64) -> bool {
+        let header = self.headers.get_mut(&segment);
         let Some(header) = header.filter(|header| header.gap.is_none() && header.horizon < at) else {
             return false;
         };
         header.newer.bytes += bytes;
         header.newer.last = header.newer.last.max(at);
-        self.changed.insert(slot);
+        self.changed.insert(segment);
         self.capacity = self.capacity.map(|capacity| capacity - i128::from(bytes));
         true
     }
 
-    pub(super) fn add_build(&mut self, slot: u16, at: Timestamp, oldest_intent: Timestamp) {
-        if let Some(header) = self.headers.get_mut(&slot) {
+    pub(super) fn add_build(&mut self, segment: Segment, at: Timestamp, oldest_intent: Timestamp) {
+        if let Some(header) = self.headers.get_mut(&segment) {
             header
                 .builds
                 .retain(|build| oldest_intent < *build && *build != at);
             header.builds.push(at);
-            self.changed.insert(slot);
+            self.changed.insert(segment);
         }
     }
 
-    pub(super) fn builds_after(&self, slot: u16, at: Timestamp) -> Vec<Timestamp> {
+    pub(super) fn builds_after(&self, segment: Segment, at: Timestamp) -> Vec<Timestamp> {
         let builds = self
             .headers
-            .get(&slot)
+            .get(&segment)
             .into_iter()
             .flat_map(|header| &header.builds);
         builds.copied().filter(|build| *build > at).collect()

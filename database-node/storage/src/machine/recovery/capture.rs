@@ -5,16 +5,19 @@
 //! and index the old version of a locked document. So the transaction's view entries are recorded again after each such build.
 //! No reader has passed the build by then, because the intent holds back the resolved timestamp.
 
+use std::mem;
 use std::sync::Arc;
 
-use pliantdb_core::{Command, Operation, Timestamp};
+use pliantdb_core::{Command, Operation, Subslot, Timestamp};
 
 use super::archive::{Archive, Gap};
-use crate::layout::catalog::{DatabaseId, DatabaseMetadata};
+use crate::layout::catalog::{DatabaseId, DatabaseMetadata, StoredDatabase};
 use crate::layout::keys::{self, Space};
 use crate::layout::records;
+use crate::layout::segment::Segment;
 use crate::machine::{Applier, Pending};
 use crate::recovery::block::{self, Write, WriteKind};
+use crate::repack::{Owner, owner};
 use crate::sharding::extent::Extent;
 use crate::store::{Change, OrderedStore, StoreError};
 
@@ -27,6 +30,46 @@ const TRIM_PERIOD_MS: u64 = 60 * 60 * 1000;
 pub(crate) struct Capture {
     first_change: usize,
     metadata: Arc<DatabaseMetadata>,
+}
+
+/// The changes of an entry that have the same tag share their records.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Tag {
+    segment: Segment,
+    /// `None` stands for the whole segment.
+    subslot: Option<Subslot>,
+}
+
+impl Tag {
+    fn of(state: &StoredDatabase, segment: Segment, change: Change<'_>) -> Option<Self> {
+        let owner = match change {
+            _ if !segment.is_packed() => Owner::All,
+            Change::DeleteRange(..) => Owner::All,
+            Change::Put(key, value) => owner(state, &segment.range(), key, value)?,
+            Change::Delete(key) => owner(state, &segment.range(), key, &[])?,
+        };
+        match owner {
+            Owner::Subslot(subslot) => Some(Self {
+                segment,
+                subslot: Some(subslot),
+            }),
+            Owner::All => Some(Self {
+                segment,
+                subslot: None,
+            }),
+            Owner::Segment | Owner::Local => None,
+        }
+    }
+
+    fn block_kind(self) -> WriteKind {
+        match self.subslot {
+            Some(_) => WriteKind::SubslotBlock,
+            None if self.segment.is_packed() => WriteKind::SharedBlock {
+                end: self.segment.range().end,
+            },
+            None => WriteKind::Block,
+        }
+    }
 }
 
 impl<S: OrderedStore> Applier<'_, S> {
@@ -49,8 +92,10 @@ impl<S: OrderedStore> Applier<'_, S> {
         command: Option<&Command>,
         at: Timestamp,
     ) -> Result<(), StoreError> {
-        let old = &before.metadata;
-        let new = self.shard_database().map_or(old, |(_, state)| &state.makeup);
+        let Some((_, state)) = self.shard_database() else {
+            return Ok(());
+        };
+        let (old, new, first) = (&before.metadata, &state.makeup, state.segments.iter().next());
         let period = |metadata: &DatabaseMetadata| metadata.changes_from.millis() / TRIM_PERIOD_MS;
         let metadata = match command.map(|command| &command.operation) {
             _ if Arc::ptr_eq(old, new) => None,
@@ -58,42 +103,65 @@ impl<S: OrderedStore> Applier<'_, S> {
             Some(Operation::TrimChanges { .. }) => Some((WriteKind::Trim, records::encode_metadata(new)?)),
             _ => Some((WriteKind::Schema, records::encode_metadata(new)?)),
         };
+        let Some(changes) = self.tag_changes(state, before.first_change) else {
+            self.recovery
+                .archive
+                .abandon(&mut self.pending, extent.database.id, Gap::UnknownSubslot);
+            return Ok(());
+        };
         if let Some(command) = command {
             self.note_build(command, old);
         }
-        let mut changes: Vec<_> = (before.first_change..self.pending.length())
-            .filter_map(|index| {
-                let slot = keys::slot_in(extent.database.id, self.pending.change(index)?.key())?;
-                Some((slot, index))
-            })
-            .collect();
-        changes.sort_unstable();
         let mut recorder = Recorder {
             archive: &mut self.recovery.archive,
             pending: &mut self.pending,
             database: extent.database.id,
             entry: self.applied.timestamp,
             records: 0,
+            block: Vec::with_capacity(2 << 10),
         };
-        for of_slot in changes.chunk_by(|one, next| one.0 == next.0) {
-            let Some(&(slot, _)) = of_slot.first() else {
+        for tagged in changes.chunk_by(|one, next| one.0 == next.0) {
+            let Some(&(tag, _)) = tagged.first() else {
                 continue;
             };
-            recorder.record_changes(slot, at, of_slot, keys::is_backed_up);
-            for build in recorder.archive.builds_after(slot, at) {
-                recorder.record_changes(slot, build, of_slot, |key| {
+            recorder.record_changes(tag, at, tagged, |_| true);
+            for build in recorder.archive.builds_after(tag.segment, at) {
+                recorder.record_changes(tag, build, tagged, |key| {
                     keys::is_in(key, &[Space::Entries, Space::Emitted])
                 });
             }
         }
-        if let Some((kind, bytes)) = metadata {
-            recorder.record(extent.range().start, at, kind, &bytes);
+        if let Some(((kind, bytes), segment)) = metadata.zip(first) {
+            recorder.record(
+                Tag {
+                    segment,
+                    subslot: None,
+                },
+                at,
+                kind,
+                &bytes,
+            );
         }
         let archive = &mut self.recovery.archive;
         if archive.has_overflowed() {
             archive.abandon(&mut self.pending, extent.database.id, Gap::Overflow);
         }
         Ok(())
+    }
+
+    /// The sorted tags and batch indexes of the changes from `first` on that the archive needs. `None` if one has no owner.
+    fn tag_changes(&self, state: &StoredDatabase, first: usize) -> Option<Vec<(Tag, usize)>> {
+        let mut changes = Vec::with_capacity(self.pending.length() - first);
+        for index in first..self.pending.length() {
+            let change = self.pending.change(index)?;
+            if keys::is_backed_up(change.key())
+                && let Some(segment) = state.segments.containing(change.key())
+            {
+                changes.push((Tag::of(state, segment, change)?, index));
+            }
+        }
+        changes.sort_unstable();
+        Some(changes)
     }
 
     /// Remembers a command that indexes locked documents.
@@ -111,8 +179,10 @@ impl<S: OrderedStore> Applier<'_, S> {
                 .locks
                 .holders(Some((&view.definition.collection, ids.as_slice())))
             {
-                for slot in self.locks.slots(holder) {
-                    self.recovery.archive.add_build(slot, command.timestamp, oldest);
+                for segment in self.locks.segments(holder) {
+                    self.recovery
+                        .archive
+                        .add_build(segment, command.timestamp, oldest);
                 }
             }
         }
@@ -126,18 +196,21 @@ struct Recorder<'r, 's, S> {
     database: DatabaseId,
     entry: Timestamp,
     records: u32,
+    /// Reused, because a large transaction has a block for each subslot.
+    block: Vec<u8>,
 }
 
 impl<S: OrderedStore> Recorder<'_, '_, S> {
-    /// `changes` has slots and indexes in the batch.
+    /// `changes` has tags and indexes in the batch.
     fn record_changes(
         &mut self,
-        slot: u16,
+        tag: Tag,
         at: Timestamp,
-        changes: &[(u16, usize)],
+        changes: &[(Tag, usize)],
         includes: fn(&[u8]) -> bool,
     ) {
-        let mut bytes = Vec::with_capacity(2 << 10);
+        let mut bytes = mem::take(&mut self.block);
+        bytes.clear();
         for (_, index) in changes {
             let relative = match self
                 .pending
@@ -153,20 +226,24 @@ impl<S: OrderedStore> Recorder<'_, '_, S> {
             };
             block::push(&mut bytes, relative);
             if bytes.len() >= RECORD_BYTES {
-                self.record(slot, at, WriteKind::Block, &bytes);
+                self.record(tag, at, tag.block_kind(), &bytes);
                 bytes.clear();
             }
         }
         if !bytes.is_empty() {
-            self.record(slot, at, WriteKind::Block, &bytes);
+            self.record(tag, at, tag.block_kind(), &bytes);
         }
+        self.block = bytes;
     }
 
-    fn record(&mut self, slot: u16, at: Timestamp, kind: WriteKind, bytes: &[u8]) {
-        let key = keys::archived(self.database, slot, at, self.entry, self.records);
-        if self.archive.admit(slot, at, (key.len() + bytes.len()) as u64) {
+    fn record(&mut self, tag: Tag, at: Timestamp, kind: WriteKind, bytes: &[u8]) {
+        let key = keys::archived(self.database, tag.segment, at, self.entry, self.records);
+        if self
+            .archive
+            .admit(tag.segment, at, (key.len() + bytes.len()) as u64)
+        {
             let write = Write {
-                slot,
+                slot: tag.subslot.unwrap_or(tag.segment.range().start),
                 at,
                 kind,
                 bytes,

@@ -2,92 +2,97 @@
 //!
 //! Large base blocks are ingested as tables. That is durable at once, so after a crash a replica may have the data of entries that
 //! it has yet to apply again, and may even pass it on in a snapshot. This is harmless, because loading a base block depends only on
-//! the slot's [`LoadProgress`], and because no other block precedes one.
+//! the segment's [`LoadProgress`], and because no other block precedes one.
 
-use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 
+use pliantdb_core::Subslot;
+
+use super::progress::LoadProgress;
 use crate::error::StorageError;
-use crate::layout::catalog::DatabaseMetadata;
+use crate::layout::catalog::{DatabaseId, DatabaseMetadata, StoredDatabase};
 use crate::layout::counts::{Tallies, Tally};
 use crate::layout::keys::{self, Space};
-use crate::layout::records;
+use crate::layout::segment::{Descriptor, Segment};
+use crate::layout::segment_map::SegmentMap;
 use crate::machine::{Applier, Scope};
-use crate::recovery::block;
+use crate::recovery::{SegmentLayout, block, divides};
 use crate::sharding::cross_shard::ShardOutcome;
-use crate::sharding::extent::Extent;
-use crate::store::{
-    Batch, Change, KeyRange, LARGE_VALUE, OrderedStore, Snapshot, StoreError, TableId, Tables,
-};
+use crate::store::{Batch, Change, KeyRange, LARGE_VALUE, OrderedStore, StoreError, TableId, Tables};
 
-const KIND: &str = "restore progress";
 /// A smaller block is not worth the syncs of a table.
 const MIN_TABLE_BYTES: usize = 256 << 10;
 
-/// A slot's progress. It stays after the restore, so that delayed entries change nothing.
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct LoadProgress {
-    pub(crate) blocks: u64,
-    is_finished: bool,
-    has_archived_writes: bool,
-    last_base_key: Vec<u8>,
-    /// The loaded documents. The replica's own counters may include those of later blocks, if it came from a snapshot.
-    tallies: Tallies,
-}
-
-impl LoadProgress {
-    pub(crate) fn read_all(snapshot: &impl Snapshot, extent: Extent) -> Result<Vec<Self>, StoreError> {
-        let read = |slot| {
-            let progress = snapshot.get(&progress_key(extent, slot), Self::decode)?;
-            progress.transpose().map(Option::unwrap_or_default)
-        };
-        extent.range().map(read).collect()
-    }
-
-    fn decode(value: &[u8]) -> Result<Self, StoreError> {
-        records::decode(KIND, value)
-    }
-
-    pub(super) fn is_loading(&self) -> bool {
-        self.blocks > 0 && !self.is_finished
-    }
-
-    /// Returns `false` unless the batch has only puts that follow everything in the slot.
-    fn add_base(&mut self, puts: &Batch) -> bool {
-        let mut last = self.last_base_key.as_slice();
-        for change in puts.changes() {
-            match change {
-                Change::Put(key, value) if last < key => self.tallies.add_record(key, value),
-                _ => return false,
-            }
-            last = change.key();
-        }
-        self.last_base_key = last.to_vec();
-        !self.has_archived_writes
-    }
-}
-
-fn progress_key(extent: Extent, slot: u16) -> [u8; 7] {
-    keys::slot_record(extent.database.id, slot, Space::Restore)
-}
-
 impl<S: OrderedStore> Applier<'_, S> {
+    pub(super) fn create_segments(
+        &mut self,
+        current: &SegmentMap,
+        boundaries: &[Subslot],
+    ) -> Result<ShardOutcome, StorageError> {
+        let (extent, database) = (current.extent(), current.database());
+        let Some(first) = current.iter().next() else {
+            return Ok(ShardOutcome::Conflict);
+        };
+        if LoadProgress::read(&self.pending, database, first)?.is_some() {
+            return Ok(ShardOutcome::Done(self.applied.timestamp));
+        }
+        if *current != SegmentMap::packed(extent)
+            || !divides(boundaries, &extent.range(), extent.database.slots)
+        {
+            return Ok(ShardOutcome::Refused(format!(
+                "the shard with the slots {:?} cannot be divided at {boundaries:?}; delete the database, and restore it again",
+                extent.range()
+            )));
+        }
+        let layout = SegmentLayout {
+            boundaries: boundaries.to_vec(),
+            is_packed: true,
+        };
+        let segments = SegmentMap::new(extent, layout.segments(extent.database.slots), Vec::new())?;
+        // The first has the id of the segment that it replaces.
+        for segment in segments.iter() {
+            self.pending.put(
+                keys::descriptor(database, segment),
+                Descriptor::active(segment).encode()?,
+            );
+            self.put_progress(database, segment, &LoadProgress::default())?;
+        }
+        let (name, state) = self.shard_database().ok_or(StorageError::Closed)?;
+        let (name, state) = (
+            name.clone(),
+            StoredDatabase::new(segments, Arc::clone(&state.makeup)),
+        );
+        self.catalog_mut().insert(name, state);
+        self.recovery.is_loading = true;
+        Ok(ShardOutcome::Done(self.applied.timestamp))
+    }
+
     pub(super) fn load(
         &mut self,
-        extent: Extent,
-        slot: u16,
+        segments: &SegmentMap,
+        slot: Subslot,
         number: u64,
         is_base: bool,
         compressed: &[u8],
     ) -> Result<ShardOutcome, StorageError> {
-        let (Scope::Shard { group, .. }, Ok(())) = (self.scope, extent.check_slot(slot)) else {
+        let (Scope::Shard { group, .. }, Some(segment)) = (self.scope, segments.get(slot)) else {
             return Ok(ShardOutcome::Conflict);
         };
-        let mut progress = self.load_progress(extent, slot)?;
-        if progress.is_finished || number < progress.blocks {
+        let database = segments.database();
+        let Some(mut progress) = self.load_progress(database, segment)? else {
+            return Ok(missing(segment, 0));
+        };
+        if !progress.is_finished && slot != segment.range().start {
+            return Ok(ShardOutcome::Refused(format!(
+                "`slot` is {slot}, which is within the segment {:?}; pass the segment's start",
+                segment.range()
+            )));
+        }
+        if progress.is_finished || progress.has(number) {
             return Ok(ShardOutcome::Done(self.applied.timestamp));
         }
-        if number > progress.blocks {
-            return Ok(missing(slot, progress.blocks));
+        if !progress.accepts(number, is_base && segment.is_packed()) {
+            return Ok(missing(segment, progress.blocks));
         }
         let invalid = |reason: &str| {
             ShardOutcome::Refused(format!(
@@ -95,14 +100,18 @@ impl<S: OrderedStore> Applier<'_, S> {
             ))
         };
         let plain = block::decompress(compressed);
-        let batch = match plain.and_then(|plain| block::to_batch(&plain, extent.database.id, slot)) {
+        let batch = match plain.and_then(|plain| block::to_batch(&plain, database, segment)) {
             Ok(batch) => batch,
             Err(error) => return Ok(invalid(&error.to_string())),
         };
-        if is_base && !progress.add_base(&batch) {
-            return Ok(invalid("it does not continue the slot's base in key order"));
+        if !is_base {
+            progress.add_archived();
+        } else if !progress.add_base(number, &batch) {
+            return Ok(invalid("it does not continue the segment's base in key order"));
         }
-        match self.pending.store().tables() {
+        // A table must not reach the store before the descriptor of its segment.
+        let is_stored = !self.pending.has_changed(&keys::descriptor(database, segment));
+        match self.pending.store().tables().filter(|_| is_stored) {
             // The group's own id may own a table of an incoming snapshot.
             Some(tables) if is_base && batch.size() >= MIN_TABLE_BYTES => {
                 self.ingest(tables, !group.get(), batch)
@@ -113,18 +122,30 @@ impl<S: OrderedStore> Applier<'_, S> {
         let mut counters = Batch::default();
         progress.tallies.write_totals(&mut counters)?;
         self.add_changes(&counters, None)?;
-        (progress.blocks, progress.has_archived_writes) = (number + 1, !is_base);
-        self.pending
-            .put(progress_key(extent, slot), records::encode(KIND, &progress)?);
+        self.put_progress(database, segment, &progress)?;
         self.recovery.is_loading = true;
         Ok(ShardOutcome::Done(self.applied.timestamp))
     }
 
-    fn load_progress(&self, extent: Extent, slot: u16) -> Result<LoadProgress, StoreError> {
-        let progress = self
-            .pending
-            .get(&progress_key(extent, slot), LoadProgress::decode)?;
-        Ok(progress.unwrap_or_default())
+    /// `None` if the segments have not been created, or if a forced failover has lost that entry.
+    fn load_progress(
+        &self,
+        database: DatabaseId,
+        segment: Segment,
+    ) -> Result<Option<LoadProgress>, StoreError> {
+        let progress = LoadProgress::read(&self.pending, database, segment)?;
+        Ok(progress.or_else(|| (!segment.is_packed()).then(LoadProgress::default)))
+    }
+
+    fn put_progress(
+        &mut self,
+        database: DatabaseId,
+        segment: Segment,
+        progress: &LoadProgress,
+    ) -> Result<(), StoreError> {
+        let (key, value) = progress.record(database, segment)?;
+        self.pending.put(key, value);
+        Ok(())
     }
 
     fn ingest(&mut self, tables: &dyn Tables, owner: u64, puts: Batch) -> Result<(), StoreError> {
@@ -176,45 +197,51 @@ impl<S: OrderedStore> Applier<'_, S> {
 
     pub(super) fn finish_restore(
         &mut self,
-        extent: Extent,
+        segments: &SegmentMap,
         blocks: &[u64],
         metadata: &DatabaseMetadata,
     ) -> Result<ShardOutcome, StorageError> {
-        let slots = extent.database.slots.get();
-        if blocks.len() != usize::from(slots) {
+        let (extent, database) = (segments.extent(), segments.database());
+        let mut loaded = Vec::new();
+        for segment in segments.iter() {
+            match self.load_progress(database, segment)? {
+                None => return Ok(missing(segment, 0)),
+                Some(progress) if progress.is_finished => {
+                    return Ok(ShardOutcome::Done(self.applied.timestamp));
+                }
+                Some(progress) => loaded.push((segment, progress)),
+            }
+        }
+        let (first, count) = if segments.iter().any(Segment::is_packed) {
+            (0, loaded.len())
+        } else {
+            (
+                usize::from(extent.range().start.slot()),
+                usize::from(extent.database.slots.get()),
+            )
+        };
+        if blocks.len() != count {
             return Ok(ShardOutcome::Refused(format!(
-                "`blocks` has {} elements, but the database has {slots} slots; pass one for each slot",
+                "`blocks` has {} elements, but there are {count} segments; pass one for each",
                 blocks.len()
             )));
         }
-        let expected = (0..slots)
-            .zip(blocks.iter().copied())
-            .filter(|(slot, _)| extent.range().contains(slot));
-        for (slot, blocks) in expected.clone() {
-            let progress = self.load_progress(extent, slot)?;
-            if progress.is_finished {
-                return Ok(ShardOutcome::Done(self.applied.timestamp));
-            }
+        for ((segment, progress), &blocks) in loaded.iter().zip(blocks.iter().skip(first)) {
             if progress.blocks < blocks {
-                return Ok(missing(slot, progress.blocks));
+                return Ok(missing(*segment, progress.blocks));
             }
-            if progress.blocks > blocks {
+            if progress.count() > blocks {
                 return Ok(ShardOutcome::Refused(format!(
-                    "slot {slot} has loaded {} blocks instead of {blocks}; delete the database, and restore it again",
-                    progress.blocks
+                    "the segment {:?} has loaded {} blocks instead of {blocks}; delete the database, and restore it again",
+                    segment.range(),
+                    progress.count()
                 )));
             }
         }
-        for (slot, blocks) in expected {
-            let progress = LoadProgress {
-                blocks,
-                is_finished: true,
-                ..LoadProgress::default()
-            };
-            self.pending
-                .put(progress_key(extent, slot), records::encode(KIND, &progress)?);
+        for (segment, progress) in loaded {
+            self.put_progress(database, segment, &LoadProgress::finished(progress.blocks))?;
         }
-        for range in block::obsolete_ranges(extent.database, extent.range(), metadata) {
+        for range in block::obsolete_ranges(database, segments.active(), metadata) {
             self.pending.delete_range(range);
         }
         let name = self.shard_database().ok_or(StorageError::Closed)?.0.clone();
@@ -224,6 +251,9 @@ impl<S: OrderedStore> Applier<'_, S> {
     }
 }
 
-fn missing(slot: u16, number: u64) -> ShardOutcome {
-    ShardOutcome::Gone(format!("slot {slot} lacks block {number}; resume the restore"))
+fn missing(segment: Segment, number: u64) -> ShardOutcome {
+    ShardOutcome::Gone(format!(
+        "the segment {:?} lacks block {number}; resume the restore",
+        segment.range()
+    ))
 }

@@ -1,27 +1,33 @@
-//! The log entries of the archive and of restores, from apply version 10. Their state is stored by slot, so it follows splits,
+//! The log entries of the archive and of restores, from apply version 10. Their state is stored by segment, so it follows splits,
 //! merges and moves.
 //!
-//! - `archive`: which slots record their writes, and the bound on those records
+//! - `archive`: which segments record their writes, and the bound on those records
 //! - `capture`: turns a committed write into records
 //! - `load`: fills a shard from the blocks of a backup
+//! - `progress`: the blocks that a segment has loaded
 
 pub(crate) mod archive;
 mod capture;
-pub(crate) mod load;
+mod load;
+pub(crate) mod progress;
 
 use std::ops::Range;
 
-use pliantdb_core::{DatabaseName, Timestamp};
+use pliantdb_core::{DatabaseName, Subslot, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::Applier;
 use crate::error::StorageError;
-use crate::layout::catalog::{DatabaseMetadata, DatabaseState};
+use crate::layout::catalog::{DatabaseEntry, DatabaseMetadata, StoredDatabase};
+use crate::layout::segment::Segment;
+use crate::layout::segment_map::SegmentMap;
+use crate::recovery::block;
+use crate::repack::Owner;
 use crate::sharding::cross_shard::ShardOutcome;
 use crate::sharding::extent::Extent;
-use crate::store::{OrderedStore, Snapshot, StoreError};
-use archive::{Archive, Gap};
-use load::LoadProgress;
+use crate::store::{Batch, OrderedStore, Snapshot, StoreError};
+use archive::{Archive, Gap, Header};
+use progress::LoadProgress;
 
 /// Each can be repeated. It ends in [`ShardOutcome::Conflict`] if its `slots` are not exactly the shard's, or if the shard lacks its
 /// `slot`. The order of variants and fields is the encoding.
@@ -30,7 +36,7 @@ use load::LoadProgress;
 pub enum RecoveryOperation {
     /// Records all writes that commit after this entry. Later snapshots are not earlier than it.
     StartArchive {
-        slots: Range<u16>,
+        slots: Range<Subslot>,
         owner: u64,
         timeline: u64,
         /// The bound for the whole database. A shard gets the share of its slots.
@@ -38,34 +44,45 @@ pub enum RecoveryOperation {
     },
     /// Deletes the timeline's records up to and including `until`.
     TrimArchive {
-        slots: Range<u16>,
+        slots: Range<Subslot>,
         timeline: u64,
         until: Timestamp,
     },
     StopArchive {
-        slots: Range<u16>,
+        slots: Range<Subslot>,
     },
     /// Ends the timeline and deletes its records, because disk space is low.
     AbandonArchive,
-    /// Applies a compressed block, if it is the slot's next one and the restore has not finished.
+    /// Applies a compressed block, unless the segment has it or the restore has finished.
     Load {
-        slot: u16,
+        /// The segment's first subslot.
+        slot: Subslot,
         number: u64,
         is_base: bool,
         #[serde(with = "serde_bytes")]
         block: Vec<u8>,
     },
     FinishRestore {
-        slots: Range<u16>,
-        /// The number of blocks of every slot of the database.
+        slots: Range<Subslot>,
+        /// The number of blocks of each of the shard's packed segments, or else of every slot of the database.
         blocks: Vec<u64>,
         metadata: DatabaseMetadata,
         /// The entry's timestamp must be later.
         at: Timestamp,
     },
+    /// Divides the packed segment of a new shard as the base is divided. It precedes the loads, and needs apply version 11.
+    CreateSegments {
+        /// With both ends of the shard.
+        boundaries: Vec<Subslot>,
+    },
 }
 
 impl RecoveryOperation {
+    #[must_use]
+    pub fn creates_segments(&self) -> bool {
+        matches!(self, Self::CreateSegments { .. })
+    }
+
     /// Whether later snapshots must not be earlier than its entry.
     pub(super) fn counts_as_write(&self) -> bool {
         matches!(self, Self::StartArchive { .. } | Self::FinishRestore { .. })
@@ -76,22 +93,49 @@ impl RecoveryOperation {
 #[derive(Debug, Default)]
 pub(crate) struct RecoveryState {
     pub(crate) archive: Archive,
-    /// Whether a restore has loaded a block, and has not finished.
+    /// Whether a restore has begun, and has not finished.
     pub(crate) is_loading: bool,
     /// Whether the store was synced for the ingestion of tables.
     is_synced: bool,
 }
 
 impl RecoveryState {
-    pub(crate) fn read(snapshot: &impl Snapshot, extent: Extent) -> Result<Self, StoreError> {
+    pub(crate) fn read(snapshot: &impl Snapshot, segments: &SegmentMap) -> Result<Self, StoreError> {
         Ok(Self {
-            archive: Archive::read(snapshot, extent)?,
-            is_loading: LoadProgress::read_all(snapshot, extent)?
+            archive: Archive::read(snapshot, segments)?,
+            is_loading: LoadProgress::read_all(snapshot, segments)?
                 .iter()
-                .any(LoadProgress::is_loading),
+                .flatten()
+                .any(|progress| !progress.is_finished),
             is_synced: false,
         })
     }
+}
+
+/// A pending write stays whole in a repack, even if it covers several outputs. Readers go through the subslots in ascending order,
+/// so they still list it before the later writes of any of those.
+pub(crate) fn archived_owner(value: &[u8]) -> Option<Owner> {
+    Some(Owner::Subslot(block::writes(value).next()?.ok()?.slot))
+}
+
+/// Derives the archive headers and the restore progress of a repack's outputs, once they have all other records.
+pub(crate) fn repack_records(
+    snapshot: &impl Snapshot,
+    database: DatabaseEntry,
+    inputs: &[Segment],
+    outputs: &[Segment],
+    batch: &mut Batch,
+) -> Result<(), StoreError> {
+    for &output in outputs {
+        let sources: Vec<Segment> = inputs
+            .iter()
+            .copied()
+            .filter(|input| input.overlaps(&output.range()))
+            .collect();
+        Header::repack(snapshot, database, &sources, output, batch)?;
+        LoadProgress::repack(snapshot, database.id, &sources, output, batch)?;
+    }
+    Ok(())
 }
 
 impl<S: OrderedStore> Applier<'_, S> {
@@ -101,6 +145,12 @@ impl<S: OrderedStore> Applier<'_, S> {
         operation: &RecoveryOperation,
     ) -> Result<ShardOutcome, StorageError> {
         let (time, database) = (self.applied.timestamp, extent.database.id);
+        let segments = &self
+            .shard_database()
+            .ok_or(StorageError::Closed)?
+            .1
+            .segments
+            .clone();
         let (archive, pending) = (&mut self.recovery.archive, &mut self.pending);
         match operation {
             RecoveryOperation::StartArchive { slots, .. }
@@ -116,7 +166,7 @@ impl<S: OrderedStore> Applier<'_, S> {
                 timeline,
                 max_bytes,
                 ..
-            } => return Ok(archive.start(pending, extent, (*owner, *timeline), *max_bytes, time)),
+            } => return Ok(archive.start(pending, segments, (*owner, *timeline), *max_bytes, time)),
             RecoveryOperation::TrimArchive { timeline, until, .. } => {
                 archive.trim(pending, database, *timeline, time.min(*until), time);
             }
@@ -127,16 +177,19 @@ impl<S: OrderedStore> Applier<'_, S> {
                 number,
                 is_base,
                 block,
-            } => return self.load(extent, *slot, *number, *is_base, block),
+            } => return self.load(segments, *slot, *number, *is_base, block),
             RecoveryOperation::FinishRestore { blocks, metadata, .. } => {
-                return self.finish_restore(extent, blocks, metadata);
+                return self.finish_restore(segments, blocks, metadata);
+            }
+            RecoveryOperation::CreateSegments { boundaries } => {
+                return self.create_segments(segments, boundaries);
             }
         }
         Ok(ShardOutcome::Done(time))
     }
 
     /// The only database in a shard's catalog.
-    fn shard_database(&self) -> Option<(&DatabaseName, &DatabaseState)> {
-        self.changed.as_ref().unwrap_or(self.shared).databases().next()
+    fn shard_database(&self) -> Option<(&DatabaseName, &StoredDatabase)> {
+        self.changed.as_ref().unwrap_or(self.shared).all_stored().next()
     }
 }

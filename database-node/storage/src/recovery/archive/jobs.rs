@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use pliantdb_core::Timestamp;
+use pliantdb_core::{Subslot, Timestamp};
 
 use super::Settings;
 use super::index::{Event, Index, OwnBase};
@@ -211,11 +211,12 @@ impl Job {
             shards,
             ..
         } = &self.database;
-        let (mut objects, mut start) = (Vec::new(), 0);
-        // The shards only choose the nodes, so every slot is read exactly once whatever they are.
-        while start < entry.slots.get() {
+        let (mut objects, mut start) = (Vec::new(), Subslot::ZERO);
+        // The shards only choose the nodes, so every subslot is read exactly once whatever they are. A replay needs the
+        // lists in this order.
+        while start < entry.slots.subslots().end {
             let shard = shards.iter().find(|shard| shard.slots.contains(&start));
-            let end = shard.map_or(entry.slots.get(), |shard| shard.slots.end);
+            let end = shard.map_or(entry.slots.subslots().end, |shard| shard.slots.end);
             let mut next = Some(Vec::new());
             while let Some(cursor) = next {
                 let request = ReadArchive {

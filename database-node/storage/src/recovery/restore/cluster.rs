@@ -1,6 +1,6 @@
 //! Restoring into a running cluster.
 
-use pliantdb_core::DatabaseName;
+use pliantdb_core::{DatabaseName, Subslot};
 
 use super::loads;
 use super::reader::{Reader, Source, check_complete};
@@ -8,7 +8,9 @@ use crate::backup::BackupTarget;
 use crate::encryption::KeyVault;
 use crate::recovery::parallel::{self, Meter};
 use crate::recovery::protocol::{BeginRestore, Describe, FinishRestore, Load, RestoreAccounts, RestoreState};
-use crate::recovery::{Client, DatabasePlan, Plan, Progress, RecoveryError, block, sealing};
+use crate::recovery::{
+    Client, DatabasePlan, Plan, Progress, RecoveryError, SegmentLayout, StoredBlock, block, sealing,
+};
 
 /// Creates and loads the plan's databases. Each is served once it is complete. Repeating the call resumes it.
 /// Returns `false` if an earlier call has restored them all.
@@ -47,6 +49,7 @@ pub fn restore_into(
                 client,
                 reader: &reader,
                 database,
+                layout: database.base.layout(),
                 state,
                 meter: &meter,
             }
@@ -100,10 +103,8 @@ fn begin(client: Client<'_>, plan: &Plan, database: &DatabasePlan) -> Result<Res
         name: source.name.clone(),
         fingerprint: loads::fingerprint(&plan.cluster, database),
         slots: source.entry.slots,
-        shards: source
-            .shards
-            .len()
-            .clamp(1, usize::from(source.entry.slots.get())) as u16,
+        layout: database.base.layout(),
+        shards: u16::try_from(source.shards.len()).unwrap_or(u16::MAX),
         policy: source.policy.clone(),
         // Archived writes may only overwrite each other, so counting them could refuse a database that fits.
         bytes: database.base.objects().map(|object| object.size).sum(),
@@ -116,6 +117,7 @@ struct Loader<'a> {
     client: Client<'a>,
     reader: &'a Reader<'a>,
     database: &'a DatabasePlan,
+    layout: SegmentLayout,
     state: RestoreState,
     meter: &'a Meter<'a>,
 }
@@ -125,18 +127,35 @@ impl Loader<'_> {
         if self.state.is_finished {
             return Ok(());
         }
-        let slots = parallel::interleave(&self.state.shards, self.database.base.database.entry.slots.get());
+        let mut sequences = Vec::new();
+        for (segment, blocks) in self.database.base.segments() {
+            let numbered: Vec<_> = (0_u64..).zip(loads::base_loads(blocks)).collect();
+            // Only an original segment needs its base loads in order.
+            let length = if segment.is_packed() { 1 } else { usize::MAX };
+            sequences.extend(
+                numbered
+                    .chunks(length)
+                    .map(|loads| (segment.range().start, loads.to_vec())),
+            );
+        }
+        let sequences = parallel::interleave(&self.state.shards, sequences, |(slot, _)| *slot);
         let threads = parallel::threads(self.database.largest_block());
-        parallel::map_cancellable(threads, &slots, |&slot, is_cancelled| {
-            self.load_base(slot, is_cancelled)
+        parallel::map_cancellable(threads, &sequences, |(slot, loads), is_cancelled| {
+            loads
+                .iter()
+                .take_while(|_| !is_cancelled())
+                .try_for_each(|(number, blocks)| self.load_base(*slot, *number, blocks))
         })?;
         let replayed = self
             .reader
-            .replay(self.database, self.meter, |slot, number, plain| {
-                self.load(slot, number, false, || Ok(block::compress(plain)?))
+            .replay(self.database, self.meter, |segment, number, plain| {
+                self.load(segment.range().start, number, false, || {
+                    Ok(block::compress(plain)?)
+                })
             })?;
         let request = FinishRestore {
             database: self.state.database,
+            layout: self.layout,
             blocks: replayed.loads,
             at: self.database.until,
         };
@@ -145,43 +164,37 @@ impl Loader<'_> {
         Ok(())
     }
 
-    fn load_base(&self, slot: u16, is_cancelled: &dyn Fn() -> bool) -> Result<(), RecoveryError> {
+    fn load_base(&self, slot: Subslot, number: u64, blocks: &[StoredBlock]) -> Result<(), RecoveryError> {
         let base = &self.database.base;
-        for (number, blocks) in (0..)
-            .zip(loads::base_loads(base.blocks(slot)))
-            .take_while(|_| !is_cancelled())
-        {
-            self.load(slot, number, true, || {
-                let mut parts = blocks.iter().map(|stored| {
-                    self.reader
-                        .compressed(&stored.content.in_folder(&base.folder), base.key.as_ref())
-                });
-                let mut joined = parts.next().transpose()?.unwrap_or_default();
-                for part in parts {
-                    joined.extend_from_slice(&part?);
-                }
-                Ok(joined)
-            })?;
-            self.meter
-                .add(blocks.iter().map(|stored| stored.content.size).sum());
-        }
+        self.load(slot, number, true, || {
+            let mut parts = blocks.iter().map(|stored| {
+                self.reader
+                    .compressed(&stored.content.in_folder(&base.folder), base.key.as_ref())
+            });
+            let mut joined = parts.next().transpose()?.unwrap_or_default();
+            for part in parts {
+                joined.extend_from_slice(&part?);
+            }
+            Ok(joined)
+        })?;
+        self.meter
+            .add(blocks.iter().map(|stored| stored.content.size).sum());
         Ok(())
     }
 
     /// Sends a load unless an earlier attempt has.
     fn load(
         &self,
-        slot: u16,
+        slot: Subslot,
         number: u64,
         is_base: bool,
         compressed: impl FnOnce() -> Result<Vec<u8>, RecoveryError>,
     ) -> Result<(), RecoveryError> {
-        if self
-            .state
-            .loaded
-            .get(usize::from(slot))
-            .is_none_or(|loaded| number >= *loaded)
-        {
+        let loaded = self
+            .layout
+            .find(slot)
+            .and_then(|(index, _)| self.state.loaded.get(index));
+        if loaded.is_none_or(|loaded| number >= *loaded) {
             let request = Load {
                 database: self.state.database,
                 slot,

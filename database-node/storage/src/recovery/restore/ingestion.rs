@@ -1,17 +1,21 @@
 //! Builds the state of a standalone storage from a plan.
 
+use super::loads;
 use super::reader::Reader;
 use crate::backup::node_copy::put_storage_records;
 use crate::embedded::storage::StateStore;
 use crate::layout::records::{self, Applied};
+use crate::layout::segment::{Descriptor, Segment};
 use crate::layout::{keys, reserved};
 use crate::recovery::parallel::{self, Meter};
-use crate::recovery::{Base, DatabasePlan, Plan, Progress, RecoveryError, block};
+use crate::recovery::{Base, DatabasePlan, Plan, Progress, RecoveryError, StoredBlock, block};
 use crate::store::{
     Batch, Change, Durability, LARGE_VALUE, OrderedStore, StoreError, TableId, TableWriter, Tables,
 };
 
-/// A smaller slot is not worth a table of its own.
+/// A thread takes this much of a segment at a time.
+const RUN_BYTES: u64 = 64 << 20;
+/// A smaller run is not worth a table of its own.
 const MIN_TABLE_BYTES: u64 = 1 << 20;
 
 /// Fills an empty store. A seed gets the databases' names and policies instead of their data.
@@ -48,24 +52,36 @@ fn load_database(
 ) -> Result<(), RecoveryError> {
     let source = &database.base.database;
     let entry = source.entry;
-    let slots: Vec<u16> = (0..entry.slots.get()).collect();
+    let runs = database.base.segments().flat_map(|(segment, blocks)| {
+        loads::runs(blocks, [RUN_BYTES; 2], |block| [block.content.size, block.plain])
+            .into_iter()
+            .map(move |run| (segment, run))
+    });
+    let runs: Vec<_> = (0_u64..).zip(runs).collect();
     // The store's buffers share the memory.
     let threads = parallel::threads(database.largest_block()).div_ceil(2);
-    let tables = parallel::map_cancellable(threads, &slots, |&slot, is_cancelled| {
-        write_slot(store, reader, &database.base, slot, meter, is_cancelled)
+    let tables = parallel::map_cancellable(threads, &runs, |&(owner, run), is_cancelled| {
+        write_run(store, reader, &database.base, owner, run, meter, is_cancelled)
     })?;
-    for of_slot in tables {
-        Tables::ingest(store.inner(), &of_slot)?;
-        of_slot
+    for of_run in tables {
+        Tables::ingest(store.inner(), &of_run)?;
+        of_run
             .into_iter()
             .try_for_each(|table| Tables::remove(store.inner(), table))?;
     }
-    let replayed = reader.replay(database, meter, |slot, _, plain| {
-        store.write(&block::to_batch(plain, entry.id, slot)?, Durability::Buffered)?;
+    let replayed = reader.replay(database, meter, |segment, _, plain| {
+        store.write(&block::to_batch(plain, entry.id, segment)?, Durability::Buffered)?;
         Ok(())
     })?;
     let mut batch = Batch::default();
-    for range in block::obsolete_ranges(entry, 0..entry.slots.get(), &replayed.metadata) {
+    let segments = database.base.layout().segments(entry.slots);
+    for &segment in segments.iter().filter(|segment| segment.is_packed()) {
+        batch.put(
+            keys::descriptor(entry.id, segment),
+            Descriptor::active(segment).encode()?,
+        );
+    }
+    for range in block::obsolete_ranges(entry.id, &segments, &replayed.metadata) {
         batch.delete_range(range);
     }
     batch.put(keys::database(&source.name), records::encode_database(&entry)?);
@@ -83,16 +99,16 @@ fn load_database(
     Ok(())
 }
 
-/// Writes a slot's base blocks, and returns the tables that remain to be ingested.
-fn write_slot(
+/// Writes consecutive base blocks, and returns the tables that remain to be ingested.
+fn write_run(
     store: &StateStore,
     reader: &Reader<'_>,
     base: &Base,
-    slot: u16,
+    owner: u64,
+    (segment, blocks): (Segment, &[StoredBlock]),
     meter: &Meter<'_>,
     is_cancelled: &dyn Fn() -> bool,
 ) -> Result<Vec<TableId>, RecoveryError> {
-    let (blocks, owner) = (base.blocks(slot), u64::from(slot));
     let is_small = blocks.iter().map(|stored| stored.plain).sum::<u64>() < MIN_TABLE_BYTES;
     let is_large = |change: Change<'_>| matches!(change, Change::Put(_, value) if value.len() >= LARGE_VALUE);
     let finish = |writer: Box<dyn TableWriter>| -> Result<TableId, StoreError> {
@@ -101,7 +117,7 @@ fn write_slot(
     };
     let (mut tables, mut open) = (Vec::new(), None);
     for stored in blocks.iter().take_while(|_| !is_cancelled()) {
-        let puts = reader.records(base, slot, stored)?;
+        let puts = reader.records(base, segment, stored)?;
         // Large values belong in blob files, which ingestion does not create.
         if is_small || puts.is_empty() || puts.changes().any(is_large) {
             store.write(&puts, Durability::Buffered)?;

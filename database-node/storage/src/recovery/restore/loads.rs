@@ -5,13 +5,14 @@
 use std::collections::BTreeMap;
 use std::mem;
 
-use pliantdb_core::Timestamp;
+use pliantdb_core::{Subslot, Timestamp};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::layout::catalog::DatabaseMetadata;
 use crate::layout::records::corrupt;
-use crate::recovery::block::{self, MetadataReplay, WriteKind};
-use crate::recovery::{DatabasePlan, StoredBlock};
+use crate::layout::segment::Segment;
+use crate::recovery::block::{self, MetadataReplay};
+use crate::recovery::{DatabasePlan, SegmentLayout, StoredBlock};
 use crate::store::StoreError;
 
 /// Increment it with any change to the division, so that no release resumes a restore that another has numbered.
@@ -21,7 +22,7 @@ const BASE_STORED_BYTES: u64 = 3 << 20;
 const BASE_PLAIN_BYTES: u64 = 12 << 20;
 /// A load of archived writes is applied as one batch.
 const BATCH_BYTES: usize = 1 << 20;
-/// The archived writes of all slots that are collected before they are loaded.
+/// The archived writes of all segments that are collected before they are loaded.
 const PENDING_BYTES: usize = 16 << 20;
 
 /// Identifies a database's loads.
@@ -50,16 +51,16 @@ pub(super) fn runs<T>(items: &[T], limits: [u64; 2], sizes: impl Fn(&T) -> [u64;
     runs
 }
 
-/// The blocks of each of a slot's base loads.
+/// The blocks of each of a segment's base loads.
 pub(super) fn base_loads(blocks: &[StoredBlock]) -> Vec<&[StoredBlock]> {
     runs(blocks, [BASE_STORED_BYTES, BASE_PLAIN_BYTES], |block| {
         [block.content.size, block.plain]
     })
 }
 
-/// Consecutive uncompressed loads of one slot.
-pub(super) struct SlotLoads {
-    pub(super) slot: u16,
+/// Consecutive uncompressed loads of one segment.
+pub(super) struct SegmentLoads {
+    pub(super) segment: Segment,
     /// The number of the first.
     pub(super) first: u64,
     pub(super) blocks: Vec<Vec<u8>>,
@@ -68,91 +69,101 @@ pub(super) struct SlotLoads {
 /// The result of a database's last load.
 pub(super) struct Replayed {
     pub(super) metadata: DatabaseMetadata,
-    /// The number of loads of each slot.
+    /// The number of loads of each segment.
     pub(super) loads: Vec<u64>,
 }
 
-struct SlotPosition {
-    loads: u64,
-    last_write: Timestamp,
-}
-
-/// Coalesces archived writes by slot.
+/// Coalesces archived writes by the segments of the base, whichever segments have recorded them.
 pub(super) struct Replay<'a> {
     database: &'a DatabasePlan,
+    layout: SegmentLayout,
     metadata: MetadataReplay,
-    positions: Vec<SlotPosition>,
-    pending: BTreeMap<u16, SlotLoads>,
+    /// The loads of each segment that are not due yet.
+    pending: Vec<SegmentLoads>,
     pending_bytes: usize,
+    last_writes: BTreeMap<Subslot, Timestamp>,
 }
 
 impl<'a> Replay<'a> {
     pub(super) fn new(database: &'a DatabasePlan, metadata: DatabaseMetadata) -> Self {
-        let positions = database.base.slots.iter().map(|blocks| SlotPosition {
-            loads: base_loads(blocks).len() as u64,
-            last_write: database.base.at,
+        let pending = database.base.segments().map(|(segment, blocks)| SegmentLoads {
+            segment,
+            first: base_loads(blocks).len() as u64,
+            blocks: Vec::new(),
         });
         Self {
             database,
+            layout: database.base.layout(),
             metadata: MetadataReplay::new(metadata),
-            positions: positions.collect(),
-            pending: BTreeMap::new(),
+            pending: pending.collect(),
             pending_bytes: 0,
+            last_writes: BTreeMap::new(),
         }
     }
 
     /// Adds a write list, and returns the loads that are due.
-    pub(super) fn add(&mut self, list: &[u8]) -> Result<Vec<SlotLoads>, StoreError> {
+    pub(super) fn add(&mut self, list: &[u8]) -> Result<Vec<SegmentLoads>, StoreError> {
         for write in block::writes(list) {
             let write = write?;
             if write.at <= self.database.base.at || write.at > self.database.until {
                 continue;
             }
             self.metadata.apply(&write)?;
-            if write.kind != WriteKind::Block || write.bytes.is_empty() {
-                continue;
-            }
-            let slot = write.slot;
-            let position = self.positions.get_mut(usize::from(slot));
-            let position =
-                position.ok_or_else(|| corrupt("write list", format!("there is no slot {slot}")))?;
-            if write.at < mem::replace(&mut position.last_write, write.at) {
+            if self.last_writes.insert(write.slot, write.at) > Some(write.at) {
                 return Err(corrupt(
                     "write list",
-                    format!("the writes of slot {slot} are out of order"),
+                    format!("the writes of slot {} are out of order", write.slot),
                 ));
             }
-            let empty = SlotLoads {
-                slot,
-                first: position.loads,
-                blocks: Vec::new(),
-            };
-            let blocks = &mut self.pending.entry(slot).or_insert(empty).blocks;
-            match blocks.last_mut() {
-                Some(last) if last.len() + write.bytes.len() <= BATCH_BYTES => {
-                    last.extend_from_slice(write.bytes);
+            for loads in self
+                .pending
+                .get_mut(write.targets(&self.layout)?)
+                .unwrap_or_default()
+            {
+                match loads.blocks.last_mut() {
+                    Some(last) if last.len() + write.bytes.len() <= BATCH_BYTES => {
+                        last.extend_from_slice(write.bytes)
+                    }
+                    _ => loads.blocks.push(write.bytes.to_vec()),
                 }
-                _ => {
-                    blocks.push(write.bytes.to_vec());
-                    position.loads += 1;
-                }
+                self.pending_bytes += write.bytes.len();
             }
-            self.pending_bytes += write.bytes.len();
         }
-        if self.pending_bytes < PENDING_BYTES {
-            return Ok(Vec::new());
-        }
+        Ok(if self.pending_bytes < PENDING_BYTES {
+            Vec::new()
+        } else {
+            self.take_pending()
+        })
+    }
+
+    fn take_pending(&mut self) -> Vec<SegmentLoads> {
         self.pending_bytes = 0;
-        Ok(mem::take(&mut self.pending).into_values().collect())
+        let due = self
+            .pending
+            .iter_mut()
+            .filter(|loads| !loads.blocks.is_empty())
+            .map(|loads| {
+                let next = SegmentLoads {
+                    segment: loads.segment,
+                    first: loads.first + loads.blocks.len() as u64,
+                    blocks: Vec::new(),
+                };
+                mem::replace(loads, next)
+            });
+        due.collect()
     }
 
     /// Also returns the remaining loads.
-    pub(super) fn finish(self) -> (Vec<SlotLoads>, Replayed) {
-        let replayed = Replayed {
-            metadata: self.metadata.finish(),
-            loads: self.positions.iter().map(|position| position.loads).collect(),
-        };
-        (self.pending.into_values().collect(), replayed)
+    pub(super) fn finish(mut self) -> (Vec<SegmentLoads>, Replayed) {
+        let rest = self.take_pending();
+        let loads = self.pending.iter().map(|loads| loads.first).collect();
+        (
+            rest,
+            Replayed {
+                metadata: self.metadata.finish(),
+                loads,
+            },
+        )
     }
 }
 

@@ -22,7 +22,7 @@ pub struct Plan {
 pub struct DatabasePlan {
     pub base: Base,
     pub until: Timestamp,
-    /// Write lists that have each slot's writes in timestamp order. Writes outside the range are skipped.
+    /// Write lists that have each subslot's writes in timestamp order. Writes outside the range are skipped.
     pub writes: Vec<Sealed>,
 }
 
@@ -98,9 +98,12 @@ impl Plan {
     pub(super) fn validate(&self) -> Result<(), RecoveryError> {
         for database in &self.databases {
             let (name, base) = (database.name(), &database.base);
-            let (found, slots) = (base.slots.len(), base.database.entry.slots.get());
-            let fault = if found != usize::from(slots) {
-                format!("lists {found} of its {slots} slots")
+            let layout = base.layout();
+            let (found, segments) = (base.slots.len(), layout.starts().len());
+            let fault = if !layout.is_valid(base.database.entry.slots) {
+                format!("has the invalid segment boundaries {:?}", layout.boundaries)
+            } else if found != segments {
+                format!("lists {found} of its {segments} segments")
             } else if database.until < base.at {
                 "is later than the requested time".to_owned()
             } else {

@@ -6,11 +6,12 @@ use std::{fs, io};
 
 use pliantdb_core::access::Accounts;
 
-use super::loads::{self, Replay, Replayed, SlotLoads};
+use super::loads::{self, Replay, Replayed, SegmentLoads};
 use crate::backup::BackupTarget;
 use crate::encryption::KeyVault;
 use crate::error::StorageError;
 use crate::layout::catalog::DatabaseMetadata;
+use crate::layout::segment::Segment;
 use crate::recovery::parallel::{self, Meter};
 use crate::recovery::protocol::WrappedKey;
 use crate::recovery::sealing::{self, BackupKey, KeyError};
@@ -162,33 +163,33 @@ impl<'a> Reader<'a> {
         )
     }
 
-    /// The records of a base block, with the keys that they had in the source.
+    /// The records of a base block, under the source's database id.
     pub(super) fn records(
         &self,
         base: &Base,
-        slot: u16,
+        segment: Segment,
         stored: &StoredBlock,
     ) -> Result<Batch, RecoveryError> {
         let object = stored.content.in_folder(&base.folder);
         let compressed = self.compressed(&object, base.key.as_ref())?;
         self.decode(&object, compressed, |plain| {
-            block::to_batch(plain, base.database.entry.id, slot)
+            block::to_batch(plain, base.database.entry.id, segment)
         })
     }
 
-    /// Passes the archived writes to `load`, as a slot, the load's number and an uncompressed block. The slots run in
+    /// Passes the archived writes to `load`, as a segment, the load's number and an uncompressed block. The segments run in
     /// parallel, and each in order.
     pub(super) fn replay(
         &self,
         database: &DatabasePlan,
         meter: &Meter<'_>,
-        load: impl Fn(u16, u64, &[u8]) -> Result<(), RecoveryError> + Sync,
+        load: impl Fn(Segment, u64, &[u8]) -> Result<(), RecoveryError> + Sync,
     ) -> Result<Replayed, RecoveryError> {
         let threads = parallel::threads(0);
-        let load_all = |due: Vec<SlotLoads>| {
+        let load_all = |due: Vec<SegmentLoads>| {
             parallel::map(threads, &due, |loads| {
                 let mut numbered = (loads.first..).zip(&loads.blocks);
-                numbered.try_for_each(|(number, block)| load(loads.slot, number, block))
+                numbered.try_for_each(|(number, block)| load(loads.segment, number, block))
             })
         };
         let mut replay = Replay::new(database, self.metadata(&database.base)?);

@@ -25,20 +25,21 @@ pub fn verify(
     meter.add(plan.accounts.object.size);
     for database in &plan.databases {
         let (base, entry) = (&database.base, database.base.database.entry);
-        let blocks: Vec<_> = (0..entry.slots.get())
-            .flat_map(|slot| base.blocks(slot).iter().map(move |stored| (slot, stored)))
+        let blocks: Vec<_> = base
+            .segments()
+            .flat_map(|(segment, blocks)| blocks.iter().map(move |stored| (segment, stored)))
             .collect();
         parallel::map(
             parallel::threads(database.largest_block()),
             &blocks,
-            |&(slot, stored)| {
+            |&(segment, stored)| {
                 reader
-                    .records(base, slot, stored)
+                    .records(base, segment, stored)
                     .map(|_| meter.add(stored.content.size))
             },
         )?;
-        reader.replay(database, &meter, |slot, _, plain| {
-            block::to_batch(plain, entry.id, slot)?;
+        reader.replay(database, &meter, |segment, _, plain| {
+            block::to_batch(plain, entry.id, segment)?;
             Ok(())
         })?;
     }

@@ -2,7 +2,7 @@
 
 mod requests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,10 +10,11 @@ use object_store::memory::InMemory;
 use object_store::path::Path as ObjectPath;
 use pliantdb_core::access::Accounts;
 use pliantdb_core::sync::Mutex;
-use pliantdb_core::{Body, DatabaseName, Revision, SlotCount, Timestamp};
+use pliantdb_core::{Body, DatabaseName, Revision, SlotCount, Subslot, Timestamp};
 
-use super::Client;
+use super::block::WriteKind;
 use super::protocol::{CallError, Policy, Transport, WrappedKey};
+use super::{Client, SegmentLayout};
 use crate::backup::BackupTarget;
 use crate::encryption::MasterKey;
 use crate::layout::catalog::{DatabaseEntry, DatabaseId, DatabaseMetadata};
@@ -24,8 +25,8 @@ const ITEMS: &[u8] = b"\x01items\0";
 
 /// The bodies of documents, by id.
 pub(crate) type Contents = BTreeMap<String, String>;
-/// Values by slot and relative key.
-type Records = BTreeMap<(u16, Vec<u8>), Vec<u8>>;
+/// Values by the start of their segment, and relative key.
+type Records = BTreeMap<(Subslot, Vec<u8>), Vec<u8>>;
 type Interceptor = dyn Fn(&MemoryCluster, &str) -> Result<(), CallError> + Send + Sync;
 
 pub(crate) fn memory_target() -> BackupTarget {
@@ -69,7 +70,8 @@ pub(crate) struct Database {
     lineage: u64,
     records: Records,
     fingerprint: Option<u64>,
-    loaded: Vec<u64>,
+    layout: SegmentLayout,
+    loaded: BTreeSet<(Subslot, u64)>,
     is_hidden: bool,
 }
 
@@ -77,7 +79,7 @@ pub(crate) struct Recording {
     timeline: u64,
     horizon: Timestamp,
     /// Untrimmed blocks.
-    pub(crate) writes: Vec<(Timestamp, u16, Vec<u8>)>,
+    pub(crate) writes: Vec<(Timestamp, Subslot, WriteKind, Vec<u8>)>,
 }
 
 impl State {
@@ -105,7 +107,8 @@ impl State {
             lineage: 0,
             records: Records::new(),
             fingerprint,
-            loaded: vec![0; usize::from(slots.get())],
+            layout: SegmentLayout::original(slots),
+            loaded: BTreeSet::new(),
             is_hidden: fingerprint.is_some(),
         };
         self.databases.insert(name, database);
@@ -178,9 +181,23 @@ impl MemoryCluster {
             value
         });
         let database = state.named(database);
-        let slot = database.entry.slots.slot_of(id.as_bytes()).get();
+        let slot = database.entry.slots.subslot_of(id.as_bytes());
         database.commit(at, slot, &[ITEMS, id.as_bytes()].concat(), value.as_deref());
         at
+    }
+
+    /// `boundaries` are indexes of subslots.
+    pub(crate) fn repack(&self, name: &str, boundaries: &[u16]) {
+        let mut state = self.state.lock();
+        let database = state.named(name);
+        let slots = database.entry.slots;
+        database.layout = SegmentLayout {
+            boundaries: boundaries.iter().map(|index| slots.subslot(*index)).collect(),
+            is_packed: true,
+        };
+        for ((_, key), value) in std::mem::take(&mut database.records) {
+            database.records.insert((database.segment_of(&key), key), value);
+        }
     }
 
     /// Changes the lineage. A database that is being restored also loses its loads.
@@ -190,7 +207,7 @@ impl MemoryCluster {
         database.lineage += 1;
         if database.is_hidden {
             database.records.clear();
-            database.loaded.fill(0);
+            database.loaded.clear();
         }
     }
 
@@ -198,7 +215,8 @@ impl MemoryCluster {
     pub(crate) fn contents(&self, name: &str) -> Option<Contents> {
         let state = self.state.lock();
         let database = state.databases.get(&name.parse::<DatabaseName>().unwrap())?;
-        let documents = database.records.iter().map(|((_, key), value)| {
+        let documents = database.records.iter().map(|((segment, key), value)| {
+            assert_eq!(*segment, database.segment_of(key));
             let (_, body) = records::decode_document(value).unwrap();
             (
                 str::from_utf8(&key[ITEMS.len()..]).unwrap().to_owned(),

@@ -1,8 +1,8 @@
 //! The node's side of the protocol.
 
-use pliantdb_core::Timestamp;
+use pliantdb_core::{Subslot, Timestamp};
 
-use super::{Database, Recording, State};
+use super::{Database, ITEMS, Recording, State};
 use crate::layout::catalog::DatabaseId;
 use crate::recovery::block::{self, Write, WriteKind};
 use crate::recovery::protocol::{
@@ -39,7 +39,7 @@ fn gone(what: &str) -> CallError {
 }
 
 fn shards() -> Vec<Location> {
-    [(0..2, "a"), (2..4, "b")]
+    [(0.into()..2.into(), "a"), (2.into()..4.into(), "b")]
         .map(|(slots, node)| Location {
             slots,
             node: node.to_owned(),
@@ -56,19 +56,46 @@ fn page<T>(items: impl Iterator<Item = T>, cursor: &[u8]) -> (Vec<T>, Option<Vec
 }
 
 impl Database {
-    pub(super) fn commit(&mut self, at: Timestamp, slot: u16, key: &[u8], value: Option<&[u8]>) {
+    pub(super) fn segment_of(&self, key: &[u8]) -> Subslot {
+        let (index, _) = self
+            .layout
+            .find(self.entry.slots.subslot_of(&key[ITEMS.len()..]))
+            .unwrap();
+        self.layout.boundaries[index]
+    }
+
+    fn first_missing(&self, slot: Subslot) -> u64 {
+        (0..u64::MAX)
+            .find(|number| !self.loaded.contains(&(slot, *number)))
+            .unwrap()
+    }
+
+    fn loaded_blocks(&self) -> Vec<u64> {
+        self.layout
+            .starts()
+            .iter()
+            .map(|slot| self.first_missing(*slot))
+            .collect()
+    }
+
+    pub(super) fn commit(&mut self, at: Timestamp, slot: Subslot, key: &[u8], value: Option<&[u8]>) {
         let mut plain = Vec::new();
         block::push(
             &mut plain,
             value.map_or(Change::Delete(key), |value| Change::Put(key, value)),
         );
-        self.apply(slot, &plain);
+        self.apply(self.segment_of(key), &plain);
+        let (slot, kind) = if self.layout.is_packed {
+            (slot, WriteKind::SubslotBlock)
+        } else {
+            (slot.floor(), WriteKind::Block)
+        };
         if let Some(recording) = &mut self.recording {
-            recording.writes.push((at, slot, plain));
+            recording.writes.push((at, slot, kind, plain));
         }
     }
 
-    fn apply(&mut self, slot: u16, plain: &[u8]) {
+    fn apply(&mut self, slot: Subslot, plain: &[u8]) {
         for change in block::changes(plain) {
             match change.unwrap() {
                 Change::Put(key, value) => self.records.insert((slot, key.to_vec()), value.to_vec()),
@@ -176,6 +203,7 @@ impl State {
             at,
             lineage: database.lineage,
             parts: shards(),
+            layout: database.layout.clone(),
             bytes: 1,
         };
         let (records, metadata) = (
@@ -226,15 +254,15 @@ impl State {
                 && recording.horizon <= request.after
         });
         let writes = recording.ok_or_else(|| gone("the timeline"))?.writes.iter();
-        let writes = writes.filter(|(at, slot, _)| {
+        let writes = writes.filter(|(at, slot, ..)| {
             request.after < *at && *at <= request.until && request.slots.contains(slot)
         });
         let ((writes, next), mut list) = (page(writes, &request.cursor), Vec::new());
-        for (at, slot, bytes) in writes {
+        for (at, slot, kind, bytes) in writes {
             Write {
                 slot: *slot,
                 at: *at,
-                kind: WriteKind::Block,
+                kind: *kind,
                 bytes,
             }
             .push(&mut list);
@@ -251,11 +279,12 @@ impl State {
             }
             _ => self.create(name.clone(), request.slots, fingerprint, request.policy),
         }
-        let database = &self.databases[&name];
+        let database = self.named(name.as_str());
+        database.layout = request.layout;
         Ok(RestoreState {
             database: database.entry.id,
             shards: shards(),
-            loaded: database.loaded.clone(),
+            loaded: database.loaded_blocks(),
             is_finished: !database.is_hidden,
         })
     }
@@ -267,12 +296,12 @@ impl State {
 
     fn load(&mut self, request: &Load, payload: &[u8]) -> Result<(), CallError> {
         let database = self.restoring(request.database)?;
-        let loaded = &mut database.loaded[usize::from(request.slot)];
-        if request.number > *loaded {
+        if request.number > database.first_missing(request.slot)
+            && !(request.is_base && database.layout.is_packed)
+        {
             return Err(gone("an earlier block"));
         }
-        if request.number == *loaded {
-            *loaded += 1;
+        if database.loaded.insert((request.slot, request.number)) {
             database.apply(request.slot, &block::decompress(payload).unwrap());
         }
         Ok(())
@@ -281,7 +310,7 @@ impl State {
     fn finish(&mut self, request: &FinishRestore, payload: &[u8]) -> Result<(), CallError> {
         self.now_ms = self.now_ms.max(request.at.millis());
         let database = self.restoring(request.database)?;
-        if database.loaded != request.blocks {
+        if database.loaded_blocks() != request.blocks {
             return Err(gone("a block"));
         }
         database.metadata = sealing::decode_metadata(payload).unwrap();

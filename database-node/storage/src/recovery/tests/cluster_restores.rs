@@ -1,3 +1,6 @@
+use std::sync::Barrier;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
@@ -21,10 +24,24 @@ fn restore(into: &MemoryCluster, target: &BackupTarget, plan: &Plan) -> Result<(
 
 #[test]
 fn restores_the_state_after_every_archived_write() {
-    let (cluster, target, mut history) = (shop(Some(1)), memory_target(), Vec::new());
-    let mut plan = archive(&cluster, &target, || {
+    assert_history_is_restored(&shop(Some(1)));
+}
+
+#[test]
+fn packed_base_takes_the_writes_of_later_layouts() {
+    let cluster = shop(None);
+    cluster.repack("shop", &[0, 30, 31, 170, 256]);
+    assert_history_is_restored(&cluster);
+}
+
+fn assert_history_is_restored(cluster: &MemoryCluster) {
+    let (target, mut history) = (memory_target(), Vec::new());
+    let mut plan = archive(cluster, &target, || {
         let mut rng = StdRng::seed_from_u64(1);
         for number in 0..30 {
+            if number % 10 == 9 {
+                cluster.repack("shop", &[0, number * 7, 256]);
+            }
             let id = format!("item-{}", rng.next_u32() % 8);
             let at = match rng.next_u32() % 3 {
                 0 => cluster.remove("shop", &id),
@@ -64,6 +81,37 @@ fn interrupted_restore_stays_hidden_and_resumes() {
         restore(&copy, &target, &plan).unwrap();
         assert!(copy.contents("shop") == cluster.contents("shop"));
     }
+}
+
+#[test]
+fn base_loads_of_one_segment_overlap_and_resume() {
+    let (cluster, target, copy) = (shop(None), memory_target(), MemoryCluster::new(None));
+    cluster.repack("shop", &[0, 256]);
+    let (_, mut plan) = back_up(&cluster, &target);
+    // Each block then is a load of its own.
+    for block in &mut plan.databases[0].base.slots[0] {
+        block.plain = 8 << 20;
+    }
+    let (both_sent, requests) = (Barrier::new(2), AtomicUsize::new(0));
+    copy.intercept(move |copy, name| {
+        if name == "load" && requests.fetch_add(1, Ordering::Relaxed) < 2 && both_sent.wait().is_leader() {
+            refuse(copy)?;
+        }
+        Ok(())
+    });
+    restore(&copy, &target, &plan).unwrap_err();
+    restore(&copy, &target, &plan).unwrap();
+    assert_eq!(copy.contents("shop"), cluster.contents("shop"));
+
+    plan.databases[0]
+        .base
+        .packed
+        .as_mut()
+        .unwrap()
+        .boundaries
+        .reverse();
+    let error = restore(&copy, &target, &plan).unwrap_err();
+    assert!(error.to_string().contains("boundaries [4, 0]"), "{error}");
 }
 
 #[test]

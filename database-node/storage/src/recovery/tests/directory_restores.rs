@@ -58,8 +58,12 @@ fn ingests_the_base_and_applies_archived_writes() {
             cluster.put("shop", &format!("item-{number}"), &large_body(number));
         }
         cluster.put("shop", "item-50", &format!("[{0},{0}]", large_body(50)));
+        if key.is_some() {
+            cluster.repack("shop", &[0, 100, 256]);
+        }
         let plan = archive(&cluster, &target, || {
             cluster.remove("shop", "item-1");
+            cluster.repack("shop", &[0, 256]);
             cluster.put("shop", "item-2", "true");
         });
         let master_key = options(key).encryption;
@@ -104,6 +108,18 @@ fn restore_without_the_key_finishes_at_the_first_open_with_it() {
     fs::create_dir(path.join("unpacking")).unwrap();
     fs::write(path.join("unpacking/PLAN"), stored_plan).unwrap();
     assert_restored(path, Some(1), &cluster);
+}
+
+#[test]
+fn only_a_packed_backup_yields_format_2() {
+    let (cluster, target) = (shop(None), memory_target());
+    for format in ["pliantdb 1\n", "pliantdb 2\n"] {
+        let (root, (_, plan)) = (tempfile::tempdir().unwrap(), back_up(&cluster, &target));
+        restore_directory(&target, &plan, None, root.path(), &|_, _| {}).unwrap();
+        assert_eq!(fs::read_to_string(root.path().join("FORMAT")).unwrap(), format);
+        assert_restored(root.path(), None, &cluster);
+        cluster.repack("shop", &[0, 1, 2, 256]);
+    }
 }
 
 #[test]

@@ -61,7 +61,7 @@ fn archive(cluster: &MemoryCluster, target: &BackupTarget, write: impl FnOnce())
             database,
             timeline: 1,
             lineage: 0,
-            slots: 0..4,
+            slots: 0.into()..4.into(),
             after,
             until,
             cursor,

@@ -2,15 +2,16 @@
 
 use std::ops::Range;
 
-use pliantdb_core::{Error, Timestamp};
+use pliantdb_core::{Error, Subslot, Timestamp};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Monitor;
 use crate::error::StorageError;
-use crate::layout::keys;
+use crate::layout::segment_map::SegmentMap;
+use crate::layout::{keys, records};
 use crate::machine::recovery::archive::Header;
-use crate::machine::recovery::load::LoadProgress;
+use crate::machine::recovery::progress::LoadProgress;
 use crate::recovery::block;
 use crate::sharding::extent::Extent;
 use crate::store::{Change, Cursor, KeyRange, OrderedStore, Snapshot, StoreError};
@@ -53,18 +54,38 @@ fn is_boundary(size: usize, key: &[u8], value: &[u8]) -> bool {
     size >= MAX_BYTES || (size >= MIN_BLOCK_BYTES && xxh3_64(key) % BOUNDARY_DISTANCE < weight)
 }
 
-/// The base block that starts at the relative key `from`.
+/// The base block that starts at the relative key `from`, in the segment that starts at `slot`.
 pub(super) fn read_block(
     snapshot: &impl Snapshot,
-    extent: Extent,
-    slot: u16,
+    segments: &SegmentMap,
+    slot: Subslot,
     from: &[u8],
-) -> Result<BlockPage, StorageError> {
-    extent.check_slot(slot)?;
-    let from = [keys::slot_prefix(extent.database.id, slot).as_slice(), from].concat();
+) -> Result<BlockPage, Error> {
+    let segment = segments
+        .get(slot)
+        .filter(|segment| segment.range().start == slot)
+        .ok_or_else(|| {
+            Error::Invalid(format!(
+                "`slot` is {slot}; choose the start of one of the export's segments"
+            ))
+        })?;
+    let from = [
+        keys::segment_prefix(segments.database(), segment).as_slice(),
+        from,
+    ]
+    .concat();
+    Ok(cut_block(
+        snapshot,
+        keys::backed_up_ranges(segments.database(), segment),
+        &from,
+    )
+    .map_err(StorageError::from)?)
+}
+
+fn cut_block(snapshot: &impl Snapshot, ranges: [KeyRange; 2], from: &[u8]) -> Result<BlockPage, StoreError> {
     let (mut plain, mut family, mut is_full) = (Vec::with_capacity(MAX_BYTES), Vec::new(), false);
-    for KeyRange { start, end } in keys::backed_up_ranges(extent.database.id, slot) {
-        let start = start.max(from.clone());
+    for KeyRange { start, end } in ranges {
+        let start = start.max(from.to_vec());
         let mut cursor = snapshot.scan_bulk(KeyRange { start, end })?;
         while let Some((full_key, value)) = cursor.entry() {
             if family.is_empty() || !full_key.starts_with(&family) {
@@ -73,14 +94,14 @@ pub(super) fn read_block(
             }
             let key = keys::relative(full_key);
             if is_full {
-                return Ok(BlockPage::new(&plain, Some(key))?);
+                return BlockPage::new(&plain, Some(key));
             }
             block::push(&mut plain, Change::Put(key, value));
             is_full = is_boundary(plain.len(), key, value);
             cursor.advance()?;
         }
     }
-    Ok(BlockPage::new(&plain, None)?)
+    BlockPage::new(&plain, None)
 }
 
 /// Selects the writes in `after < timestamp <= until`.
@@ -88,19 +109,49 @@ pub(super) fn read_block(
 pub struct ArchiveRead {
     pub timeline: u64,
     /// They may belong to several shards.
-    pub slots: Range<u16>,
+    pub slots: Range<Subslot>,
     pub after: Timestamp,
     pub until: Timestamp,
-    /// Empty, or the next key without its database id.
+    /// Empty, or the previous page's `next`.
     pub cursor: Vec<u8>,
 }
 
+/// A position in the archive. It names no segment, so it stays valid across repacks.
+#[derive(Serialize, Deserialize)]
+struct ArchiveCursor {
+    /// All earlier subslots have been read.
+    start: Subslot,
+    /// The end and the next relative key of each partly read range from `start`. Each overrides the wider one before it, which a
+    /// repack has divided.
+    partial: Vec<(Subslot, Vec<u8>)>,
+}
+
+impl ArchiveCursor {
+    fn page(&self, list: &[u8]) -> Result<BlockPage, StoreError> {
+        BlockPage::new(list, Some(&records::encode("archive cursor", self)?))
+    }
+}
+
 impl ArchiveRead {
-    /// The slot whose shard has the page.
+    /// The subslot whose shard has the page.
     #[must_use]
-    pub fn slot(&self) -> u16 {
-        let slot = self.cursor.first_chunk();
-        slot.map_or(self.slots.start, |slot| u16::from_be_bytes(*slot))
+    pub fn slot(&self) -> Subslot {
+        self.position()
+            .map_or(self.slots.start, |position| position.start)
+    }
+
+    /// `None` if the cursor is invalid.
+    fn position(&self) -> Option<ArchiveCursor> {
+        if self.cursor.is_empty() {
+            return Some(ArchiveCursor {
+                start: self.slots.start,
+                partial: Vec::new(),
+            });
+        }
+        let position: ArchiveCursor = records::decode("archive cursor", &self.cursor).ok()?;
+        (self.slots.contains(&position.start)
+            && position.partial.iter().all(|(end, _)| position.start < *end))
+        .then_some(position)
     }
 
     /// The inner error says why writes are missing. Fails with [`Error::Closed`] if the replica is not resolved up to `until`.
@@ -110,18 +161,24 @@ impl ArchiveRead {
         monitor: &Monitor,
         extent: Extent,
     ) -> Result<Result<BlockPage, String>, Error> {
-        let (slot, count) = (self.slot(), extent.database.slots.get());
-        if !self.slots.contains(&slot) || self.slots.end > count {
+        let all = extent.database.slots.subslots();
+        if self.slots.is_empty() || self.slots.end > all.end {
             return Err(Error::Invalid(format!(
-                "`slots` is {:?}, but it must be a part of 0..{count} that has the cursor's slot {slot}",
+                "`slots` is {:?}; choose a range within {all:?}",
                 self.slots
             )));
         }
-        extent.check_slot(slot)?;
+        let position = self.position().ok_or_else(|| {
+            Error::Invalid(format!(
+                "`cursor` is not a position in the slots {:?}; pass the previous page's `next`",
+                self.slots
+            ))
+        })?;
+        extent.check_slot(position.start)?;
         if monitor.status().resolved() < self.until {
             return Err(Error::Closed);
         }
-        let page = self.read_page(&current(store, monitor)?, extent);
+        let page = self.read_page(&current(store, monitor)?, extent, position);
         Ok(page.map_err(StorageError::from)?)
     }
 
@@ -129,38 +186,65 @@ impl ArchiveRead {
         &self,
         snapshot: &impl Snapshot,
         extent: Extent,
+        mut position: ArchiveCursor,
     ) -> Result<Result<BlockPage, String>, StoreError> {
-        let (database, end_slot) = (extent.database.id, self.slots.end.min(extent.range().end));
-        let id = database.get().to_be_bytes();
-        let (from, mut list) = ([id.as_slice(), self.cursor.as_slice()].concat(), Vec::new());
-        for slot in self.slot()..end_slot {
-            if let Some(reason) = Header::find_gap(snapshot, (database, slot), self.timeline, self.after)? {
+        let (segments, database, mut list) = (
+            SegmentMap::read(snapshot, extent)?,
+            extent.database.id,
+            Vec::new(),
+        );
+        while position.start < self.slots.end {
+            let Some(segment) = segments.get(position.start) else {
+                return position.page(&list).map(Ok);
+            };
+            if let Some(reason) = Header::find_gap(snapshot, (database, segment), self.timeline, self.after)?
+            {
                 return Ok(Err(reason.to_owned()));
             }
-            let KeyRange { start, end } = keys::archived_between(database, slot, self.after, self.until);
-            let start = start.max(from.clone());
-            let mut cursor = snapshot.scan_bulk(KeyRange { start, end })?;
-            while let Some((key, write)) = cursor.entry() {
+            let mut range = keys::archived_between(database, segment, self.after, self.until);
+            let mut slots = position.start..self.slots.end.min(segment.range().end);
+            if let Some((end, from)) = position.partial.last() {
+                slots.end = slots.end.min(*end);
+                range.start = range
+                    .start
+                    .max([keys::segment_prefix(database, segment).as_slice(), from].concat());
+            }
+            position.partial.retain(|(end, _)| *end > slots.end);
+            let mut cursor = snapshot.scan_bulk(range)?;
+            while let Some((key, record)) = cursor.entry() {
                 if list.len() >= MAX_BYTES {
-                    return BlockPage::new(&list, key.get(id.len()..)).map(Ok);
+                    position.partial.push((slots.end, keys::relative(key).to_vec()));
+                    return position.page(&list).map(Ok);
                 }
-                list.extend_from_slice(write);
+                if block::writes(record)
+                    .next()
+                    .transpose()?
+                    .is_some_and(|write| slots.contains(&write.slot))
+                {
+                    list.extend_from_slice(record);
+                }
                 cursor.advance()?;
             }
+            position.start = slots.end;
         }
-        let next = end_slot.to_be_bytes();
-        BlockPage::new(&list, (end_slot < self.slots.end).then_some(next.as_slice())).map(Ok)
+        BlockPage::new(&list, None).map(Ok)
     }
 }
 
-/// The number of blocks that a restore has loaded into each slot.
+/// The number of the first block that each segment lacks.
 pub(crate) fn loaded_blocks(
     store: &impl OrderedStore,
     monitor: &Monitor,
     extent: Extent,
 ) -> Result<Vec<u64>, Error> {
-    let slots = LoadProgress::read_all(&current(store, monitor)?, extent).map_err(StorageError::from)?;
-    Ok(slots.iter().map(|progress| progress.blocks).collect())
+    let snapshot = current(store, monitor)?;
+    let loaded =
+        SegmentMap::read(&snapshot, extent).and_then(|segments| LoadProgress::read_all(&snapshot, &segments));
+    Ok(loaded
+        .map_err(StorageError::from)?
+        .into_iter()
+        .map(|progress| progress.unwrap_or_default().blocks)
+        .collect())
 }
 
 /// A snapshot in which the monitor's replica still has its slots.

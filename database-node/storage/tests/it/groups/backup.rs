@@ -20,7 +20,7 @@ use super::transfer::{chunks, sample_log};
 use super::{GROUP, create, requests, shard};
 use crate::encryption::{master_key, open};
 
-fn open_node(path: &Path, key: Option<&dyn KeyVault>) -> NodeDirectory {
+pub(super) fn open_node(path: &Path, key: Option<&dyn KeyVault>) -> NodeDirectory {
     let options = NodeOptions {
         encryption: key,
         memory: MemoryPlan::for_limit(64 << 20),

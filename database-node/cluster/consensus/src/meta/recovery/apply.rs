@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use pliantdb_core::access::Accounts;
-use pliantdb_core::{DatabaseName, GroupId};
+use pliantdb_core::{DatabaseName, GroupId, Subslot};
+use pliantdb_storage::DatabaseEntry;
+use pliantdb_storage::recovery::divides;
 
 use super::{NewRestore, Restore, RestoreCommand, RestorePhase};
 use crate::ids::{EntryId, NodeId};
@@ -20,7 +22,23 @@ impl Meta {
                 self.set_policy(name, policy, false)?;
                 self.reserve(name).has_rule = true;
             }
-            RestoreCommand::Begin { restore, voters } => self.begin_restore(restore, voters)?,
+            RestoreCommand::Begin { restore, voters } => {
+                let layout = match voters.len() {
+                    1 => Layout::single(restore.slots),
+                    shards => Layout::new(Some(shards as u64), Some(restore.slots.get().into()))
+                        .map_err(|error| MetaRejection::Invalid(error.to_string()))?,
+                };
+                self.begin_restore(restore, voters, &layout.boundaries(), false)?;
+            }
+            RestoreCommand::BeginAt {
+                restore,
+                voters,
+                boundaries,
+                is_packed,
+            } => {
+                self.require_packed_restore()?;
+                self.begin_restore(restore, voters, boundaries, *is_packed)?;
+            }
             RestoreCommand::Publish {
                 name,
                 lineage,
@@ -64,7 +82,13 @@ impl Meta {
         }
     }
 
-    fn begin_restore(&mut self, new: &NewRestore, voters: &[BTreeSet<NodeId>]) -> Applied {
+    fn begin_restore(
+        &mut self,
+        new: &NewRestore,
+        voters: &[BTreeSet<NodeId>],
+        boundaries: &[Subslot],
+        is_packed: bool,
+    ) -> Applied {
         let (name, policy, fingerprint) = (&new.name, &new.policy, Some(new.fingerprint));
         if self
             .restore(name)
@@ -80,12 +104,19 @@ impl Meta {
         {
             return Err(self.outdated());
         }
-        let layout = match voters.len() {
-            1 => Layout::single(new.slots),
-            shards => Layout::new(Some(shards as u64), Some(new.slots.get().into()))
-                .map_err(|error| MetaRejection::Invalid(error.to_string()))?,
+        if boundaries.len() != voters.len() + 1
+            || !divides(boundaries, &new.slots.subslots(), new.slots)
+            || !boundaries.iter().all(|boundary| is_packed || boundary.is_whole())
+        {
+            return Err(MetaRejection::Invalid(format!(
+                "the boundaries {boundaries:?} do not divide database {name} into {} shards",
+                voters.len()
+            )));
+        }
+        let entry = DatabaseEntry {
+            id: self.next_database_id()?,
+            slots: new.slots,
         };
-        let id = self.next_database_id()?;
         let is_seeded = self.restore(name).is_some_and(|restore| restore.is_seeded);
         if self.is_replaceable(name) {
             self.delete_database(name)?;
@@ -95,9 +126,9 @@ impl Meta {
             self.rebalancing.policies.insert(name.clone(), policy.clone());
         }
         if self.mode == Mode::Quorum {
-            self.add_database(name, id, layout, voters);
+            self.add_database(name, entry, boundaries, voters);
         } else {
-            self.add_database(name, id, layout, &[]);
+            self.add_database(name, entry, boundaries, &[]);
             // The supervisor withholds these learners, which only works if they do not start as members.
             if let Some(record) = self.groups.get_mut(&GroupId::new(self.last_group))
                 && policy.rule.filter.is_some()
@@ -107,6 +138,9 @@ impl Meta {
                     .learners
                     .retain(|replica| policy.allows(replica.node()));
             }
+        }
+        if is_packed {
+            self.start_packed(name);
         }
         self.set_minimum(name, new.minimum_shards);
         self.resharding

@@ -15,7 +15,7 @@ mod placement;
 use std::collections::{BTreeMap, BTreeSet};
 
 use pliantdb_core::access::Accounts;
-use pliantdb_core::{DatabaseName, GroupId, SlotCount};
+use pliantdb_core::{DatabaseName, GroupId, SEGMENTS_VERSION, SlotCount, Subslot};
 use pliantdb_storage::recovery::protocol::RECOVERY_VERSION;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -78,7 +78,7 @@ pub enum RestoreCommand {
     /// Creates the groups, unless the restore with this fingerprint already has them. It replaces another that is loading.
     Begin {
         restore: Box<NewRestore>,
-        /// The result of [`Meta::place_restore`].
+        /// One set per shard. The shards divide the slots evenly, and have original segments.
         voters: Vec<BTreeSet<NodeId>>,
     },
     Publish {
@@ -91,6 +91,14 @@ pub enum RestoreCommand {
     Cancel { name: DatabaseName },
     /// Adds the accounts whose names are unused.
     AddAccounts(Box<Accounts>),
+    /// Replaces `Begin` from apply version 11.
+    BeginAt {
+        restore: Box<NewRestore>,
+        voters: Vec<BTreeSet<NodeId>>,
+        /// Those of the shards, with both ends.
+        boundaries: Vec<Subslot>,
+        is_packed: bool,
+    },
 }
 
 impl Meta {
@@ -116,6 +124,14 @@ impl Meta {
             "the archive, and backups and restores by shard, need",
             RECOVERY_VERSION,
         )
+    }
+
+    /// Refuses while a node that cannot read packed segments may be in the cluster.
+    ///
+    /// # Errors
+    /// [`MetaRejection::Invalid`], which names the nodes to upgrade.
+    pub fn require_packed_restore(&self) -> Result<(), MetaRejection> {
+        self.require_version("a backup with packed segments needs", SEGMENTS_VERSION)
     }
 
     /// The restore that has reserved or created a database.

@@ -3,26 +3,75 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use pliantdb_core::admin::display;
+use pliantdb_core::{SlotCount, Subslot};
+use pliantdb_storage::recovery::SegmentLayout;
 
-use super::{NewRestore, RestorePhase};
+use super::{NewRestore, RestoreCommand, RestorePhase};
 use crate::ids::NodeId;
-use crate::meta::{Layout, Meta, MetaRejection, Mode};
+use crate::meta::{Meta, MetaRejection, Mode, min_width, width};
 
 /// Free space is compared in this many steps per multiple, so that similar disks count as equal.
 const WEIGHT_STEPS: f64 = 4.0;
 
+/// The segment boundaries at which a shard can start without making any shard too narrow.
+fn possible_starts(layout: &SegmentLayout, slots: SlotCount) -> Vec<Subslot> {
+    let (mut starts, mut last) = (vec![Subslot::ZERO], Subslot::ZERO);
+    for &start in layout.starts() {
+        if width(&(last..start), slots).min(width(&(start..slots.subslots().end), slots)) >= min_width(slots)
+        {
+            starts.push(start);
+            last = start;
+        }
+    }
+    starts
+}
+
+/// The boundaries of this many shards, which are about as even as the `starts` allow.
+fn divide(mut starts: &[Subslot], shards: usize, slots: SlotCount) -> Option<Vec<Subslot>> {
+    let mut boundaries = Vec::new();
+    for shard in 0..shards {
+        let even = shard * usize::from(slots.subslot_count()) / shards;
+        let closest = starts
+            .partition_point(|start| usize::from(start.index(slots)) <= even)
+            .saturating_sub(1);
+        let spare = starts.len().checked_sub(shards - shard)?;
+        let (start, later) = starts.get(closest.min(spare)..)?.split_first()?;
+        boundaries.push(*start);
+        starts = later;
+    }
+    boundaries.push(slots.subslots().end);
+    Some(boundaries)
+}
+
 impl Meta {
-    /// Returns the voters of each shard. There are more than `shards` if the database's size needs that. `free` has the usable
-    /// space of the reachable nodes.
+    /// Returns the command that begins a restore. It has more than `shards` shards if the database's size needs that, but at most
+    /// one per segment. `free` has the usable space of the reachable nodes.
     ///
     /// # Errors
     /// [`MetaRejection::SwitchInProgress`], and [`MetaRejection::Invalid`] if the rule or the size cannot be met.
     pub fn place_restore(
         &self,
         restore: &NewRestore,
+        layout: &SegmentLayout,
         shards: u16,
         free: &BTreeMap<NodeId, u64>,
-    ) -> Result<Vec<BTreeSet<NodeId>>, MetaRejection> {
+    ) -> Result<RestoreCommand, MetaRejection> {
+        if layout.is_packed {
+            self.require_packed_restore()?;
+        }
+        let begin = |boundaries, voters| {
+            let restore = Box::new(restore.clone());
+            if self.supports_segments() {
+                RestoreCommand::BeginAt {
+                    restore,
+                    voters,
+                    boundaries,
+                    is_packed: layout.is_packed,
+                }
+            } else {
+                RestoreCommand::Begin { restore, voters }
+            }
+        };
         self.refuse_during_switch()?;
         let NewRestore { name, policy, .. } = restore;
         let (bytes, free) = (restore.bytes, &self.unclaimed_space(restore, free));
@@ -50,7 +99,10 @@ impl Meta {
             {
                 return Err(self.no_space(restore, free, "switch to quorum mode, which spreads the shards"));
             }
-            return Ok(vec![BTreeSet::from([leader])]);
+            return Ok(begin(
+                vec![Subslot::ZERO, restore.slots.subslots().end],
+                vec![BTreeSet::from([leader])],
+            ));
         }
         let (needed, found) = (self.replicas_under(policy), self.candidates(policy).count());
         if found < usize::from(needed) {
@@ -58,16 +110,26 @@ impl Meta {
                 "the replication factor is {needed}, but only {found} nodes are eligible; add nodes"
             )));
         }
-        let most = Layout::most_shards(restore.slots)
+        let starts = possible_starts(layout, restore.slots);
+        let most = self
+            .most_shards(restore.slots)
+            .min(u16::try_from(starts.len()).unwrap_or(u16::MAX))
             .min(restore.maximum_shards.unwrap_or(u16::MAX))
             .max(1);
         let by_size = u16::try_from(bytes.div_ceil(self.shard_size())).unwrap_or(u16::MAX);
         let fewest = shards.max(by_size).max(restore.minimum_shards).clamp(1, most);
+        let place = |shards: u16, bytes| {
+            let boundaries = divide(&starts, shards.into(), restore.slots)?;
+            self.spread(restore, &boundaries, bytes, free)
+                .map(|voters| begin(boundaries, voters))
+        };
+        let fix =
+            format!("add nodes that can each store a whole shard (this restore can have at most {most})");
         // The first pass leaves space for the logs, and for tables that compress less than blocks.
         [bytes.saturating_mul(2), bytes]
             .into_iter()
-            .find_map(|bytes| (fewest..=most).find_map(|shards| self.spread(restore, shards, bytes, free)))
-            .ok_or_else(|| self.no_space(restore, free, "add nodes"))
+            .find_map(|bytes| (fewest..=most).find_map(|shards| place(shards, bytes)))
+            .ok_or_else(|| self.no_space(restore, free, &fix))
     }
 
     /// Subtracts the sizes of the other restores, because a client begins all its databases before it loads one.
@@ -78,7 +140,9 @@ impl Meta {
                 .restore(&shard.database)
                 .filter(|restore| restore.phase == RestorePhase::Loading);
             let Some(restore) = loading else { continue };
-            let bytes = restore.bytes / u64::from(shard.entry.slots.get()) * shard.slots().len() as u64;
+            let slots = shard.entry.slots;
+            let bytes =
+                restore.bytes / u64::from(slots.subslot_count()) * u64::from(width(&shard.range(), slots));
             for replica in self.assigned_replicas(record) {
                 free.entry(replica.node())
                     .and_modify(|free| *free = free.saturating_sub(bytes));
@@ -91,16 +155,13 @@ impl Meta {
     fn spread(
         &self,
         restore: &NewRestore,
-        shards: u16,
+        boundaries: &[Subslot],
         bytes: u64,
         free: &BTreeMap<NodeId, u64>,
     ) -> Option<Vec<BTreeSet<NodeId>>> {
         let (policy, load) = (&restore.policy, self.load());
         let count = usize::from(self.replicas_under(policy));
-        let slots = restore.slots.get();
-        let shard_bytes = bytes
-            .div_ceil(slots.into())
-            .saturating_mul(slots.div_ceil(shards).into());
+        let subslot_bytes = bytes.div_ceil(restore.slots.subslot_count().into());
         let largest = free.values().copied().max().unwrap_or_default();
         let weight = |free: &u64| (WEIGHT_STEPS * largest as f64 / (*free).max(1) as f64).round() as u64;
         let needs_unreachable = self
@@ -109,13 +170,14 @@ impl Meta {
             .count()
             < count;
         let (mut held, mut placement) = (BTreeMap::<NodeId, u64>::new(), Vec::new());
-        for _ in 0..shards {
+        for (start, end) in boundaries.iter().zip(boundaries.iter().skip(1)) {
+            let subslots = u64::from(width(&(*start..*end), restore.slots));
             let mut voters = BTreeSet::<NodeId>::new();
             while voters.len() < count {
-                let next = |node: &NodeId| held.get(node).copied().unwrap_or_default() + 1;
+                let next = |node: &NodeId| held.get(node).copied().unwrap_or_default() + subslots;
                 let fits = |node: &NodeId| {
                     free.get(node).map_or(needs_unreachable, |free| {
-                        shard_bytes.saturating_mul(next(node)) <= *free
+                        subslot_bytes.saturating_mul(next(node)) <= *free
                     })
                 };
                 let candidates = self
@@ -131,7 +193,7 @@ impl Meta {
                     )
                 })?;
                 voters.insert(best);
-                *held.entry(best).or_default() += 1;
+                *held.entry(best).or_default() += subslots;
             }
             placement.push(voters);
         }

@@ -2,6 +2,7 @@
 
 use pliantdb_core::DatabaseName;
 use pliantdb_core::access::{ApiKey, KeyHash, KeyOwner, User};
+use pliantdb_storage::recovery::SegmentLayout;
 use pliantdb_storage::recovery::protocol::RECOVERY_VERSION;
 
 use super::*;
@@ -12,12 +13,13 @@ fn copy() -> DatabaseName {
     "copy".parse().unwrap()
 }
 
-fn upgraded(mut cluster: Cluster) -> Cluster {
+fn upgraded(cluster: Cluster) -> Cluster {
+    upgraded_to(cluster, RECOVERY_VERSION)
+}
+
+fn upgraded_to(mut cluster: Cluster, apply_version: u16) -> Cluster {
     for node in Vec::from_iter(cluster.meta.nodes().keys().copied()) {
-        cluster.apply(MetaCommand::SetApplyVersion {
-            node,
-            apply_version: RECOVERY_VERSION,
-        });
+        cluster.apply(MetaCommand::SetApplyVersion { node, apply_version });
     }
     cluster.settle();
     cluster
@@ -50,15 +52,17 @@ fn free(mebibytes: &[u64]) -> BTreeMap<NodeId, u64> {
         .collect()
 }
 
-fn begin(cluster: &Cluster, restore: NewRestore, shards: u16) -> MetaCommand {
-    let voters = cluster
-        .meta
-        .place_restore(&restore, shards, &free(&[10_000; 6]))
-        .unwrap();
-    MetaCommand::Restore(RestoreCommand::Begin {
-        restore: Box::new(restore),
-        voters,
-    })
+fn original() -> SegmentLayout {
+    SegmentLayout::original(SlotCount::default())
+}
+
+fn begin(cluster: &Cluster, restore: &NewRestore, shards: u16) -> MetaCommand {
+    MetaCommand::Restore(
+        cluster
+            .meta
+            .place_restore(restore, &original(), shards, &free(&[10_000; 6]))
+            .unwrap(),
+    )
 }
 
 fn groups(cluster: &Cluster) -> Vec<GroupId> {
@@ -96,7 +100,7 @@ fn fail_over(cluster: &mut Cluster, group: GroupId) {
 /// Three nodes in quorum mode, which are loading two shards.
 fn loading() -> Cluster {
     let mut cluster = upgraded(Cluster::in_quorum(3));
-    cluster.apply(begin(&cluster, new_restore(1), 2));
+    cluster.apply(begin(&cluster, &new_restore(1), 2));
     cluster.settle();
     cluster
 }
@@ -131,7 +135,7 @@ fn reserved_name_cannot_be_created_until_it_is_released() {
         cluster.apply(release);
         cluster.apply(database("copy"));
         cluster.apply(cancel());
-        for command in [reserve(), begin(&cluster, new_restore(1), 1)] {
+        for command in [reserve(), begin(&cluster, &new_restore(1), 1)] {
             assert_eq!(cluster.refused(command), MetaRejection::DatabaseExists(copy()));
         }
     }
@@ -141,10 +145,10 @@ fn reserved_name_cannot_be_created_until_it_is_released() {
 fn same_restore_resumes_and_another_replaces_only_an_unfinished_one() {
     let mut cluster = loading();
     let (first, replaced) = (groups(&cluster), publish(&cluster, 5));
-    cluster.apply(begin(&cluster, new_restore(1), 4));
+    cluster.apply(begin(&cluster, &new_restore(1), 4));
     assert_eq!(groups(&cluster), first);
 
-    cluster.apply(begin(&cluster, new_restore(2), 2));
+    cluster.apply(begin(&cluster, &new_restore(2), 2));
     assert!(first.iter().all(|group| cluster.meta.is_deleted(*group)));
     assert!(matches!(
         cluster.refused(replaced),
@@ -154,12 +158,16 @@ fn same_restore_resumes_and_another_replaces_only_an_unfinished_one() {
     assert!(!cluster.meta.is_restoring(&copy()));
 
     let served = cluster.meta.clone();
-    for repeated in [begin(&cluster, new_restore(2), 2), publish(&cluster, 6), cancel()] {
+    for repeated in [
+        begin(&cluster, &new_restore(2), 2),
+        publish(&cluster, 6),
+        cancel(),
+    ] {
         cluster.apply(repeated);
         assert_eq!(cluster.meta, served);
     }
     assert_eq!(
-        cluster.refused(begin(&cluster, new_restore(1), 2)),
+        cluster.refused(begin(&cluster, &new_restore(1), 2)),
         MetaRejection::DatabaseExists(copy())
     );
 }
@@ -170,7 +178,7 @@ fn hidden_database_is_not_resharded() {
     let groups = groups(&cluster);
     let split = MetaCommand::Reshard(ReshardCommand::Split {
         database: copy(),
-        at: 4,
+        at: 4.into(),
     });
     for command in [split.clone(), MetaCommand::Switch { to: one_leader(1) }] {
         assert!(cluster.refused(command).to_string().contains("is being restored"));
@@ -199,9 +207,9 @@ fn forced_failover_to_an_incomplete_replica_hides_the_database_again() {
         assert_eq!(cluster.meta.is_restoring(&copy()), is_hidden);
 
         // The other shard may have new writes.
-        cluster.refused(begin(&cluster, new_restore(2), 2));
+        cluster.refused(begin(&cluster, &new_restore(2), 2));
         cluster.apply(cancel());
-        cluster.apply(begin(&cluster, new_restore(1), 2));
+        cluster.apply(begin(&cluster, &new_restore(1), 2));
         cluster.apply(publish(&cluster, 20));
         assert_eq!(
             (groups(&cluster), cluster.meta.is_restoring(&copy())),
@@ -232,7 +240,7 @@ fn lineage_changes_only_with_forced_failovers_of_the_database_or_the_meta_group(
     cluster.settle();
     cluster.apply(MetaCommand::Reshard(ReshardCommand::Split {
         database: copy(),
-        at: 2,
+        at: 2.into(),
     }));
     finish_transfer(&mut cluster);
     assert_eq!(lineage(&cluster), first);
@@ -252,10 +260,12 @@ fn lineage_changes_only_with_forced_failovers_of_the_database_or_the_meta_group(
 
 /// How many shards each of six nodes gets.
 fn shares(cluster: &Cluster, restore: &NewRestore, shards: u16, mebibytes: &[u64]) -> Vec<usize> {
-    let voters = cluster
+    let placed = cluster
         .meta
-        .place_restore(restore, shards, &free(mebibytes))
-        .unwrap();
+        .place_restore(restore, &original(), shards, &free(mebibytes));
+    let Ok(RestoreCommand::Begin { voters, .. }) = placed else {
+        panic!("{placed:?}")
+    };
     let count = |number| {
         voters
             .iter()
@@ -283,7 +293,7 @@ fn shards_spread_over_eligible_and_reachable_nodes_by_free_space() {
     );
     let refusal = cluster
         .meta
-        .place_restore(&filtered(&[2, 4]), 4, &free(&[1000; 6]))
+        .place_restore(&filtered(&[2, 4]), &original(), 4, &free(&[1000; 6]))
         .unwrap_err();
     assert!(
         refusal.to_string().contains("only 2 nodes are eligible"),
@@ -295,23 +305,98 @@ fn shards_spread_over_eligible_and_reachable_nodes_by_free_space() {
 fn database_larger_than_any_disk_gets_more_shards_and_claims_their_space() {
     let (mut cluster, restore) = (upgraded(Cluster::in_quorum(6)), new_restore(1));
     assert_eq!(shares(&cluster, &restore, 1, &[100; 6]), [1; 6]);
-    cluster.apply(begin(&cluster, restore, 2));
+    cluster.apply(begin(&cluster, &restore, 2));
     let other = NewRestore {
         name: "other".parse().unwrap(),
         ..new_restore(2)
     };
     let refusal = cluster
         .meta
-        .place_restore(&other, 1, &free(&[100; 6]))
+        .place_restore(&other, &original(), 1, &free(&[100; 6]))
         .unwrap_err();
     assert!(refusal.to_string().contains("lack the free space"), "{refusal}");
+}
+
+#[test]
+fn packed_backup_needs_version_11_and_is_divided_only_between_its_segments() {
+    let slots = SlotCount::default();
+    let layout = SegmentLayout {
+        boundaries: [0, 4, 8, 120, 256].map(|index| slots.subslot(index)).into(),
+        is_packed: true,
+    };
+    let place = |cluster: &Cluster, shards, mebibytes| {
+        cluster
+            .meta
+            .place_restore(&new_restore(1), &layout, shards, &free(&[mebibytes; 6]))
+    };
+    let mut old = upgraded(Cluster::in_quorum(6));
+    assert!(
+        place(&old, 1, 1000)
+            .unwrap_err()
+            .to_string()
+            .contains("apply version 11")
+    );
+    for (shards, mebibytes, expected) in [
+        (1, 1000, "[0..16]"),
+        (1, 90, "[0..7.5, 7.5..16]"),
+        (9, 1000, "[0..0.25, 0.25..0.5, 0.5..7.5, 7.5..16]"),
+    ] {
+        let mut cluster = upgraded_to(Cluster::in_quorum(6), pliantdb_core::SEGMENTS_VERSION);
+        assert!(
+            place(&cluster, shards, 84)
+                .unwrap_err()
+                .to_string()
+                .contains("at most 4")
+        );
+        let command = MetaCommand::Restore(place(&cluster, shards, mebibytes).unwrap());
+        old.refused(command.clone());
+        cluster.apply(command);
+        let ranges = Vec::from_iter(cluster.meta.shards_of(&copy()).map(|(.., shard)| shard.range()));
+        assert_eq!(format!("{ranges:?}"), expected);
+        assert!(
+            groups(&cluster)
+                .into_iter()
+                .all(|group| cluster.meta.is_initially_packed(group))
+        );
+    }
+}
+
+#[test]
+fn original_slots_are_never_divided_and_no_shard_is_too_narrow() {
+    for (count, expected) in [(16_u16, 16), (4096, 256)] {
+        let (mut cluster, slots) = (
+            upgraded_to(Cluster::in_quorum(3), pliantdb_core::SEGMENTS_VERSION),
+            count.try_into().unwrap(),
+        );
+        let restore = NewRestore {
+            slots,
+            ..new_restore(1)
+        };
+        let command = cluster.meta.place_restore(
+            &restore,
+            &SegmentLayout::original(slots),
+            u16::MAX,
+            &free(&[1000; 3]),
+        );
+        cluster.apply(MetaCommand::Restore(command.unwrap()));
+        assert_eq!(groups(&cluster).len(), expected);
+        for (group, _, shard) in cluster.meta.shards_of(&copy()) {
+            assert_eq!(
+                (
+                    width(&shard.range(), slots),
+                    cluster.meta.is_initially_packed(group)
+                ),
+                (16, false)
+            );
+        }
+    }
 }
 
 #[test]
 fn placement_is_refused_after_the_nodes_or_the_rule_have_changed() {
     for change in [drain(2, true), reserve()] {
         let mut cluster = upgraded(Cluster::in_quorum(4));
-        let planned = begin(&cluster, filtered(&[1, 2, 3]), 1);
+        let planned = begin(&cluster, &filtered(&[1, 2, 3]), 1);
         cluster.apply(change);
         assert!(matches!(cluster.refused(planned), MetaRejection::Outdated { .. }));
     }
@@ -322,17 +407,17 @@ fn one_leader_mode_restores_one_shard_without_the_excluded_nodes() {
     let mut cluster = upgraded(Cluster::with_nodes(3));
     let refusal = cluster
         .meta
-        .place_restore(&filtered(&[2, 3]), 4, &free(&[1000; 3]))
+        .place_restore(&filtered(&[2, 3]), &original(), 4, &free(&[1000; 3]))
         .unwrap_err();
     assert!(refusal.to_string().contains("excludes the leader"), "{refusal}");
     assert!(
         cluster
             .meta
-            .place_restore(&new_restore(1), 4, &free(&[1000, 1000, 100]))
+            .place_restore(&new_restore(1), &original(), 4, &free(&[1000, 1000, 100]))
             .is_err()
     );
 
-    cluster.apply(begin(&cluster, filtered(&[1, 3]), 4));
+    cluster.apply(begin(&cluster, &filtered(&[1, 3]), 4));
     assert_eq!(groups(&cluster).len(), 1);
     let (_, record) = cluster.meta.database(&copy()).unwrap();
     let members = Members::new(BTreeSet::from([replica(1, 1)]), BTreeSet::from([replica(3, 1)]));

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use pliantdb_cluster::NodeId;
+use pliantdb_cluster::meta::width;
 use pliantdb_cluster::routing::Failure;
 use pliantdb_core::admin::display;
 use pliantdb_core::{Error, GroupId, Rejection, Timestamp};
@@ -44,8 +45,10 @@ fn backlog_limit(source: &Source, spaces: &BTreeMap<NodeId, FreeSpace>) -> Resul
             .ranges()
             .into_iter()
             .filter(|(_, group)| is_held(*group));
-        let slots: u64 = shards.map(|(slots, _)| slots.len() as u64).sum();
-        let Some(per_slot) = (space.usable / SPACE_DIVISOR).checked_div(slots) else {
+        let subslots: u64 = shards
+            .map(|(slots, _)| u64::from(width(&slots, source.map.entry.slots)))
+            .sum();
+        let Some(per_subslot) = (space.usable / SPACE_DIVISOR).checked_div(subslots) else {
             continue;
         };
         // With less, the recording would soon stop again, and each start costs a new base.
@@ -58,7 +61,7 @@ fn backlog_limit(source: &Source, spaces: &BTreeMap<NodeId, FreeSpace>) -> Resul
                 display::bytes(needed)
             )));
         }
-        limit = limit.min(per_slot.saturating_mul(source.map.entry.slots.get().into()));
+        limit = limit.min(per_subslot.saturating_mul(source.map.entry.slots.subslot_count().into()));
     }
     Ok(limit)
 }
@@ -115,10 +118,10 @@ impl ClusterNode {
         };
         let source = self.source(database).await?;
         check_lineage(&source)?;
-        let count = source.map.entry.slots.get();
-        if slots.is_empty() || slots.end > count {
+        let all = source.map.entry.slots.subslots();
+        if slots.is_empty() || slots.end > all.end {
             return Err(
-                CallError::Refused(format!("slots is {slots:?}; choose a range within 0..{count}")).into(),
+                CallError::Refused(format!("slots is {slots:?}; choose a range within {all:?}")).into(),
             );
         }
         if key.is_none() {
@@ -133,7 +136,7 @@ impl ClusterNode {
             cursor,
         };
         let (first, slot) = (source.map.first, read.slot());
-        let choose = |catalog: &Catalog| Some(catalog.map_of(first)?.group_at(slot));
+        let choose = |catalog: &Catalog| Some(catalog.map_of(first)?.group_of(slot));
         let attempt = |group, node| {
             self.call_node(
                 node,

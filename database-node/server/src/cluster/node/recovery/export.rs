@@ -13,8 +13,9 @@ use futures::future::{join_all, try_join_all};
 use pliantdb_cluster::meta::{MAX_SHARDS, ShardMap};
 use pliantdb_cluster::routing::Failure;
 use pliantdb_cluster::{Meta, Mode, NodeId};
-use pliantdb_core::{Error, GroupId, Timestamp, shorten};
+use pliantdb_core::{Error, GroupId, Subslot, Timestamp, shorten};
 use pliantdb_storage::StorageError;
+use pliantdb_storage::recovery::SegmentLayout;
 use pliantdb_storage::recovery::protocol::{
     CallError, Export, ExportPage, HoldExport, Location, OpenExport, ReadExport,
 };
@@ -40,7 +41,7 @@ pub(in crate::cluster::node) struct ExportPart {
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 struct PartId {
-    slots: Range<u16>,
+    slots: Range<Subslot>,
     node: NodeId,
     number: u64,
 }
@@ -133,7 +134,7 @@ impl ClusterNode {
         &self,
         export: &OpenExport,
         group: GroupId,
-        slots: Range<u16>,
+        slots: Range<Subslot>,
         nodes: Vec<NodeId>,
     ) -> Result<(PartId, OpenedPart), Failure> {
         let (catalog, mut reasons) = (self.catalog()?, Vec::new());
@@ -210,6 +211,10 @@ impl ClusterNode {
             at,
             lineage: source.lineage,
             parts: locations.collect(),
+            layout: opened
+                .iter()
+                .map(|part| &part.layout)
+                .fold(SegmentLayout::default(), SegmentLayout::followed_by),
             bytes: opened.iter().map(|part| part.bytes).sum(),
         };
         Ok((export, seal(key, &encode_metadata(&metadata)?)?))
@@ -262,7 +267,7 @@ impl NodeCall for rpc::OpenExportPart {
             .replica(&group)
             .open_snapshot(&database, Purpose::Scan)
             .await?;
-        let bounds = open.snapshot.bounds();
+        let (bounds, layout) = (open.snapshot.bounds(), open.snapshot.layout());
         let number = node
             .exports
             .insert(Arc::new(ExportPart { open, key }), UNSEALED_LEASE)?;
@@ -271,6 +276,7 @@ impl NodeCall for rpc::OpenExportPart {
             bounds,
             now_ms: now_ms(),
             bytes,
+            layout,
         })
     }
 }
@@ -329,7 +335,7 @@ mod tests {
 
     #[test]
     fn export_id_round_trips_and_others_are_refused() {
-        let parts = [0..8, 8..16].map(|slots| PartId {
+        let parts = [0.into()..8.into(), 8.into()..16.into()].map(|slots| PartId {
             slots,
             node: NodeId::FIRST,
             number: u64::MAX,

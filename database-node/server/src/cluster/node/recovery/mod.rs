@@ -24,7 +24,7 @@ use pliantdb_cluster::meta::ShardMap;
 use pliantdb_cluster::node::LogPosition;
 use pliantdb_cluster::routing::Failure;
 use pliantdb_cluster::{META, NodeId};
-use pliantdb_core::{Consistency, GroupId, Timestamp, shorten};
+use pliantdb_core::{Consistency, GroupId, Subslot, Timestamp, shorten};
 use pliantdb_storage::AsyncDatabase;
 use pliantdb_storage::recovery::protocol::{self, CallError, Request};
 use pliantdb_storage::shard::{RecoveryOperation, ShardOperation, ShardOutcome};
@@ -133,7 +133,7 @@ impl ClusterNode {
     async fn current_replica(
         &self,
         group: GroupId,
-        slots: Option<Range<u16>>,
+        slots: Option<Range<Subslot>>,
     ) -> Result<AsyncDatabase, Failure> {
         let group = self.router.groups.get(group);
         let replica = self.router.replica(&group);
@@ -165,7 +165,7 @@ impl ClusterNode {
     async fn propose_to_shards(
         &self,
         map: &ShardMap,
-        operation: impl Fn(Range<u16>) -> RecoveryOperation,
+        operation: impl Fn(Range<Subslot>) -> RecoveryOperation,
     ) -> Handled<Vec<(LogPosition, Timestamp)>> {
         let shards = map.ranges().into_iter();
         try_join_all(shards.map(|(slots, group)| self.propose_recovery(group, operation(slots)))).await

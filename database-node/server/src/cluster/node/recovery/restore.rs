@@ -5,12 +5,13 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use futures::future::{join_all, try_join_all};
-use pliantdb_cluster::meta::{Layout, MetaCommand, NewRestore, RestoreCommand, Rule, ShardMap};
+use pliantdb_cluster::meta::{MetaCommand, NewRestore, RestoreCommand, Rule, ShardMap};
 use pliantdb_cluster::routing::Failure;
 use pliantdb_cluster::{EntryId, Meta};
 use pliantdb_core::admin::display;
-use pliantdb_core::{DatabaseName, GroupId};
+use pliantdb_core::{DatabaseName, GroupId, SlotCount, Subslot};
 use pliantdb_storage::DatabaseId;
+use pliantdb_storage::recovery::SegmentLayout;
 use pliantdb_storage::recovery::protocol::{BeginRestore, CallError, FinishRestore, Load, RestoreState};
 use pliantdb_storage::recovery::sealing::{decode_accounts, decode_metadata};
 use pliantdb_storage::shard::RecoveryOperation;
@@ -46,9 +47,20 @@ fn cancelled() -> CallError {
     )
 }
 
+fn check_layout(layout: &SegmentLayout, slots: SlotCount) -> Result<(), CallError> {
+    layout.is_valid(slots).then_some(()).ok_or_else(|| {
+        CallError::Refused(format!(
+            "layout has {} boundaries that do not divide {} slots; pass the layout that the backup recorded",
+            layout.boundaries.len(),
+            slots.get()
+        ))
+    })
+}
+
 impl ClusterNode {
     pub(super) async fn begin_restore(&self, request: BeginRestore) -> Handled<RestoreState> {
-        let name = &request.name;
+        let (name, layout) = (&request.name, &request.layout);
+        check_layout(layout, request.slots)?;
         let has_begun = |meta: &Meta| {
             meta.restore(name)
                 .is_some_and(|restore| restore.fingerprint == Some(request.fingerprint))
@@ -62,8 +74,22 @@ impl ClusterNode {
             .any_map(name)
             .filter(|_| has_begun(&catalog.meta))
             .ok_or_else(cancelled)?;
+        if layout.is_packed && catalog.meta.is_restoring(name) {
+            catalog.meta.require_packed_restore()?;
+            let create = |slots: Range<Subslot>| {
+                let starts = layout
+                    .starts()
+                    .get(layout.starting_in(&slots))
+                    .unwrap_or_default();
+                RecoveryOperation::CreateSegments {
+                    boundaries: [starts, &[slots.end]].concat(),
+                }
+            };
+            self.propose_to_shards(map, create).await?;
+        }
         let shards = map.ranges().into_iter();
-        let loaded = try_join_all(shards.map(|(slots, group)| self.loaded_blocks(group, slots))).await?;
+        let loaded =
+            try_join_all(shards.map(|(slots, group)| self.loaded_blocks(group, slots, layout))).await?;
         Ok(RestoreState {
             database: map.entry.id,
             shards: self.locations(&catalog, map),
@@ -91,8 +117,8 @@ impl ClusterNode {
         let minimum_shards = settings
             .minimum_shards
             .unwrap_or(1)
-            .clamp(1, Layout::most_shards(request.slots));
-        let restore = Box::new(NewRestore {
+            .clamp(1, meta.most_shards(request.slots));
+        let restore = NewRestore {
             name: name.clone(),
             fingerprint: request.fingerprint,
             slots: request.slots,
@@ -100,25 +126,28 @@ impl ClusterNode {
             policy: self.cluster.restored_policy(meta, name, rule).await?,
             minimum_shards,
             maximum_shards: settings.max_shards.map(|maximum| maximum.max(minimum_shards)),
-        });
+        };
         let spaces = self.cluster_space().await?;
         let free: BTreeMap<_, _> = spaces
             .into_iter()
             .map(|(node, space)| (node, space.usable))
             .collect();
-        let voters = meta.place_restore(&restore, request.shards, &free)?;
-        let shards = voters.len();
-        self.change_restore(RestoreCommand::Begin { restore, voters })
+        self.change_restore(meta.place_restore(&restore, &request.layout, request.shards, &free)?)
             .await?;
-        tracing::info!(database = %name, shards, "Started restoring a database");
+        tracing::info!(database = %name, "Started restoring a database");
         Ok(())
     }
 
-    async fn loaded_blocks(&self, group: GroupId, slots: Range<u16>) -> Result<Vec<u64>, Failure> {
+    async fn loaded_blocks(
+        &self,
+        group: GroupId,
+        slots: Range<Subslot>,
+        layout: &SegmentLayout,
+    ) -> Result<Vec<u64>, Failure> {
         let choose = |catalog: &Catalog| {
             catalog
                 .shard(group)
-                .filter(|shard| shard.slots() == slots)
+                .filter(|shard| shard.range() == slots)
                 .map(|_| group)
         };
         let attempt = |group, node| {
@@ -130,7 +159,10 @@ impl ClusterNode {
                 },
             )
         };
-        self.router.read_anywhere(choose, attempt).await
+        let mut loaded = self.router.read_anywhere(choose, attempt).await?;
+        // A shard that has finished may have been repacked since. It ignores all loads, so its numbers do not matter.
+        loaded.resize(layout.starting_in(&slots).len(), 0);
+        Ok(loaded)
     }
 
     pub(super) async fn load(&self, request: Load, block: Vec<u8>) -> Handled<()> {
@@ -149,13 +181,11 @@ impl ClusterNode {
         let Some((name, map)) = hidden(&catalog, database)? else {
             return Ok(());
         };
-        let (count, group) = (map.entry.slots.get(), map.group_at(slot));
-        if slot >= count {
-            return Err(CallError::Refused(format!(
-                "slot is {slot}; choose 0 to {} for database {name}",
-                count - 1
-            ))
-            .into());
+        let (all, group) = (map.entry.slots.subslots(), map.group_of(slot));
+        if !all.contains(&slot) || !(slot.is_whole() || catalog.meta.supports_segments()) {
+            let reason =
+                format!("slot is {slot}; choose the start of a segment of database {name}, within {all:?}");
+            return Err(CallError::Refused(reason).into());
         }
         let pacer = self.router.handle.pacer();
         // A quorum alone would outrun the other replicas, whose backlog stays in the logs. Followers also check no free space.
@@ -184,15 +214,21 @@ impl ClusterNode {
     }
 
     pub(super) async fn finish_restore(&self, request: FinishRestore, metadata: &[u8]) -> Handled<()> {
-        let FinishRestore { database, blocks, at } = request;
+        let FinishRestore {
+            database,
+            layout,
+            blocks,
+            at,
+        } = request;
         let catalog = self.current_catalog().await?;
         let Some((name, map)) = hidden(&catalog, database)? else {
             return Ok(());
         };
-        let count = map.entry.slots.get();
-        if blocks.len() != usize::from(count) {
+        check_layout(&layout, map.entry.slots)?;
+        let count = layout.starts().len();
+        if blocks.len() != count {
             let reason = format!(
-                "blocks has {} numbers; send one for each of the {count} slots",
+                "blocks has {} numbers; send one for each of the {count} segments",
                 blocks.len()
             );
             return Err(CallError::Refused(reason).into());
@@ -205,9 +241,16 @@ impl ClusterNode {
             return Err(CallError::Refused(reason).into());
         }
         let metadata = decode_metadata(metadata)?;
-        let finish = |slots| RecoveryOperation::FinishRestore {
+        let finish = |slots: Range<Subslot>| RecoveryOperation::FinishRestore {
+            blocks: if layout.is_packed {
+                blocks
+                    .get(layout.starting_in(&slots))
+                    .unwrap_or_default()
+                    .to_vec()
+            } else {
+                blocks.clone()
+            },
             slots,
-            blocks: blocks.clone(),
             metadata: metadata.clone(),
             at,
         };

@@ -1,5 +1,6 @@
 //! The responses to the requests of exports, the archive and restores. Their field order is the encoding.
 
+use pliantdb_storage::recovery::SegmentLayout;
 use pliantdb_storage::shard::Bounds;
 use serde::{Deserialize, Serialize};
 
@@ -12,6 +13,7 @@ pub(crate) struct OpenedPart {
     pub(crate) now_ms: u64,
     /// An estimate of its uncompressed size.
     pub(crate) bytes: u64,
+    pub(crate) layout: SegmentLayout,
 }
 
 /// A block or a list of writes, as it will be stored.

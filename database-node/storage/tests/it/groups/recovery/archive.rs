@@ -7,11 +7,21 @@ use pliantdb_storage::store::Fault;
 
 use super::super::transfer::sample_log;
 use super::super::{GROUP, at, replicated, shard};
-use super::{Node, SLOTS, ids, untrimmed};
+use super::{Node, SLOTS, all_slots, ids, subslot, untrimmed};
 
 #[test]
 fn every_kind_of_command_is_restored() {
+    assert_commands_are_restored(Node::in_memory(1));
+}
+
+#[test]
+fn every_kind_of_command_is_restored_from_packed_segments() {
     let mut node = Node::in_memory(1);
+    node.repack(&[0, 50, 170, 256].map(subslot));
+    assert_commands_are_restored(node);
+}
+
+fn assert_commands_are_restored(mut node: Node) {
     let start = node.start_archive(u64::MAX);
     let base = node.base();
     assert_eq!(base.at, start);
@@ -20,7 +30,7 @@ fn every_kind_of_command_is_restored() {
         .filter_map(|entry| entry.command)
         .take(120)
     {
-        node.now_ms = command.timestamp.millis();
+        node.now_ms = node.now_ms.max(command.timestamp.millis());
         node.write(0, command.operation);
         let restored = base.restore(&node.read_archive(start, node.now()).unwrap(), node.now());
         let metadata = node.shards[0].metadata();
@@ -42,6 +52,9 @@ fn replicas_agree_despite_batching_restarts_and_failed_writes() {
             leader.start_archive(if round < 40 { 4_000 } else { u64::MAX });
         }
         leader.fill((round..round + 3).map(|id| format!("{id}")), 200);
+        if round >= 25 {
+            leader.advance_repack(0, &[0, round / 15 * 50, 256].map(subslot), 8_000);
+        }
         if round % 7 == 6 {
             leader.trim_archive(at(leader.now_ms - 2));
         }
@@ -117,11 +130,14 @@ fn another_owner_takes_over_only_after_the_timeout() {
         timeline: 2,
         max_bytes: u64::MAX,
     };
-    assert!(matches!(node.attempt(other(0..SLOTS)), ShardOutcome::Refused(_)));
+    assert!(matches!(
+        node.attempt(other(all_slots())),
+        ShardOutcome::Refused(_)
+    ));
     assert!(!node.read_archive(start, node.now()).unwrap().is_empty());
     node.now_ms += 200_000;
-    assert_eq!(node.attempt(other(0..4)), ShardOutcome::Conflict);
-    node.complete(0, other(0..SLOTS));
+    assert_eq!(node.attempt(other(0.into()..4.into())), ShardOutcome::Conflict);
+    node.complete(0, other(all_slots()));
     assert!(
         node.read_archive(start, node.now())
             .unwrap_err()
@@ -130,7 +146,7 @@ fn another_owner_takes_over_only_after_the_timeout() {
     node.fill(ids().take(1), 10);
     node.trim_archive(node.now());
     assert_eq!(node.records_in(&[15]).len(), 1);
-    node.complete(0, RecoveryOperation::StopArchive { slots: 0..SLOTS });
+    node.complete(0, RecoveryOperation::StopArchive { slots: all_slots() });
     assert_eq!(node.records_in(&[15, 16]), []);
 }
 
@@ -151,7 +167,7 @@ fn unresolved_timestamps_cannot_be_read() {
     let after = node.start_archive(u64::MAX);
     let read = ArchiveRead {
         timeline: 1,
-        slots: 0..SLOTS,
+        slots: all_slots(),
         after,
         until: at(node.now_ms + 1),
         cursor: Vec::new(),

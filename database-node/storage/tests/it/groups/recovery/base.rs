@@ -53,7 +53,7 @@ fn a_snapshot_of_ingested_tables_outlasts_a_split_a_merge_and_its_replica() {
     }
     let (parts, at) = (node.open_snapshots(), node.now());
     assert!(parts[0].seal(at));
-    node.split(4);
+    node.split(4.into());
     node.merge(1);
     node.shards.clear();
     GroupState::destroy(&node.store, GROUP).unwrap();

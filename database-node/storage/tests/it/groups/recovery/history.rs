@@ -1,9 +1,9 @@
 //! Restores random histories of a sharded database, and compares the results with snapshots.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use pliantdb_core::{
-    DocumentAction, Emitted, IndexedDocument, Key, Listing, Operation, Request, RequestId, Response,
+    DocumentAction, Emitted, IndexedDocument, Key, Listing, Operation, Request, RequestId, Response, Subslot,
     Timestamp, ViewEntry, ViewId,
 };
 use pliantdb_storage::shard::{Decision, Plan, ShardOperation, TransactionId, Votes, operation_slot};
@@ -12,7 +12,7 @@ use rand::{RngExt, SeedableRng};
 
 use super::super::script::views;
 use super::super::{at, shard};
-use super::{Base, Node, SLOTS, put, transact, untrimmed};
+use super::{Base, Node, SLOTS, put, subslot, transact, untrimmed};
 
 struct History {
     node: Node,
@@ -39,8 +39,8 @@ impl History {
             archive: Vec::new(),
             archived_until: Timestamp::ZERO,
         };
-        history.node.split(3);
-        history.node.split(6);
+        history.node.split(3.into());
+        history.node.split(6.into());
         history.replace_view();
         history.resolve_all();
         // Some transactions are unresolved when the archive starts.
@@ -59,7 +59,11 @@ impl History {
             12..25 => self.resolve_one(index),
             25..32 => self.build_view(index),
             32..34 => self.archive(),
-            34 => self.node.split(self.rng.random_range(0..SLOTS)),
+            34 => {
+                let boundaries = &self.node.shards[index].segments().boundaries;
+                self.node
+                    .split(boundaries[self.rng.random_range(0..boundaries.len() - 1)]);
+            }
             35 => self.node.merge(index),
             36 => self.replace_view(),
             37 => {
@@ -71,6 +75,26 @@ impl History {
             _ => self.resolve_all(),
         }
         self.advance();
+    }
+
+    /// Continues a shard's repack, or starts one, which may replace the running one.
+    fn repack(&mut self) {
+        let index = self.rng.random_range(0..self.node.shards.len());
+        let (range, running) = (
+            self.node.shards[index].shard().range(),
+            self.node.shards[index].segments().repack.clone(),
+        );
+        let boundaries = if let Some(repack) = running.filter(|_| self.rng.random_bool(0.95)) {
+            repack.boundaries
+        } else {
+            let cuts = (0..3)
+                .map(|_| subslot(self.rng.random_range(0..256)))
+                .filter(|cut| range.contains(cut));
+            Vec::from_iter(BTreeSet::<Subslot>::from_iter(
+                cuts.chain([range.start, range.end]),
+            ))
+        };
+        self.node.advance_repack(index, &boundaries, 500);
     }
 
     fn advance(&mut self) {
@@ -143,11 +167,11 @@ impl History {
     fn execute(&mut self, operation: Operation, aborts: bool) {
         let node = &mut self.node;
         let state = node.shards[0].state();
-        let home = node.shard_of(operation_slot(&state, &operation).map_or(0, |slot| slot.get()));
+        let home = node.shard_of(operation_slot(&state, &operation).unwrap_or_default());
         let map: Vec<_> = node
             .shards
             .iter()
-            .map(|state| (state.shard().slots(), state.group()))
+            .map(|state| (state.shard().range(), state.group()))
             .collect();
         let plan = Plan::new(
             &operation,
@@ -228,12 +252,30 @@ impl History {
 
 #[test]
 fn any_base_and_the_archive_yield_any_later_state() {
-    let mut compared = 0;
-    for seed in 0..20 {
+    let (compared, _) = restore_histories(20, false);
+    assert!(compared > 300, "only {compared} states were compared");
+}
+
+#[test]
+fn any_base_and_the_archive_yield_any_later_state_across_repacks() {
+    let (_, repacked) = restore_histories(12, true);
+    assert!(
+        repacked > 60,
+        "only {repacked} states had another layout than their base"
+    );
+}
+
+/// Returns how many states were compared, and how many of those had another layout than their base.
+fn restore_histories(seeds: u64, repacks: bool) -> (usize, usize) {
+    let (mut compared, mut repacked) = (0, 0);
+    for seed in 0..seeds {
         let (mut history, mut open, mut states) = (History::new(seed), Vec::new(), Vec::new());
         for _ in 0..60 {
             let time = at(history.node.now_ms + history.rng.random_range(0..4_u64));
             open.push((history.node.open_snapshots(), time));
+            if repacks {
+                history.repack();
+            }
             history.step();
             // A snapshot is lost if its shard or the views change before it is resolved.
             let sealed = open.extract_if(.., |(parts, time)| parts.iter().all(|part| part.seal(*time)));
@@ -243,7 +285,12 @@ fn any_base_and_the_archive_yield_any_later_state() {
         states.sort_by_key(|state: &Base| state.at);
         for (number, state) in states.iter().enumerate() {
             let base = &states[history.rng.random_range(0..=number)];
-            let restored = base.restore(&history.archive, state.at);
+            let mut restored = base.restore(&history.archive, state.at);
+            if base.layout != state.layout {
+                // This fails if a record is in the wrong segment.
+                restored.repack(&state.layout.boundaries);
+                repacked += 1;
+            }
             let case = format!("seed {seed}, from {:?} to {:?}", base.at, state.at);
             assert_eq!(*restored.shards[0].metadata(), state.metadata, "{case}");
             assert_eq!(
@@ -256,7 +303,7 @@ fn any_base_and_the_archive_yield_any_later_state() {
         }
         assert_eq!(history.node.records_in(&[15]), [], "seed {seed}");
     }
-    assert!(compared > 300, "only {compared} states were compared");
+    (compared, repacked)
 }
 
 #[test]

@@ -86,7 +86,7 @@ fn an_invalid_block_is_refused_and_changes_nothing() {
     let before = node.records_in(&[1, 8, 17]);
     for block in [repeated[..100].to_vec(), repeated] {
         let outcome = node.attempt(RecoveryOperation::Load {
-            slot: 0,
+            slot: 0.into(),
             number: 1,
             is_base: true,
             block,

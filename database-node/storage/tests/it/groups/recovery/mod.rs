@@ -5,18 +5,33 @@ mod base;
 mod history;
 mod load;
 mod node;
+mod repack;
 
-use pliantdb_core::{Body, DocumentAction, DocumentChange, Emitted, Operation, Precondition, Timestamp};
+use std::ops::Range;
+
+use pliantdb_core::{
+    Body, DocumentAction, DocumentChange, Emitted, Operation, Precondition, Subslot, Timestamp,
+};
 use pliantdb_storage::DatabaseMetadata;
-use pliantdb_storage::recovery::block::{self, MetadataReplay, WriteKind};
+use pliantdb_storage::recovery::SegmentLayout;
+use pliantdb_storage::recovery::block::{self, MetadataReplay};
 use pliantdb_storage::shard::{RecoveryOperation, ShardRead, ShardResponse, ShardSnapshot};
-use pliantdb_storage::store::{Change, OrderedStore};
+use pliantdb_storage::store::{Change, MemoryStore, OrderedStore};
 
 use super::shard;
 use crate::store::Entries;
 use node::Node;
 
 const SLOTS: u16 = 8;
+
+/// Each slot has 32.
+fn subslot(index: u16) -> Subslot {
+    shard(0, SLOTS).entry.slots.subslot(index)
+}
+
+fn all_slots() -> Range<Subslot> {
+    shard(0, SLOTS).range()
+}
 
 fn put(id: &str, bytes: usize, emitted: Vec<Emitted>) -> DocumentChange {
     DocumentChange {
@@ -55,7 +70,8 @@ fn untrimmed(mut records: Entries, metadata: &DatabaseMetadata) -> Entries {
 struct Base {
     at: Timestamp,
     metadata: DatabaseMetadata,
-    /// The compressed blocks of each slot.
+    layout: SegmentLayout,
+    /// The compressed blocks of each segment.
     slots: Vec<Vec<Vec<u8>>>,
 }
 
@@ -78,22 +94,33 @@ impl Base {
             Ok(ShardResponse::Metadata(metadata)) => metadata,
             other => panic!("{other:?}"),
         });
+        let layout = parts.iter().fold(SegmentLayout::default(), |layout, part| {
+            layout.followed_by(&part.layout())
+        });
         Self {
             at,
             metadata: metadata.max_by_key(|metadata| metadata.changes_from).unwrap(),
-            slots: (0..SLOTS).map(blocks).collect(),
+            slots: layout.starts().iter().copied().map(blocks).collect(),
+            layout,
         }
     }
 
     /// In the form of [`Node::records`].
     fn records(&self) -> Entries {
         let mut records = Vec::new();
-        for (slot, blocks) in (0..SLOTS).zip(&self.slots) {
+        for (slot, blocks) in self.layout.starts().iter().zip(&self.slots) {
             for change in block::changes(&block::decompress(&blocks.concat()).unwrap()) {
                 let Ok(Change::Put(key, value)) = change else {
                     panic!("{change:?}");
                 };
-                records.push(([slot.to_be_bytes().as_slice(), key].concat(), value.to_vec()));
+                records.push((
+                    [
+                        slot.index(shard(0, SLOTS).entry.slots).to_be_bytes().as_slice(),
+                        key,
+                    ]
+                    .concat(),
+                    value.to_vec(),
+                ));
             }
         }
         records
@@ -101,32 +128,37 @@ impl Base {
 
     /// The operations that restore one shard with all slots to `until`.
     fn operations(&self, archive: &[u8], until: Timestamp) -> Vec<RecoveryOperation> {
-        let (mut operations, mut blocks) = (Vec::new(), vec![0_u64; usize::from(SLOTS)]);
-        let mut load = |slot: u16, is_base: bool, block: Vec<u8>| {
-            let number = blocks[usize::from(slot)];
-            blocks[usize::from(slot)] += 1;
+        let (mut operations, mut blocks) = (Vec::new(), vec![0_u64; self.slots.len()]);
+        if self.layout.is_packed {
+            operations.push(RecoveryOperation::CreateSegments {
+                boundaries: self.layout.boundaries.clone(),
+            });
+        }
+        let mut load = |segment: usize, is_base: bool, block: Vec<u8>| {
+            let number = blocks[segment];
+            blocks[segment] += 1;
             operations.push(RecoveryOperation::Load {
-                slot,
+                slot: self.layout.boundaries[segment],
                 number,
                 is_base,
                 block,
             });
         };
-        for (slot, of_slot) in (0..SLOTS).zip(&self.slots) {
-            for block in of_slot {
-                load(slot, true, block.clone());
+        for (segment, of_segment) in self.slots.iter().enumerate() {
+            for block in of_segment {
+                load(segment, true, block.clone());
             }
         }
         let mut metadata = MetadataReplay::new(self.metadata.clone());
         let writes = block::writes(archive).map(Result::unwrap);
         for write in writes.filter(|write| self.at < write.at && write.at <= until) {
             metadata.apply(&write).unwrap();
-            if write.kind == WriteKind::Block {
-                load(write.slot, false, block::compress(write.bytes).unwrap());
+            for segment in write.targets(&self.layout).unwrap() {
+                load(segment, false, block::compress(write.bytes).unwrap());
             }
         }
         operations.push(RecoveryOperation::FinishRestore {
-            slots: 0..SLOTS,
+            slots: all_slots(),
             blocks,
             metadata: metadata.finish(),
             at: until,
@@ -136,7 +168,7 @@ impl Base {
 
     /// Restores under another database id.
     fn restore(&self, archive: &[u8], until: Timestamp) -> Node {
-        let mut target = Node::in_memory(2);
+        let mut target = Node::with_layout(MemoryStore::default(), 2, self.layout.is_packed);
         for operation in self.operations(archive, until) {
             target.complete(0, operation);
         }

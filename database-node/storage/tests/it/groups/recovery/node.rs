@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use pliantdb_core::{APPLY_VERSION, Command, GroupId, Operation, Response, Timestamp};
+use pliantdb_core::{APPLY_VERSION, Command, GroupId, Operation, Response, Subslot, Timestamp};
 use pliantdb_storage::DatabaseId;
 use pliantdb_storage::group::{
-    GroupState, Handover, HandoverCommand, LogEntry, Position, Shard, hand_over, released_to,
+    GroupState, Handover, HandoverCommand, LogEntry, Position, hand_over, released_to,
 };
 use pliantdb_storage::recovery::block;
 use pliantdb_storage::shard::{
@@ -14,8 +14,8 @@ use pliantdb_storage::shard::{
 };
 use pliantdb_storage::store::{MemoryStore, OrderedStore};
 
-use super::super::{GROUP, at, create, read_all, shard};
-use super::{Base, SLOTS, put, transact};
+use super::super::{GROUP, at, read_all, shard};
+use super::{Base, SLOTS, all_slots, put, transact};
 use crate::store::{Entries, everything};
 
 pub(super) struct Node<S = MemoryStore> {
@@ -34,10 +34,16 @@ impl Node {
 
 impl<S: OrderedStore> Node<S> {
     pub(super) fn new(store: S, database: u32) -> Self {
+        Self::with_layout(store, database, false)
+    }
+
+    pub(super) fn with_layout(store: S, database: u32, is_packed: bool) -> Self {
         let (store, mut whole) = (Arc::new(store), shard(0, SLOTS));
         whole.entry.id = DatabaseId::from(database);
         Self {
-            shards: vec![create(&store, GROUP, whole)],
+            shards: vec![
+                GroupState::create_for_cluster(&store, GROUP, whole, Position::default(), is_packed).unwrap(),
+            ],
             store,
             now_ms: 0,
             log: Vec::new(),
@@ -48,10 +54,10 @@ impl<S: OrderedStore> Node<S> {
         at(self.now_ms)
     }
 
-    pub(super) fn shard_of(&self, slot: u16) -> usize {
+    pub(super) fn shard_of(&self, slot: Subslot) -> usize {
         self.shards
             .iter()
-            .position(|state| state.shard().slots().contains(&slot))
+            .position(|state| state.shard().range().contains(&slot))
             .unwrap()
     }
 
@@ -109,7 +115,7 @@ impl<S: OrderedStore> Node<S> {
     /// Starts timeline 1 of owner 1.
     pub(super) fn start_archive(&mut self, max_bytes: u64) -> Timestamp {
         for shard in 0..self.shards.len() {
-            let slots = self.shards[shard].shard().slots();
+            let slots = self.shards[shard].shard().range();
             self.complete(
                 shard,
                 RecoveryOperation::StartArchive {
@@ -125,7 +131,7 @@ impl<S: OrderedStore> Node<S> {
 
     pub(super) fn trim_archive(&mut self, until: Timestamp) {
         for shard in 0..self.shards.len() {
-            let slots = self.shards[shard].shard().slots();
+            let slots = self.shards[shard].shard().range();
             self.complete(
                 shard,
                 RecoveryOperation::TrimArchive {
@@ -140,35 +146,57 @@ impl<S: OrderedStore> Node<S> {
     pub(super) fn read_archive(&self, after: Timestamp, until: Timestamp) -> Result<Vec<u8>, String> {
         let (mut list, mut next) = (Vec::new(), Some(Vec::new()));
         while let Some(cursor) = next {
-            let read = ArchiveRead {
-                timeline: 1,
-                slots: 0..SLOTS,
-                after,
-                until,
-                cursor,
-            };
-            let page = self.shards[self.shard_of(read.slot())]
-                .read_archive(&read)
-                .unwrap()?;
-            assert!(page.bytes < 5 << 20);
-            list.append(&mut block::decompress(&page.compressed).unwrap());
-            next = page.next;
+            next = self.read_page(after, until, cursor, &mut list)?;
         }
         Ok(list)
     }
 
-    /// Does nothing at a shard's first slot, or during a schema change.
-    pub(super) fn split(&mut self, slot: u16) {
+    /// Returns the next cursor.
+    pub(super) fn read_page(
+        &self,
+        after: Timestamp,
+        until: Timestamp,
+        cursor: Vec<u8>,
+        list: &mut Vec<u8>,
+    ) -> Result<Option<Vec<u8>>, String> {
+        let read = ArchiveRead {
+            timeline: 1,
+            slots: all_slots(),
+            after,
+            until,
+            cursor,
+        };
+        let page = self.shards[self.shard_of(read.slot())]
+            .read_archive(&read)
+            .unwrap()?;
+        assert!(page.bytes < 5 << 20);
+        list.append(&mut block::decompress(&page.compressed).unwrap());
+        Ok(page.next)
+    }
+
+    /// Applies the next entry of a repack. Returns `false` if the shard has these segments.
+    pub(super) fn advance_repack(&mut self, shard: usize, boundaries: &[Subslot], bytes: u32) -> bool {
+        let Some(operation) = self.shards[shard].segments().next_operation(boundaries, bytes) else {
+            return false;
+        };
+        let outcome = self.propose(shard, ShardOperation::Repack(operation));
+        assert!(matches!(outcome, ShardOutcome::Done(_)), "{outcome:?}");
+        true
+    }
+
+    /// Repacks the first shard.
+    pub(super) fn repack(&mut self, boundaries: &[Subslot]) {
+        while self.advance_repack(0, boundaries, 1 << 20) {}
+    }
+
+    /// Does nothing at a shard's first slot, within a segment, or during a repack or a schema change.
+    pub(super) fn split(&mut self, slot: Subslot) {
         let donor = self.shard_of(slot);
         let old = self.shards[donor].shard().clone();
-        if old.first_slot < slot && self.can_release(donor) {
-            let empty = Shard {
-                first_slot: slot,
-                end_slot: slot,
-                ..old
-            };
+        if old.range().start < slot && self.can_release(donor, slot) {
+            let empty = old.with_range(slot..slot);
             let group = GroupId::new(100 + self.now_ms);
-            let state = GroupState::create_for_cluster(&self.store, group, empty, Position::default());
+            let state = GroupState::create_for_cluster(&self.store, group, empty, Position::default(), false);
             self.shards.insert(donor + 1, state.unwrap());
             self.transfer(donor, donor + 1, slot);
         }
@@ -176,26 +204,28 @@ impl<S: OrderedStore> Node<S> {
 
     /// Merges a shard into the preceding one, if that is possible.
     pub(super) fn merge(&mut self, donor: usize) {
-        if donor > 0 && self.can_release(donor) {
-            self.transfer(donor, donor - 1, self.shards[donor].shard().first_slot);
+        let start = self.shards[donor].shard().range().start;
+        if donor > 0 && self.can_release(donor, start) {
+            self.transfer(donor, donor - 1, start);
             let group = self.shards.remove(donor).group();
             GroupState::destroy(&self.store, group).unwrap();
         }
     }
 
-    fn can_release(&self, shard: usize) -> bool {
-        self.shards[shard]
-            .monitor()
-            .status()
-            .locks
-            .holders(None)
-            .is_empty()
+    fn can_release(&self, shard: usize, at: Subslot) -> bool {
+        self.shards[shard].segments().can_release(at)
+            && self.shards[shard]
+                .monitor()
+                .status()
+                .locks
+                .holders(None)
+                .is_empty()
     }
 
-    fn transfer(&mut self, from: usize, to: usize, first_slot: u16) {
+    fn transfer(&mut self, from: usize, to: usize, first_slot: Subslot) {
         let (recipient, slots) = (
             self.shards[to].group(),
-            first_slot..self.shards[from].shard().end_slot,
+            first_slot..self.shards[from].shard().range().end,
         );
         self.hand_over(from, Handover::Release { recipient, slots });
         let released = released_to(&*self.store, recipient).unwrap().unwrap();
@@ -231,13 +261,18 @@ impl<S: OrderedStore> Node<S> {
         Base::read(&parts, at)
     }
 
-    /// The records in these spaces, without the database id.
+    /// The records in these spaces. Each key starts with the index of its segment's first subslot, whatever the segment's id.
     pub(super) fn records_in(&self, spaces: &[u8]) -> Entries {
-        everything(&*self.store)
+        let records = everything(&*self.store)
             .into_iter()
-            .filter(|(key, _)| key[..4] != [0; 4] && spaces.contains(&key[6]))
-            .map(|(key, value)| (key[4..].to_vec(), value))
-            .collect()
+            .filter(|(key, _)| key[..4] != [0; 4] && spaces.contains(&key[6]));
+        let mut records = Vec::from_iter(records.map(|(key, value)| {
+            let id = u16::from_be_bytes([key[4], key[5]]);
+            let start = if id < SLOTS { id * 32 } else { (id - 8192) / 2 };
+            ([&start.to_be_bytes(), &key[6..]].concat(), value)
+        }));
+        records.sort();
+        records
     }
 
     /// The records that a restore must reproduce.
