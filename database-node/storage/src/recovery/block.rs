@@ -24,22 +24,35 @@ const PUT: u8 = 1;
 const DELETE: u8 = 2;
 const DELETE_RANGE: u8 = 3;
 const FRAME_HEADER: usize = 8;
+/// Trades size for speed. After a change, the next backup uploads every block again.
+const ACCELERATION: i32 = 4;
 /// Bounds the memory that a damaged length can claim. The largest record has 64 MiB.
 const MAX_PLAIN_BYTES: usize = 256 << 20;
 
 pub fn compress(plain: &[u8]) -> Result<Vec<u8>, StoreError> {
+    let mut frame = Vec::new();
+    push_frame(&mut frame, plain).map(|()| frame)
+}
+
+/// Appends the compressed form of `plain`.
+pub(crate) fn push_frame(compressed: &mut Vec<u8>, plain: &[u8]) -> Result<(), StoreError> {
     let failed = |error: std::io::Error| StoreError::Engine(format!("cannot compress a block: {error}"));
     if plain.is_empty() {
-        return Ok(Vec::new());
+        return Ok(());
     }
-    let mut frame = vec![0; FRAME_HEADER + lz4::block::compress_bound(plain.len()).map_err(failed)?];
-    let (header, body) = frame.split_at_mut(FRAME_HEADER);
-    let length = lz4::block::compress_to_buffer(plain, None, false, body).map_err(failed)?;
+    let start = compressed.len();
+    compressed.resize(
+        start + FRAME_HEADER + lz4::block::compress_bound(plain.len()).map_err(failed)?,
+        0,
+    );
+    let (header, body) = compressed.split_at_mut(start).1.split_at_mut(FRAME_HEADER);
+    let mode = lz4::block::CompressionMode::FAST(ACCELERATION);
+    let length = lz4::block::compress_to_buffer(plain, Some(mode), false, body).map_err(failed)?;
     // LZ4 refuses lengths beyond 31 bits.
     let lengths = [plain.len() as u32, length as u32].map(u32::to_le_bytes);
     header.copy_from_slice(lengths.as_flattened());
-    frame.truncate(FRAME_HEADER + length);
-    Ok(frame)
+    compressed.truncate(start + FRAME_HEADER + length);
+    Ok(())
 }
 
 pub fn decompress(compressed: &[u8]) -> Result<Vec<u8>, StoreError> {

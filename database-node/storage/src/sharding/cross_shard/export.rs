@@ -22,11 +22,16 @@ const MIN_FAMILY_BYTES: usize = 256 << 10;
 const MIN_BLOCK_BYTES: usize = 1 << 20;
 /// The mean distance between such records.
 const BOUNDARY_DISTANCE: u64 = 1 << 20;
-/// A block or a page exceeds this by at most one record.
-const MAX_BYTES: usize = 4 << 20;
+/// A block exceeds this by at most one record. Its buffer stays below 4 MiB, from which the allocator returns freed memory to the
+/// kernel at once.
+const MAX_BLOCK_BYTES: usize = 3 << 20;
+/// A block is compressed in parts of this size, which stay in the processor's cache.
+const FRAME_BYTES: usize = 256 << 10;
+/// A page of the archive exceeds this by at most one record.
+const MAX_PAGE_BYTES: usize = 4 << 20;
 
 /// A base block or a write list.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BlockPage {
     /// Empty if there is no record.
     #[serde(with = "serde_bytes")]
@@ -38,12 +43,17 @@ pub struct BlockPage {
 }
 
 impl BlockPage {
-    fn new(plain: &[u8], next: Option<&[u8]>) -> Result<Self, StoreError> {
-        Ok(Self {
-            compressed: block::compress(plain)?,
-            bytes: plain.len() as u64,
-            next: next.map(<[u8]>::to_vec),
-        })
+    /// Compresses and clears `plain`.
+    fn append(&mut self, plain: &mut Vec<u8>) -> Result<(), StoreError> {
+        block::push_frame(&mut self.compressed, plain)?;
+        self.bytes += plain.len() as u64;
+        plain.clear();
+        Ok(())
+    }
+
+    fn finish(mut self, mut rest: Vec<u8>, next: Option<Vec<u8>>) -> Result<Self, StoreError> {
+        self.append(&mut rest)?;
+        Ok(Self { next, ..self })
     }
 }
 
@@ -51,7 +61,7 @@ impl BlockPage {
 /// blocks after a change soon have their old boundaries again.
 fn is_boundary(size: usize, key: &[u8], value: &[u8]) -> bool {
     let weight = (key.len() + value.len()) as u64;
-    size >= MAX_BYTES || (size >= MIN_BLOCK_BYTES && xxh3_64(key) % BOUNDARY_DISTANCE < weight)
+    size >= MAX_BLOCK_BYTES || (size >= MIN_BLOCK_BYTES && xxh3_64(key) % BOUNDARY_DISTANCE < weight)
 }
 
 /// The base block that starts at the relative key `from`, in the segment that starts at `slot`.
@@ -83,25 +93,31 @@ pub(super) fn read_block(
 }
 
 fn cut_block(snapshot: &impl Snapshot, ranges: [KeyRange; 2], from: &[u8]) -> Result<BlockPage, StoreError> {
-    let (mut plain, mut family, mut is_full) = (Vec::with_capacity(MAX_BYTES), Vec::new(), false);
+    let (mut page, mut plain) = (BlockPage::default(), Vec::with_capacity(2 * FRAME_BYTES));
+    page.compressed.reserve(MAX_BLOCK_BYTES + FRAME_BYTES);
+    let (mut family, mut size, mut is_full) = (Vec::new(), 0, false);
     for KeyRange { start, end } in ranges {
         let start = start.max(from.to_vec());
         let mut cursor = snapshot.scan_bulk(KeyRange { start, end })?;
         while let Some((full_key, value)) = cursor.entry() {
             if family.is_empty() || !full_key.starts_with(&family) {
                 family = keys::family(full_key).to_vec();
-                is_full |= plain.len() >= MIN_FAMILY_BYTES;
+                is_full |= size >= MIN_FAMILY_BYTES;
             }
             let key = keys::relative(full_key);
             if is_full {
-                return BlockPage::new(&plain, Some(key));
+                return page.finish(plain, Some(key.to_vec()));
             }
             block::push(&mut plain, Change::Put(key, value));
-            is_full = is_boundary(plain.len(), key, value);
+            size = page.bytes as usize + plain.len();
+            is_full = is_boundary(size, key, value);
+            if plain.len() >= FRAME_BYTES {
+                page.append(&mut plain)?;
+            }
             cursor.advance()?;
         }
     }
-    BlockPage::new(&plain, None)
+    page.finish(plain, None)
 }
 
 /// Selects the writes in `after < timestamp <= until`.
@@ -127,8 +143,8 @@ struct ArchiveCursor {
 }
 
 impl ArchiveCursor {
-    fn page(&self, list: &[u8]) -> Result<BlockPage, StoreError> {
-        BlockPage::new(list, Some(&records::encode("archive cursor", self)?))
+    fn page(&self, list: Vec<u8>) -> Result<BlockPage, StoreError> {
+        BlockPage::default().finish(list, Some(records::encode("archive cursor", self)?))
     }
 }
 
@@ -195,7 +211,7 @@ impl ArchiveRead {
         );
         while position.start < self.slots.end {
             let Some(segment) = segments.get(position.start) else {
-                return position.page(&list).map(Ok);
+                return position.page(list).map(Ok);
             };
             if let Some(reason) = Header::find_gap(snapshot, (database, segment), self.timeline, self.after)?
             {
@@ -212,9 +228,9 @@ impl ArchiveRead {
             position.partial.retain(|(end, _)| *end > slots.end);
             let mut cursor = snapshot.scan_bulk(range)?;
             while let Some((key, record)) = cursor.entry() {
-                if list.len() >= MAX_BYTES {
+                if list.len() >= MAX_PAGE_BYTES {
                     position.partial.push((slots.end, keys::relative(key).to_vec()));
-                    return position.page(&list).map(Ok);
+                    return position.page(list).map(Ok);
                 }
                 if block::writes(record)
                     .next()
@@ -227,7 +243,7 @@ impl ArchiveRead {
             }
             position.start = slots.end;
         }
-        BlockPage::new(&list, None).map(Ok)
+        BlockPage::default().finish(list, None).map(Ok)
     }
 }
 

@@ -24,7 +24,7 @@ fn unchanged_data_keeps_most_of_its_blocks() {
             .iter()
             .rev()
             .skip(2)
-            .all(|size| (1_048_576..4_220_000).contains(size)),
+            .all(|size| (1_048_576..3_170_000).contains(size)),
         "{sizes:?}"
     );
     node.fill(ids().take(1), 20_000);
