@@ -31,7 +31,10 @@ impl Transport for InProcess {
             let result = node.serve_recovery(&name, body).await;
             done.send(result).is_ok()
         });
-        response.recv().map_err(|_| stopped())?
+        response
+            .recv()
+            .map_err(|_| stopped())?
+            .map(|parts| parts.concat())
     }
 }
 

@@ -45,8 +45,9 @@ fn without_payload<T>(response: T) -> (T, Vec<u8>) {
 }
 
 impl ClusterNode {
-    /// Executes the encoded request with this name for an authorized caller, and returns the encoded response.
-    pub(crate) async fn serve_recovery(&self, name: &str, body: Vec<u8>) -> Result<Vec<u8>, CallError> {
+    /// Executes the encoded request with this name for an authorized caller, and returns the encoded response and its payload.
+    /// Joining them would copy each block on a thread that serves clients.
+    pub(crate) async fn serve_recovery(&self, name: &str, body: Vec<u8>) -> Result<[Vec<u8>; 2], CallError> {
         let serving = Box::pin(self.dispatch_recovery(name, body));
         match self.stop.run_until_cancelled(serving).await {
             Some(result) => result.map_err(|RequestError(error)| error),
@@ -54,7 +55,7 @@ impl ClusterNode {
         }
     }
 
-    async fn dispatch_recovery(&self, name: &str, body: Vec<u8>) -> Handled<Vec<u8>> {
+    async fn dispatch_recovery(&self, name: &str, body: Vec<u8>) -> Handled<[Vec<u8>; 2]> {
         if !self.catalog()?.meta.supports_recovery() {
             let supported = self.current_catalog().await?.meta.require_recovery();
             supported.map_err(|reason| CallError::Unsupported(reason.to_string()))?;
@@ -64,7 +65,7 @@ impl ClusterNode {
                 if name == protocol::$type::NAME {
                     let ($request, $payload) = protocol::decode::<protocol::$type>(body)?;
                     let response: (<protocol::$type as Request>::Response, Vec<u8>) = $handler?;
-                    return Ok(protocol::encode(&response.0, &response.1)?);
+                    return Ok([protocol::encode(&response.0, &[])?, response.1]);
                 }
             )*};
         }

@@ -1,12 +1,17 @@
 //! `/admin/v1/recovery`: the requests of [`pliantdb_storage::recovery::protocol`]. They expose all data, so they require the
 //! permission to administer. `/admin/v1/cluster/restores`: the unfinished restores.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 
+use axum::body::Body;
 use axum::extract::{Path, Request, State};
 use axum::http::StatusCode;
+use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE};
+use axum::response::IntoResponse;
 use axum::routing::{get, post, put};
 use axum::{Extension, Json, Router};
+use futures::stream;
 use pliantdb_cluster::node::MAX_COMMAND;
 use pliantdb_core::{DatabaseName, Error};
 use pliantdb_storage::DatabaseId;
@@ -45,7 +50,7 @@ async fn call(
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
     request: Request,
-) -> Result<Vec<u8>, Problem> {
+) -> Result<impl IntoResponse, Problem> {
     require_admin(&caller)?;
     let node = app.databases.cluster_node().ok_or_else(|| {
         let reason = "this node is standalone or keeps no data, but the archive and restores into running nodes need a cluster; \
@@ -69,7 +74,16 @@ async fn call(
             error.as_ref(),
         );
     }
-    Ok(result?)
+    let parts = result?;
+    let length: usize = parts.iter().map(Vec::len).sum();
+    let headers = [
+        (CONTENT_TYPE, "application/octet-stream".to_owned()),
+        (CONTENT_LENGTH, length.to_string()),
+    ];
+    Ok((
+        headers,
+        Body::from_stream(stream::iter(parts.map(Ok::<_, Infallible>))),
+    ))
 }
 
 /// The other requests repeat for every block or interval, and would flood the audit log.
