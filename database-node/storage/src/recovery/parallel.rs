@@ -11,6 +11,9 @@ use pliantdb_core::sync::Mutex;
 use super::protocol::Location;
 use crate::resources::memory;
 
+/// As for a node's background work. A lower priority would starve a backup on a busy machine.
+const NICENESS: i32 = 10;
+
 /// Gets the bytes done and the total, once per object and from one thread at a time.
 pub type Progress<'a> = &'a (dyn Fn(u64, u64) + Sync);
 
@@ -90,8 +93,8 @@ pub(super) fn map_cancellable<T: Sync, U: Send, E: Send + Sync>(
     }
 }
 
-/// Works on the items in parallel. `work` can pass a successor to its second argument, which another thread starts at once. After
-/// an error, no further item is started.
+/// Works on the items in parallel, at low priority. `work` can pass a successor to its second argument, which another thread starts
+/// at once. After an error, no further item is started.
 pub(super) fn pipeline<T: Send, E: Send + Sync>(
     threads: usize,
     items: Vec<T>,
@@ -110,6 +113,10 @@ pub(super) fn pipeline<T: Send, E: Send + Sync>(
     thread::scope(|scope| {
         for _ in 0..threads {
             scope.spawn(|| {
+                // Elsewhere this would affect the whole process.
+                if cfg!(target_os = "linux") {
+                    let _ = rustix::process::nice(NICENESS);
+                }
                 while let Some(Queued(item, sender)) = next() {
                     if failure.get().is_none()
                         && let Err(error) = work(item, &|successor| push(&sender, successor))

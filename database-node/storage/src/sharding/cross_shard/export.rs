@@ -1,6 +1,7 @@
 //! Reads a shard's base blocks and its archived writes, in the encodings of [`block`].
 
 use std::ops::Range;
+use std::thread;
 
 use pliantdb_core::{Error, Subslot, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -113,6 +114,8 @@ fn cut_block(snapshot: &impl Snapshot, ranges: [KeyRange; 2], from: &[u8]) -> Re
             is_full = is_boundary(size, key, value);
             if plain.len() >= FRAME_BYTES {
                 page.append(&mut plain)?;
+                // A low priority alone can still make a request wait for a whole time slice.
+                thread::yield_now();
             }
             cursor.advance()?;
         }
