@@ -70,7 +70,7 @@ impl<S: OrderedStore> Applier<'_, S> {
                 namespace,
                 key,
                 action,
-            } => Outcome::Key(self.change_key(state.entry, namespace, key, action, time)?),
+            } => Outcome::Key(self.change_key(&state, namespace, key, action, time)?),
         };
         if let Some(request) = request {
             let record = match &outcome {
@@ -98,11 +98,11 @@ impl<S: OrderedStore> Applier<'_, S> {
         before: u64,
         time: Timestamp,
     ) -> Result<(), StorageError> {
-        let entry = self.database(database)?.entry;
+        let state = self.database(database)?;
         let before = before.min(time.millis().saturating_sub(DEDUP_WINDOW_MS));
-        for slot in self.scope.extent(entry).slots() {
+        for segment in state.segments.iter() {
             self.pending
-                .delete_range(keys::requests_before(entry.id, slot, before));
+                .delete_range(keys::requests_before(state.entry.id, segment, before));
         }
         Ok(())
     }
@@ -119,7 +119,9 @@ mod tests {
     };
 
     use super::*;
-    use crate::layout::catalog::{DatabaseEntry, DatabaseId};
+    use crate::layout::catalog::{DatabaseEntry, DatabaseId, DatabaseMetadata, StoredDatabase};
+    use crate::layout::segment::Segment;
+    use crate::layout::segment_map::SegmentMap;
     use crate::machine::{CommandResult, Scope, StateMachine};
     use crate::store::{Cursor, MemoryStore, Snapshot};
 
@@ -166,17 +168,13 @@ mod tests {
         fn remembered(&self) -> usize {
             let id = DatabaseId::FIRST;
             let snapshot = self.store.snapshot();
-            let in_slot = |slot| {
-                let range = keys::requests_before(id, slot, u64::MAX);
-                let mut cursor = snapshot.scan(range, Order::Ascending).unwrap();
-                let mut count = 0;
-                while cursor.entry().is_some() {
-                    count += 1;
-                    cursor.advance().unwrap();
-                }
-                count
-            };
-            SlotCount::default().slots().map(in_slot).sum()
+            let mut cursor = snapshot.scan(keys::database_range(id), Order::Ascending).unwrap();
+            let mut count = 0;
+            while let Some((key, _)) = cursor.entry() {
+                count += usize::from(keys::is_in(key, &[keys::Space::Requests]));
+                cursor.advance().unwrap();
+            }
+            count
         }
     }
 
@@ -354,7 +352,7 @@ mod tests {
                 updated(Some(body("2"))),
                 "the replay at version {version}"
             );
-            let key = keys::request(&entry.into(), id, &set("2")).unwrap();
+            let key = keys::request(catalog.stored(&name()).unwrap(), id, &set("2")).unwrap();
             let record = applier.pending.get(&key, records::decode_outcome).unwrap();
             assert_eq!(record, Some(updated(stored)), "the record at version {version}");
         }
@@ -373,15 +371,16 @@ mod tests {
             precondition: Precondition::None,
             action: DocumentAction::Check,
         };
+        let originals = SegmentMap::new(entry.into(), Vec::new(), Vec::new()).unwrap();
         let key = keys::request(
-            &entry.into(),
+            &StoredDatabase::new(originals, DatabaseMetadata::default()),
             id,
             &WriteAction::Transact(vec![change("a"), change("b")]),
         )
         .unwrap();
         let slot = entry.slots.slot_of(b"a").get().to_be_bytes();
         assert_eq!(key, [&[0, 0, 0, 1], &slot[..], &[11], &id.to_bytes()].concat());
-        let slot = entry.slots.slot_of(b"a");
+        let slot = Segment::original(entry.slots.slot_of(b"a").get());
         let range = |millis| keys::requests_before(entry.id, slot, millis);
         assert!(range(START).end.is_some_and(|end| end <= key));
         assert!(range(START + 1).end.is_some_and(|end| end > key) && range(START).start < key);

@@ -7,9 +7,8 @@ use pliantdb_core::{
 
 use super::{Applier, Pending, views};
 use crate::error::StorageError;
-use crate::layout::catalog::{DatabaseState, ViewRecord, ViewState};
+use crate::layout::catalog::{StoredDatabase, ViewRecord, ViewState};
 use crate::layout::{keys, records};
-use crate::sharding::partitioner::Partitioner;
 use crate::store::OrderedStore;
 
 const MIN_BULK_INSERTS: usize = 64;
@@ -17,7 +16,7 @@ const MIN_BULK_INSERTS: usize = 64;
 impl<S: OrderedStore> Applier<'_, S> {
     pub(super) fn transact(
         &mut self,
-        database: &DatabaseState,
+        database: &StoredDatabase,
         changes: &[DocumentChange],
         time: Timestamp,
     ) -> Result<Vec<ChangeOutcome>, StorageError> {
@@ -37,7 +36,7 @@ impl<S: OrderedStore> Applier<'_, S> {
     /// Checks the ids of a bulk insert together.
     pub(super) fn look_up_inserts<'c>(
         &mut self,
-        database: &DatabaseState,
+        database: &StoredDatabase,
         changes: impl Iterator<Item = &'c DocumentChange> + Clone,
     ) {
         let inserts = changes.filter(|change| {
@@ -56,7 +55,7 @@ impl<S: OrderedStore> Applier<'_, S> {
     /// `on_unique` receives the old keys and the new entries of each unique view.
     pub(super) fn change(
         &mut self,
-        database: &DatabaseState,
+        database: &StoredDatabase,
         change: &DocumentChange,
         time: Timestamp,
         number: u32,
@@ -128,9 +127,9 @@ impl<S: OrderedStore> Applier<'_, S> {
             }
         }
         if !pliantdb_query::is_system_collection(collection) {
-            let slot = database.slot_of(collection, id);
+            let segment = database.segment_of(collection, id);
             self.pending
-                .put_unread_with(keys::change(entry.id, slot, time, number), |to| {
+                .put_unread_with(keys::change(entry.id, segment, time, number), |to| {
                     records::encode_change(kind, collection, id, to);
                 });
         }

@@ -7,6 +7,7 @@ pub(crate) mod log_clock;
 mod pending;
 pub(crate) mod recovery;
 mod schema;
+pub(crate) mod schema_records;
 mod scope;
 mod transactions;
 mod values;
@@ -20,11 +21,13 @@ use pliantdb_core::{APPLY_VERSION, Command, DatabaseName, Operation, Outcome, Re
 
 use crate::engine::accounts::{self, SharedAccounts};
 use crate::error::StorageError;
-use crate::layout::catalog::{Catalog, DatabaseState, SharedCatalog};
+use crate::layout::catalog::{Catalog, SharedCatalog, StoredDatabase};
 pub use crate::layout::records::Applied;
 use crate::layout::records::{self, corrupt};
+use crate::layout::segment_map::SegmentMap;
 use crate::layout::{counts, keys};
-use crate::sharding::cross_shard::Locks;
+use crate::repack::{self, RepackOperation, SegmentStatus, Transition};
+use crate::sharding::cross_shard::{Locks, ShardOutcome};
 use crate::store::{Batch, Cursor, Durability, KeyRange, OrderedStore, Snapshot};
 pub(crate) use deduplication::DEDUP_WINDOW_MS;
 pub(crate) use pending::Pending;
@@ -86,14 +89,8 @@ impl<S: OrderedStore> StateMachine<S> {
             let metadata = snapshot
                 .get(&keys::metadata(entry.id), records::decode_metadata)?
                 .transpose()?;
-            let metadata = Arc::new(metadata.unwrap_or_default());
-            catalog.insert(
-                name,
-                DatabaseState {
-                    entry,
-                    makeup: metadata,
-                },
-            );
+            let segments = SegmentMap::read(&snapshot, entry.into())?;
+            catalog.insert(name, StoredDatabase::new(segments, metadata.unwrap_or_default()));
             cursor.advance()?;
         }
         drop(cursor);
@@ -148,7 +145,7 @@ impl<S: OrderedStore> StateMachine<S> {
         if commands.is_empty() {
             return Ok(Vec::new());
         }
-        // This method is the catalog's only writer (see below).
+        // The state machine is the catalog's only writer (see below).
         let catalog = self.catalog.read();
         let (_, accounts) = self.accounts.current();
         let store = self.store.as_ref();
@@ -156,8 +153,15 @@ impl<S: OrderedStore> StateMachine<S> {
         let mut applier = Applier::new(store, scope, APPLY_VERSION, &catalog, &accounts, self.applied);
         let results = commands
             .iter()
-            .map(|command| applier.apply_command(command))
-            .collect::<Result<Vec<_>, _>>()?;
+            .map(|command| {
+                let start = applier.pending.length();
+                let result = applier.apply_command(command)?;
+                if let Some(name) = command.operation.database() {
+                    applier.mirror(name, start)?;
+                }
+                Ok(result)
+            })
+            .collect::<Result<Vec<_>, StorageError>>()?;
         let Applier {
             pending,
             changed,
@@ -166,6 +170,9 @@ impl<S: OrderedStore> StateMachine<S> {
             ..
         } = applier;
         let mut batch = pending.into_counted_batch()?;
+        if let Some(changed) = &changed {
+            catalog.retire_replaced(changed);
+        }
         drop(catalog);
         // A batch of rejections needs no sync, because they only reflect state that is already on disk. If a crash
         // loses the batch, its timestamps are reused, but no client can have seen them.
@@ -192,6 +199,32 @@ impl<S: OrderedStore> StateMachine<S> {
             self.accounts.replace(changed);
         }
         Ok(results)
+    }
+
+    /// Applies a repack operation as a batch of its own. A crash may lose any but a commit.
+    pub(crate) fn repack(
+        &mut self,
+        name: &DatabaseName,
+        operation: &RepackOperation,
+    ) -> Result<ShardOutcome, StorageError> {
+        let (store, before) = (self.store.as_ref(), self.stored(name)?);
+        let mut transition = Transition::new(store, &before, operation, self.applied.timestamp)?;
+        let durability = if transition.is_commit() {
+            Durability::Synced
+        } else {
+            Durability::Buffered
+        };
+        transition.write(store, &self.catalog, name, durability)?;
+        Ok(transition.outcome)
+    }
+
+    pub(crate) fn segments(&self, name: &DatabaseName) -> Result<SegmentStatus, StorageError> {
+        Ok(SegmentStatus::read(self.store(), &self.stored(name)?.segments)?)
+    }
+
+    fn stored(&self, name: &DatabaseName) -> Result<StoredDatabase, StorageError> {
+        let stored = self.catalog.read().stored(name).cloned();
+        stored.ok_or_else(|| StorageError::UnknownDatabase(name.clone()))
     }
 
     /// Writes one view's node-local, rebuildable data. This is not a command, and a crash may lose it.
@@ -231,6 +264,28 @@ impl<S: OrderedStore> StateMachine<S> {
         let probed = self.store.write(&batch, Durability::Synced);
         probed.map(|_| ()).map_err(StorageError::Commit)
     }
+}
+
+/// Checks that a command has a `supported` version, and is later than the `last` one.
+pub(crate) fn check_command(
+    version: u16,
+    timestamp: Timestamp,
+    supported: u16,
+    last: Timestamp,
+) -> Result<(), StorageError> {
+    if !(OLDEST_VERSION..=supported).contains(&version) {
+        return Err(StorageError::UnknownApplyVersion {
+            found: version,
+            supported,
+        });
+    }
+    if timestamp <= last {
+        return Err(StorageError::TimestampOrder {
+            found: timestamp,
+            last,
+        });
+    }
+    Ok(())
 }
 
 /// Applies one batch of commands.
@@ -284,18 +339,7 @@ impl<'a, S: OrderedStore> Applier<'a, S> {
 
     /// Checks a command's version and timestamp, and counts it as applied.
     pub(crate) fn begin(&mut self, version: u16, timestamp: Timestamp) -> Result<(), StorageError> {
-        if !(OLDEST_VERSION..=self.max_version).contains(&version) {
-            return Err(StorageError::UnknownApplyVersion {
-                found: version,
-                supported: self.max_version,
-            });
-        }
-        if timestamp <= self.applied.timestamp {
-            return Err(StorageError::TimestampOrder {
-                found: timestamp,
-                last: self.applied.timestamp,
-            });
-        }
+        check_command(version, timestamp, self.max_version, self.applied.timestamp)?;
         self.version = version;
         self.applied = Applied {
             index: self.applied.index + 1,
@@ -355,14 +399,14 @@ impl<'a, S: OrderedStore> Applier<'a, S> {
                 key,
                 action,
             } => {
-                let entry = self.database(database)?.entry;
+                let state = self.database(database)?;
                 return self
-                    .change_key(entry, namespace, key, action, time)
+                    .change_key(&state, namespace, key, action, time)
                     .map(Outcome::Key);
             }
             Operation::ExpireKeys { database, keys } => {
-                let entry = self.database(database)?.entry;
-                self.expire_keys(entry, keys, time)?;
+                let state = self.database(database)?;
+                self.expire_keys(&state, keys, time)?;
             }
             Operation::TrimChanges { database, before } => self.trim_changes(database, *before)?,
             Operation::Once { database, id, write } => return self.apply_once(database, *id, write, time),
@@ -375,15 +419,23 @@ impl<'a, S: OrderedStore> Applier<'a, S> {
     }
 
     /// Looks up a database, including this batch's changes so far.
-    fn database(&self, name: &DatabaseName) -> Result<Cow<'a, DatabaseState>, StorageError> {
+    fn database(&self, name: &DatabaseName) -> Result<Cow<'a, StoredDatabase>, StorageError> {
         let found = match &self.changed {
-            Some(changed) => changed.get(name).cloned().map(Cow::Owned),
-            None => self.shared.get(name).map(Cow::Borrowed),
+            Some(changed) => changed.stored(name).cloned().map(Cow::Owned),
+            None => self.shared.stored(name).map(Cow::Borrowed),
         };
         let unknown = || Rejection::UnknownDatabase {
             database: name.clone(),
         };
         Ok(found.ok_or_else(unknown)?)
+    }
+
+    /// Must follow every entry, whose changes start at the index `first`. It keeps the outputs of a repack current.
+    pub(crate) fn mirror(&mut self, name: &DatabaseName, first: usize) -> Result<(), StorageError> {
+        if let Some(state) = self.changed.as_ref().unwrap_or(self.shared).stored(name) {
+            repack::mirror(&mut self.pending, state, first)?;
+        }
+        Ok(())
     }
 
     /// Returns the catalog for modification, copying it on first use.

@@ -181,6 +181,15 @@ impl<'a, S: PointReader> Pending<'a, S> {
         }
     }
 
+    /// Repeats a change and its tally in the segment with this prefix. No command may read the copy.
+    pub(crate) fn repeat(&mut self, index: usize, prefix: &[u8]) {
+        let found = self.tallies.binary_search_by_key(&index, |(index, _)| *index);
+        if let Some(&(_, tally)) = found.ok().and_then(|position| self.tallies.get(position)) {
+            self.tallies.push((self.batch.len(), tally));
+        }
+        self.batch.repeat(index, prefix);
+    }
+
     /// Removes all keys of a database. This cannot be rolled back.
     pub(super) fn delete_database(&mut self, range: KeyRange) {
         self.tallies
@@ -188,7 +197,7 @@ impl<'a, S: PointReader> Pending<'a, S> {
         self.delete_range(range);
     }
 
-    pub(super) fn change(&self, index: usize) -> Option<Change<'_>> {
+    pub(crate) fn change(&self, index: usize) -> Option<Change<'_>> {
         self.batch.change(index)
     }
 

@@ -1,16 +1,18 @@
 //! Commands that change databases, their schemas and their change retention.
 
-use std::sync::Arc;
-
-use pliantdb_core::{DatabaseName, Rejection, SchemaName, SlotCount, Timestamp, ViewDefinition, ViewId};
+use pliantdb_core::{
+    DatabaseName, Rejection, SEGMENTS_VERSION, SchemaName, SlotCount, Timestamp, ViewDefinition, ViewId,
+};
 use pliantdb_query::SHARD_BY_VIEW;
 
 use super::Applier;
 use crate::declared::record;
 use crate::error::StorageError;
-use crate::layout::catalog::{DatabaseEntry, DatabaseMetadata, DatabaseState, ViewRecord, ViewState};
+use crate::layout::catalog::{DatabaseEntry, DatabaseMetadata, StoredDatabase, ViewRecord, ViewState};
 use crate::layout::keys;
 use crate::layout::records;
+use crate::layout::segment::Descriptor;
+use crate::layout::segment_map::SegmentMap;
 use crate::store::OrderedStore;
 
 impl<S: OrderedStore> Applier<'_, S> {
@@ -27,13 +29,20 @@ impl<S: OrderedStore> Applier<'_, S> {
             id: self.catalog_mut().next_id(),
             slots,
         };
-        let metadata = Arc::new(DatabaseMetadata::default());
+        let segments = if self.version >= SEGMENTS_VERSION {
+            SegmentMap::packed(entry.into())
+        } else {
+            SegmentMap::new(entry.into(), Vec::new(), Vec::new())?
+        };
+        for segment in segments.iter().filter(|segment| segment.is_packed()) {
+            self.pending.put_unread(
+                keys::descriptor(entry.id, segment),
+                Descriptor::active(segment).encode()?,
+            );
+        }
         self.catalog_mut().insert(
             name.clone(),
-            DatabaseState {
-                entry,
-                makeup: metadata,
-            },
+            StoredDatabase::new(segments, DatabaseMetadata::default()),
         );
         self.pending
             .put_unread(keys::database(name), records::encode_database(&entry)?);
@@ -72,7 +81,10 @@ impl<S: OrderedStore> Applier<'_, S> {
                 }
                 .into());
             }
-            (Some(_), _) => self.check_resharded_are_empty(&state, views)?,
+            (Some(new), _) => {
+                self.check_resharded_are_empty(&state, views)?;
+                self.install_schema_record(&state, new, time)?;
+            }
             (None, _) => {
                 if let Some(current) = metadata
                     .schema
@@ -118,7 +130,7 @@ impl<S: OrderedStore> Applier<'_, S> {
                         } else {
                             ViewState::Building
                         },
-                        previous: known.and_then(|known| self.superseded(state.entry, &known)),
+                        previous: known.and_then(|known| self.superseded(&state, &known)),
                     }
                 }
             };
@@ -137,8 +149,8 @@ impl<S: OrderedStore> Applier<'_, S> {
             });
         }
         for view in before {
-            if let Some(previous) = self.superseded(state.entry, &view) {
-                self.delete_view(state.entry, previous);
+            if let Some(previous) = self.superseded(&state, &view) {
+                self.delete_view(&state.segments, previous);
             }
         }
         self.set_metadata(database, state.entry, metadata)
@@ -147,7 +159,7 @@ impl<S: OrderedStore> Applier<'_, S> {
     /// A change of `shardBy` would leave a collection's documents in the wrong slots.
     fn check_resharded_are_empty(
         &self,
-        state: &DatabaseState,
+        state: &StoredDatabase,
         new: &[ViewDefinition],
     ) -> Result<(), StorageError> {
         let old = || state.makeup.views.iter().map(|view| &view.definition);
@@ -155,10 +167,10 @@ impl<S: OrderedStore> Applier<'_, S> {
             .chain(new)
             .filter(|view| view.name.as_str() == SHARD_BY_VIEW);
         for marker in markers.filter(|marker| !new.contains(marker) || old().all(|view| view != *marker)) {
-            for slot in self.scope.extent(state.entry).slots() {
+            for segment in state.segments.iter() {
                 if self.pending.has_prefixed(&keys::collection(
                     state.entry.id,
-                    slot,
+                    segment,
                     &marker.collection,
                     0,
                 ))? {
@@ -172,11 +184,11 @@ impl<S: OrderedStore> Applier<'_, S> {
 
     /// Returns the version that can serve queries once `view` is no longer maintained: `view` itself, or its
     /// predecessor if it was never built. Deletes a version that can never serve queries again.
-    fn superseded(&mut self, database: DatabaseEntry, view: &ViewRecord) -> Option<ViewId> {
+    fn superseded(&mut self, database: &StoredDatabase, view: &ViewRecord) -> Option<ViewId> {
         match view.state {
             ViewState::Ready => Some(view.id),
             ViewState::Building | ViewState::Failed(_) => {
-                self.delete_view(database, view.id);
+                self.delete_view(&database.segments, view.id);
                 view.previous
             }
         }
@@ -193,9 +205,9 @@ impl<S: OrderedStore> Applier<'_, S> {
         }
         let mut metadata = (*state.makeup).clone();
         metadata.changes_from = before;
-        for slot in self.scope.extent(state.entry).slots() {
+        for segment in state.segments.iter() {
             self.pending
-                .delete_range(keys::changes_before(state.entry.id, slot, before));
+                .delete_range(keys::changes_before(state.entry.id, segment, before));
         }
         self.set_metadata(database, state.entry, metadata)
     }
@@ -210,14 +222,9 @@ impl<S: OrderedStore> Applier<'_, S> {
             self.scope.metadata_key(entry),
             records::encode_metadata(&metadata)?,
         );
-        let metadata = Arc::new(metadata);
-        self.catalog_mut().insert(
-            name.clone(),
-            DatabaseState {
-                entry,
-                makeup: metadata,
-            },
-        );
+        let segments = self.database(name)?.segments.clone();
+        self.catalog_mut()
+            .insert(name.clone(), StoredDatabase::new(segments, metadata));
         Ok(())
     }
 }

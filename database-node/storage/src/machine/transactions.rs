@@ -8,16 +8,17 @@ use pliantdb_core::{
 
 use super::{Applier, DEDUP_WINDOW_MS, Pending, views};
 use crate::error::StorageError;
-use crate::layout::catalog::{DatabaseState, ViewRecord, ViewState};
+use crate::layout::catalog::{StoredDatabase, ViewRecord, ViewState};
 use crate::layout::keys::{self, Space};
 use crate::layout::records::{self, corrupt};
+use crate::layout::segment_map::SegmentMap;
 use crate::sharding::cross_shard::seeded_bugs::{SeededBug, has};
 use crate::sharding::cross_shard::{
-    Action, Decision, EntryResult, Intent, Part, Prepared, ShardCommand, ShardOperation, ShardOutcome,
-    TransactionId, needs_coordination,
+    Action, Decision, EntryResult, Intent, Part, Prepared, RecoveryOperation, ShardCommand, ShardOperation,
+    ShardOutcome, TransactionId, needs_coordination,
 };
 use crate::sharding::extent::Extent;
-use crate::store::{OrderedStore, StoreError};
+use crate::store::OrderedStore;
 
 /// The outcomes of a part's changes, or the reason why it was not applied.
 type PartResult = Result<Vec<(u32, ChangeOutcome)>, ShardOutcome>;
@@ -93,6 +94,13 @@ impl<S: OrderedStore> Applier<'_, S> {
                     self.resolve(extent, *transaction, *decision)?,
                 ));
             }
+            // A replica applies a repack entry by itself, unless a restore is loading.
+            ShardOperation::Repack(_) => ShardOutcome::Conflict,
+            ShardOperation::Recovery(RecoveryOperation::Load { .. })
+                if !self.shard_segments()?.filling().is_empty() =>
+            {
+                ShardOutcome::Conflict
+            }
             ShardOperation::Recovery(operation) => {
                 let outcome = self.apply_recovery(extent, operation)?;
                 return Ok((outcome, operation.counts_as_write().then_some(time)));
@@ -101,10 +109,10 @@ impl<S: OrderedStore> Applier<'_, S> {
             ShardOperation::Forget { before } => {
                 // A transaction that can still commit must keep its abort record.
                 let before = (*before).min(time.millis().saturating_sub(DEDUP_WINDOW_MS));
-                for slot in extent.slots() {
+                for segment in self.shard_segments()?.iter() {
                     self.pending.delete_range(keys::dated_before(
                         extent.database.id,
-                        slot,
+                        segment,
                         Space::Decisions,
                         before,
                     ));
@@ -114,6 +122,11 @@ impl<S: OrderedStore> Applier<'_, S> {
         };
         let written_at = matches!(outcome, ShardOutcome::Committed { .. }).then_some(time);
         Ok((outcome, written_at))
+    }
+
+    fn shard_segments(&self) -> Result<SegmentMap, StorageError> {
+        let mut databases = self.changed.as_ref().unwrap_or(self.shared).all_stored();
+        Ok(databases.next().ok_or(StorageError::Closed)?.1.segments.clone())
     }
 
     fn prepare(
@@ -131,19 +144,19 @@ impl<S: OrderedStore> Applier<'_, S> {
             Err(refusal) => return Ok(refusal),
         };
         let state = self.database(&part.database)?;
-        for (slot, part) in part.by_slot(&state) {
-            if !self.locks.slots(transaction).any(|locked| locked == slot) {
-                let intent = Intent {
-                    transaction,
-                    prepared_at: time,
-                    part,
-                };
-                self.pending.put(
-                    intent_key(extent, transaction, slot)?,
-                    records::encode("intent", &intent)?,
-                );
-                Arc::make_mut(&mut self.locks).insert(&state, slot, &intent);
-            }
+        let mut intent = Intent {
+            transaction,
+            prepared_at: time,
+            part: part.clone(),
+        };
+        if self.locks.contains(transaction) {
+            let is_prepared = |action: &Action| self.locks.covers(transaction, action.slot(&state));
+            intent.part.actions.retain(|(_, action)| !is_prepared(action));
+        }
+        for (slot, intent) in intent.divide(&state) {
+            self.pending
+                .put(Intent::key(&state.segments, transaction, slot)?, intent.encode()?);
+            Arc::make_mut(&mut self.locks).insert(&state, slot, &intent);
         }
         // The other intents were checked against the current schema.
         if part.is_exclusive() && self.locks.transactions().any(|(other, _)| other != transaction) {
@@ -161,14 +174,25 @@ impl<S: OrderedStore> Applier<'_, S> {
         prepared: Option<&Prepared>,
         time: Timestamp,
     ) -> Result<ShardOutcome, StorageError> {
-        let Some(home) = extent
-            .slot(transaction.home)
+        let Some(home) = self
+            .shard_segments()?
+            .get(transaction.home)
             .filter(|_| !has_expired(transaction, time))
         else {
             return Ok(ShardOutcome::Conflict);
         };
         let decision_key = keys::dated(extent.database.id, home, Space::Decisions, transaction.id);
-        let request_key = request.map(|id| keys::dated(extent.database.id, home, Space::Requests, id));
+        // A coordinator that has not seen apply version 11 names only the slot, but a retry looks in the first document's segment.
+        let first = part.actions.first().zip(self.database(&part.database).ok());
+        let segment = first.and_then(|((_, action), state)| {
+            let slot = action.slot(&state);
+            state
+                .segments
+                .get(slot)
+                .filter(|_| slot.floor() == transaction.home)
+        });
+        let request_key =
+            request.map(|id| keys::dated(extent.database.id, segment.unwrap_or(home), Space::Requests, id));
         if let Some(id) = request.filter(|id| id.millis().abs_diff(time.millis()) > DEDUP_WINDOW_MS) {
             let rejection = Rejection::RequestExpired {
                 id,
@@ -220,7 +244,7 @@ impl<S: OrderedStore> Applier<'_, S> {
         transaction: TransactionId,
         time: Timestamp,
     ) -> Result<ShardOutcome, StorageError> {
-        let Some(home) = extent.slot(transaction.home) else {
+        let Some(home) = self.shard_segments()?.get(transaction.home) else {
             return Ok(ShardOutcome::Conflict);
         };
         let key = keys::dated(extent.database.id, home, Space::Decisions, transaction.id);
@@ -242,12 +266,10 @@ impl<S: OrderedStore> Applier<'_, S> {
         transaction: TransactionId,
         decision: Decision,
     ) -> Result<Option<Timestamp>, StorageError> {
-        let mut written_at = None;
-        for slot in self.locks.slots(transaction).collect::<Vec<_>>() {
-            let key = intent_key(extent, transaction, slot)?;
-            let intent = self
-                .pending
-                .get(&key, |value| records::decode::<Intent>("intent", value))?;
+        let (segments, mut written_at) = (self.shard_segments()?, None);
+        for slot in self.locks.intents(transaction).collect::<Vec<_>>() {
+            let key = Intent::key(&segments, transaction, slot)?;
+            let intent = self.pending.get(&key, Intent::decode)?;
             let intent = intent.ok_or_else(|| corrupt("intent", "it is missing"))?;
             self.pending.delete(key);
             Arc::make_mut(&mut self.locks).remove(transaction, slot);
@@ -315,7 +337,7 @@ impl<S: OrderedStore> Applier<'_, S> {
     fn act(
         &mut self,
         extent: Extent,
-        state: &DatabaseState,
+        state: &StoredDatabase,
         action: &Action,
         (time, number): (Timestamp, u32),
         outcomes: &mut Vec<(u32, ChangeOutcome)>,
@@ -376,16 +398,4 @@ impl<S: OrderedStore> Applier<'_, S> {
 
 fn has_expired(transaction: TransactionId, time: Timestamp) -> bool {
     transaction.id.millis().saturating_add(DEDUP_WINDOW_MS) < time.millis()
-}
-
-fn intent_key(extent: Extent, transaction: TransactionId, slot: u16) -> Result<Vec<u8>, StoreError> {
-    let slot = extent
-        .slot(slot)
-        .ok_or_else(|| corrupt("intent", "it is outside the shard"))?;
-    Ok(keys::dated(
-        extent.database.id,
-        slot,
-        Space::Intents,
-        transaction.id,
-    ))
 }

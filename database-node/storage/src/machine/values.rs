@@ -2,12 +2,12 @@
 
 use pliantdb_core::{
     Expiry, KeyAction, KeyCondition, KeyName, KeyOutcome, KeyStatus, NamespaceName, Number, Rejection,
-    Timestamp,
+    SEGMENTS_VERSION, Timestamp,
 };
 
-use super::Applier;
+use super::{Applier, schema_records};
 use crate::error::StorageError;
-use crate::layout::catalog::DatabaseEntry;
+use crate::layout::catalog::StoredDatabase;
 use crate::layout::keys;
 use crate::layout::records::{self, StoredValue};
 use crate::store::OrderedStore;
@@ -15,14 +15,17 @@ use crate::store::OrderedStore;
 impl<S: OrderedStore> Applier<'_, S> {
     pub(super) fn change_key(
         &mut self,
-        database: DatabaseEntry,
+        database: &StoredDatabase,
         namespace: &NamespaceName,
         name: &KeyName,
         action: &KeyAction,
         time: Timestamp,
     ) -> Result<KeyOutcome, StorageError> {
         let key = keys::value(database, namespace, name);
-        self.scope.extent(database).check(&key)?;
+        self.scope.extent(database.entry).check(&key)?;
+        if let Some(pointer) = schema_records::pointer_of(&key).filter(|_| self.version >= SEGMENTS_VERSION) {
+            return self.change_schema_record(database, pointer, action);
+        }
         let stored = self.pending.get(&key, records::decode_value)?;
         let before = stored.clone().filter(|value| !value.has_expired(time.millis()));
         let expires = |expiry: Expiry| match expiry {
@@ -104,13 +107,13 @@ impl<S: OrderedStore> Applier<'_, S> {
 
     pub(super) fn expire_keys(
         &mut self,
-        database: DatabaseEntry,
+        database: &StoredDatabase,
         names: &[(NamespaceName, KeyName)],
         time: Timestamp,
     ) -> Result<(), StorageError> {
         for (namespace, name) in names {
             let key = keys::value(database, namespace, name);
-            self.scope.extent(database).check(&key)?;
+            self.scope.extent(database.entry).check(&key)?;
             if let Some(value) = self.pending.get(&key, records::decode_value)?
                 && let Some(millis) = value.expires.filter(|_| value.has_expired(time.millis()))
             {

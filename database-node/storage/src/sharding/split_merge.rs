@@ -6,16 +6,17 @@
 
 use std::ops::Range;
 
-use pliantdb_core::{GroupId, Timestamp};
+use pliantdb_core::{GroupId, Subslot, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::replica::local_data::delete_local_data;
+use super::replica::local_data;
 use super::replica::records::{self, Head};
-use super::replica::{GroupState, LogEntry, Position, Shard};
+use super::replica::{GroupState, LogEntry, Shard};
 use crate::error::StorageError;
-use crate::layout::catalog::DatabaseMetadata;
-use crate::layout::keys::{self, GroupRecord, Space};
-use crate::sharding::cross_shard::Locks;
+use crate::layout::catalog::{DatabaseMetadata, StoredDatabase};
+use crate::layout::keys::{self, GroupRecord};
+use crate::repack::{RepackOperation, Transition};
+use crate::sharding::cross_shard::{Intent, Locks};
 use crate::store::{Batch, Durability, OrderedStore, Snapshot, StoreError};
 
 /// Slots that have been released and not yet adopted.
@@ -39,7 +40,7 @@ pub enum Handover {
         /// The group that will adopt them.
         recipient: GroupId,
         /// The slots.
-        slots: Range<u16>,
+        slots: Range<Subslot>,
     },
     /// Appends slots to the shard.
     Adopt(Released),
@@ -60,14 +61,17 @@ impl<S: OrderedStore> GroupState<S> {
     /// Whether a handover takes effect. If not, its entry is applied as an empty one.
     #[doc(hidden)]
     pub fn accepts(&self, handover: &Handover) -> bool {
-        let own = self.shard().slots();
+        let own = self.shard().range();
         match handover {
             Handover::Release { slots, .. } => {
-                let fits = !slots.is_empty() && own.start <= slots.start && own.end == slots.end;
+                let fits = !slots.is_empty()
+                    && own.start <= slots.start
+                    && own.end == slots.end
+                    && self.segments().can_release(slots.start);
                 // A schema change that is prepared applies to the slots that the shard has now.
                 fits && self.monitor.status().locks.holders(None).is_empty()
             }
-            Handover::Adopt(released) => own.end == released.shard.first_slot,
+            Handover::Adopt(released) => own.end == released.shard.range().start,
         }
     }
 }
@@ -78,20 +82,20 @@ impl<S: OrderedStore> GroupState<S> {
 /// way the donor's views are the right ones, and the archive has them in the donor's slots.
 fn adopt_views(
     snapshot: &impl Snapshot,
-    head: &Head,
+    state: &StoredDatabase,
     adopted: &DatabaseMetadata,
     batch: &mut Batch,
 ) -> Result<(), StorageError> {
-    let extent = head.shard.extent()?;
-    let database = extent.database.id;
-    let schema_changes = Locks::load(snapshot, extent, &head.metadata)?.holders(None);
-    let removed = &head.metadata.stored_views() - &adopted.stored_views();
-    for slot in extent.slots() {
-        for transaction in &schema_changes {
-            batch.delete(keys::dated(database, slot, Space::Intents, transaction.id));
+    let locks = Locks::load(snapshot, state)?;
+    for transaction in locks.holders(None) {
+        for slot in locks.intents(transaction) {
+            batch.delete(Intent::key(&state.segments, transaction, slot)?);
         }
+    }
+    let removed = &state.makeup.stored_views() - &adopted.stored_views();
+    for segment in state.segments.iter() {
         for view in &removed {
-            for range in keys::view_ranges(database, slot, *view) {
+            for range in keys::view_ranges(state.entry.id, segment, *view) {
                 batch.delete_range(range);
             }
         }
@@ -112,21 +116,16 @@ pub fn hand_over(
     command: &HandoverCommand,
 ) -> Result<(), StorageError> {
     let (snapshot, mut batch) = (store.snapshot(), Batch::default());
-    let mut head = Head::read(&snapshot, group)?.ok_or(StorageError::Closed)?;
-    if entry.index != head.position.index + 1 {
-        return Err(StorageError::EntryOrder {
-            found: entry.index,
-            expected: head.position.index + 1,
-        });
-    }
-    // Lazy views cover all slots of a shard together.
-    delete_local_data(&mut batch, head.shard.extent()?);
+    let old = Head::read(&snapshot, group)?.ok_or(StorageError::Closed)?;
+    let (mut head, state, own) = (old.clone(), old.stored(&snapshot)?, old.shard.range());
+    head.position.advance(entry)?;
+    head.position.timestamp = command.timestamp;
+    // Released slots serve no requests, so an adoption must not wait for the recipient's repack.
+    let abort = Transition::new(store, &state, &RepackOperation::Abort, command.timestamp)?;
+    batch.append(&abort.batch);
     match &command.handover {
         Handover::Release { recipient, slots } => {
-            let shard = Shard {
-                first_slot: slots.start,
-                ..head.shard.clone()
-            };
+            let shard = head.shard.with_range(slots.start..own.end);
             let released = Released {
                 donor: group,
                 shard,
@@ -135,7 +134,7 @@ pub fn hand_over(
             };
             let record = crate::layout::records::encode("released slots", &(released, &head.metadata))?;
             batch.put(keys::group_record(*recipient, GroupRecord::Released), record);
-            head.shard.end_slot = slots.start;
+            head.shard = head.shard.with_range(own.start..slots.start);
         }
         Handover::Adopt(wanted) => {
             let (_, metadata) = read(&snapshot, group)?
@@ -143,31 +142,26 @@ pub fn hand_over(
                 .ok_or_else(|| {
                     StorageError::InvalidShard(format!(
                         "this node lacks the slots {:?} that group {group} adopts from group {}",
-                        wanted.shard.slots(),
+                        wanted.shard.range(),
                         wanted.donor
                     ))
                 })?;
             batch.delete(keys::group_record(group, GroupRecord::Released));
-            adopt_views(&snapshot, &head, &metadata, &mut batch)?;
+            adopt_views(&snapshot, &state, &metadata, &mut batch)?;
             head.metadata = DatabaseMetadata {
                 changes_from: metadata.changes_from.max(head.metadata.changes_from),
                 ..metadata
             };
-            head.shard.end_slot = wanted.shard.end_slot;
+            head.shard = head.shard.with_range(own.start..wanted.shard.range().end);
         }
     }
-    let config = entry.config.clone().unwrap_or(head.position.config);
-    head.position = Position {
-        index: entry.index,
-        term: entry.term,
-        timestamp: command.timestamp,
-        config,
-    };
+    local_data::hand_over(&snapshot, &old, &head, &mut batch)?;
     head.write(group, &mut batch)?;
     store
         .write(&batch, Durability::Buffered)
-        .map(drop)
-        .map_err(StorageError::Commit)
+        .map_err(StorageError::Commit)?;
+    abort.reclaim(store);
+    Ok(())
 }
 
 /// The slots in a store that wait for a group to adopt them.

@@ -103,6 +103,35 @@ impl Batch {
         });
     }
 
+    /// Adds the change at index `number` again, with `prefix` in place of the first bytes of its key or of both its bounds.
+    pub(crate) fn repeat(&mut self, number: usize, prefix: &[u8]) {
+        let Some(&span) = self.changes.get(number) else {
+            return;
+        };
+        let mut append = |prefix: &[u8], from: usize, to: usize| {
+            let start = self.bytes.len();
+            self.bytes.extend_from_slice(prefix);
+            self.bytes.extend_from_within(to.min(from + prefix.len())..to);
+            start
+        };
+        let start = append(prefix, span.start, span.middle);
+        let middle = append(
+            if span.kind == Kind::DeleteRange {
+                prefix
+            } else {
+                &[]
+            },
+            span.middle,
+            span.end,
+        );
+        self.changes.push(Span {
+            kind: span.kind,
+            start,
+            middle,
+            end: self.bytes.len(),
+        });
+    }
+
     /// Allocates space for more changes, whose keys and values have `bytes` in total.
     pub(crate) fn reserve(&mut self, changes: usize, bytes: usize) {
         self.changes.reserve(changes);

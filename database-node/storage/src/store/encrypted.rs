@@ -502,8 +502,8 @@ impl<S: OrderedStore> Snapshot for KeptEncryptedSnapshot<S> {
         EncryptedCursor::open(self.snapshot.scan_bulk(range)?, self.ring.as_deref())
     }
 
-    fn restrict(&mut self, range: KeyRange) {
-        self.snapshot.restrict(range);
+    fn restrict(&mut self, ranges: Vec<KeyRange>) {
+        self.snapshot.restrict(ranges);
     }
 
     fn few_keys(&self, prefixes: &[Vec<u8>]) -> Result<Option<Vec<Vec<u8>>>, StoreError> {
@@ -535,8 +535,8 @@ impl<'s, S: OrderedStore> Snapshot for EncryptedSnapshot<'s, S> {
         EncryptedCursor::open(self.snapshot.scan_bulk(range)?, self.ring.as_deref())
     }
 
-    fn restrict(&mut self, range: KeyRange) {
-        self.snapshot.restrict(range);
+    fn restrict(&mut self, ranges: Vec<KeyRange>) {
+        self.snapshot.restrict(ranges);
     }
 
     fn few_keys(&self, prefixes: &[Vec<u8>]) -> Result<Option<Vec<Vec<u8>>>, StoreError> {

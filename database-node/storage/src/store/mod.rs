@@ -257,9 +257,9 @@ pub trait Snapshot {
         self.scan(range, Order::Ascending)
     }
 
-    /// Promises to read only `range` from now on, so that the store can free deleted data elsewhere.
+    /// Promises to read only `ranges` from now on, so that the store can free deleted data elsewhere.
     #[doc(hidden)]
-    fn restrict(&mut self, _range: KeyRange) {}
+    fn restrict(&mut self, _ranges: Vec<KeyRange>) {}
 
     /// How many more keys the snapshot has in `range` than the stored counters know of.
     #[doc(hidden)]

@@ -4,34 +4,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use pliantdb_core::{
-    CollectionName, DocumentAction, DocumentChange, DocumentId, Emitted, Operation, Order, Precondition,
+    CollectionName, DocumentAction, DocumentChange, DocumentId, Emitted, Operation, Precondition, Subslot,
     Timestamp,
 };
 use pliantdb_query::is_guard_collection;
-use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::footprint::Footprint;
 use super::plan::changes;
 use super::seeded_bugs::{SeededBug, has};
-use super::{Action, Part, TransactionId};
-use crate::layout::catalog::{DatabaseMetadata, DatabaseState};
+use super::{Action, Intent, Part, TransactionId};
+use crate::layout::catalog::StoredDatabase;
 use crate::layout::keys::{self, Space};
-use crate::layout::records;
-use crate::sharding::extent::Extent;
-use crate::sharding::partitioner::Partitioner;
-use crate::store::{Cursor, KeyRange, Snapshot, StoreError};
+use crate::layout::segment::Segment;
+use crate::layout::segment_map::SegmentMap;
+use crate::store::{Snapshot, StoreError};
 
 /// Before this apply version, any two locks of a key conflict.
 pub const SHARED_LOCKS_VERSION: u16 = 6;
-
-/// The stored record of a prepared part, for one slot. It follows that slot through splits and merges.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct Intent {
-    pub(crate) transaction: TransactionId,
-    pub(crate) prepared_at: Timestamp,
-    pub(crate) part: Part,
-}
 
 /// What a change does to a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -73,6 +63,9 @@ impl Mode {
 struct Lock {
     prepared_at: Timestamp,
     is_exclusive: bool,
+    segment: Segment,
+    /// The subslots of its actions.
+    subslots: BTreeSet<Subslot>,
     /// Hashes of the keys. A collision only causes a needless retry, on every replica alike.
     keys: BTreeSet<(u64, Mode)>,
     /// The store keys of the documents and owners that it changes, and of its new view entries. A query that uses an old
@@ -113,26 +106,16 @@ impl LockSet {
     }
 }
 
+/// The lock of each intent, by its transaction and first subslot.
 #[derive(Debug, Clone, Default)]
-pub struct Locks(BTreeMap<(TransactionId, u16), Arc<Lock>>);
+pub struct Locks(BTreeMap<(TransactionId, Subslot), Arc<Lock>>);
 
 impl Locks {
-    pub(crate) fn load(
-        snapshot: &impl Snapshot,
-        extent: Extent,
-        metadata: &DatabaseMetadata,
-    ) -> Result<Self, StoreError> {
-        let state = DatabaseState {
-            entry: extent.database,
-            makeup: Arc::new(metadata.clone()),
-        };
+    pub(crate) fn load(snapshot: &impl Snapshot, state: &StoredDatabase) -> Result<Self, StoreError> {
         let mut locks = Self::default();
-        for slot in extent.slots() {
-            let prefix = keys::space(extent.database.id, slot, Space::Intents, 0);
-            let mut cursor = snapshot.scan(KeyRange::prefixed(&prefix), Order::Ascending)?;
-            while let Some((_, value)) = cursor.entry() {
-                locks.insert(&state, slot.get(), &records::decode("intent", value)?);
-                cursor.advance()?;
+        for segment in state.segments.iter() {
+            for (slot, intent) in Intent::read_all(snapshot, state.entry.id, segment)? {
+                locks.insert(state, slot, &intent);
             }
         }
         Ok(locks)
@@ -140,8 +123,8 @@ impl Locks {
 
     pub(crate) fn insert(
         &mut self,
-        database: &DatabaseState,
-        slot: u16,
+        database: &StoredDatabase,
+        slot: Subslot,
         Intent {
             transaction,
             prepared_at,
@@ -151,26 +134,53 @@ impl Locks {
         let lock = Lock {
             prepared_at: *prepared_at,
             is_exclusive: part.is_exclusive(),
+            segment: database.segments.segment_of(slot),
+            subslots: part
+                .actions
+                .iter()
+                .map(|(_, action)| action.slot(database))
+                .collect(),
             keys: part_keys(part).collect(),
             written: written_keys(database, part),
         };
         self.0.insert((*transaction, slot), Arc::new(lock));
     }
 
-    pub(crate) fn remove(&mut self, transaction: TransactionId, slot: u16) {
+    pub(crate) fn remove(&mut self, transaction: TransactionId, slot: Subslot) {
         self.0.remove(&(transaction, slot));
     }
 
-    /// The slots in which a transaction has an intent.
-    pub(crate) fn slots(&self, transaction: TransactionId) -> impl Iterator<Item = u16> + '_ {
+    fn of(&self, transaction: TransactionId) -> impl Iterator<Item = (Subslot, &Lock)> {
         self.0
-            .range((transaction, 0)..=(transaction, u16::MAX))
-            .map(|((_, slot), _)| *slot)
+            .range((transaction, Subslot::ZERO)..)
+            .take_while(move |((other, _), _)| *other == transaction)
+            .map(|((_, slot), lock)| (*slot, lock.as_ref()))
+    }
+
+    /// The first subslot of each of a transaction's intents.
+    pub(crate) fn intents(&self, transaction: TransactionId) -> impl Iterator<Item = Subslot> + '_ {
+        self.of(transaction).map(|(slot, _)| slot)
+    }
+
+    /// The segment of each of a transaction's intents.
+    pub(crate) fn segments(&self, transaction: TransactionId) -> impl Iterator<Item = Segment> + '_ {
+        self.of(transaction).map(|(_, lock)| lock.segment)
+    }
+
+    /// Whether a transaction has already prepared its actions in this subslot.
+    pub(crate) fn covers(&self, transaction: TransactionId, slot: Subslot) -> bool {
+        self.of(transaction).any(|(first, lock)| {
+            if lock.segment.is_packed() {
+                lock.subslots.contains(&slot)
+            } else {
+                first == slot.floor()
+            }
+        })
     }
 
     #[must_use]
     pub fn contains(&self, transaction: TransactionId) -> bool {
-        self.slots(transaction).next().is_some()
+        self.of(transaction).next().is_some()
     }
 
     /// The transaction of each intent, and when it was prepared.
@@ -200,11 +210,14 @@ impl Locks {
     pub(super) fn writing<'l>(
         &'l self,
         footprint: &'l Footprint,
+        segments: &'l SegmentMap,
     ) -> impl Iterator<Item = (TransactionId, Timestamp)> + 'l {
         let overlaps = |lock: &Lock| {
-            footprint
-                .ranges()
-                .any(|range| lock.written.range::<[u8], _>(range).next().is_some())
+            // The keys of a lock from before a repack say nothing about a read after it.
+            segments.get(lock.segment.range().start) != Some(lock.segment)
+                || footprint
+                    .ranges()
+                    .any(|range| lock.written.range::<[u8], _>(range).next().is_some())
         };
         let held = self
             .0
@@ -295,7 +308,7 @@ fn part_keys(part: &Part) -> impl Iterator<Item = (u64, Mode)> {
     })
 }
 
-fn written_keys(database: &DatabaseState, part: &Part) -> BTreeSet<Vec<u8>> {
+fn written_keys(database: &StoredDatabase, part: &Part) -> BTreeSet<Vec<u8>> {
     let mut written = BTreeSet::new();
     for (_, action) in &part.actions {
         match action {
@@ -304,7 +317,7 @@ fn written_keys(database: &DatabaseState, part: &Part) -> BTreeSet<Vec<u8>> {
                 for Emitted { view, entries } in emitted(change) {
                     let base = keys::view(
                         database.entry.id,
-                        database.slot_of(&change.collection, &change.id),
+                        database.segment_of(&change.collection, &change.id),
                         Space::Entries,
                         *view,
                         0,

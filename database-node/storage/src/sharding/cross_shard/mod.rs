@@ -14,6 +14,7 @@
 //!
 //! - `operation`: the log entries; `crate::machine` applies them
 //! - `plan`, `votes`: the coordinator's decisions
+//! - `intent`: the record of a prepared part
 //! - `locks`, `monitor`: what readers know about a replica's transactions
 //! - `read`, `observation`, `footprint`, `snapshot`, `merge`: reads across shards
 //! - `export`: reads for backups, the archive and restores
@@ -21,6 +22,7 @@
 
 mod export;
 mod footprint;
+mod intent;
 mod locks;
 mod merge;
 mod monitor;
@@ -36,12 +38,13 @@ mod votes;
 
 pub(crate) use export::loaded_blocks;
 pub use export::{ArchiveRead, BlockPage};
-pub(crate) use locks::Intent;
+pub(crate) use intent::Intent;
 pub use locks::{LockSet, Locks, SHARED_LOCKS_VERSION};
 pub use merge::{Merged, merge, share};
 
 pub use crate::declared::INLINE_BYTES;
 pub use crate::machine::recovery::RecoveryOperation;
+pub use crate::repack::{RepackOperation, RepackProgress, STEP_BYTES, SegmentStatus};
 pub use crate::sharding::partitioner::Partitioner;
 pub use monitor::{Monitor, Status};
 pub(crate) use observation::observe;

@@ -12,6 +12,7 @@ use super::Locks;
 use super::footprint::{Footprint, RecentWrites};
 use super::seeded_bugs::{SeededBug, has};
 use crate::machine::recovery::RecoveryState;
+use crate::repack::SegmentStatus;
 use crate::store::{Batch, Change};
 
 /// A snapshot that is not sealed within this many bytes of writes must be taken again.
@@ -27,10 +28,11 @@ pub struct Status {
     pub locks: Arc<Locks>,
     /// Whether the replica was removed or replaced.
     pub is_closed: bool,
-    /// Whether any slot records its writes for the archive.
+    /// Whether any segment records its writes for the archive.
     pub is_archiving: bool,
     /// Whether a restore has loaded a block, and has not finished.
     pub is_loading: bool,
+    pub segments: Arc<SegmentStatus>,
 }
 
 impl Status {
@@ -60,7 +62,7 @@ type AppliedWrite = (Timestamp, Range<usize>);
 pub(super) struct Recording {
     batches: Vec<Arc<(Batch, Vec<AppliedWrite>)>>,
     bytes: usize,
-    /// Set if the views changed or too much was written.
+    /// Set if the views or the segments changed, or if too much was written.
     is_unusable: bool,
 }
 
@@ -86,7 +88,12 @@ pub struct Monitor {
 }
 
 impl Monitor {
-    pub(crate) fn new(applied: Timestamp, locks: Locks, recovery: &RecoveryState) -> Self {
+    pub(crate) fn new(
+        applied: Timestamp,
+        locks: Locks,
+        recovery: &RecoveryState,
+        segments: SegmentStatus,
+    ) -> Self {
         let mut recent = RecentWrites::default();
         recent.touch_all(applied);
         Self {
@@ -98,6 +105,7 @@ impl Monitor {
                 is_closed: false,
                 is_archiving: recovery.archive.is_recording(),
                 is_loading: recovery.is_loading,
+                segments: Arc::new(segments),
             }),
             last_write: AtomicU64::new(applied.bits()),
             recordings: Mutex::default(),
@@ -153,7 +161,7 @@ impl Monitor {
     }
 
     /// Must be called after a batch has become visible, and before its status is published.
-    pub(crate) fn record(&self, batch: Batch, writes: Vec<AppliedWrite>, changes_views: bool) {
+    pub(crate) fn record(&self, batch: Batch, writes: Vec<AppliedWrite>, changes_keys: bool) {
         let mut recordings = self.recordings.lock();
         if recordings.is_empty() {
             return;
@@ -166,7 +174,7 @@ impl Monitor {
             let mut recording = recording.lock();
             recording.bytes += bytes;
             recording.batches.push(Arc::clone(&recorded));
-            if changes_views || recording.bytes > MAX_RECORDED_BYTES {
+            if changes_keys || recording.bytes > MAX_RECORDED_BYTES {
                 *recording = Recording {
                     is_unusable: true,
                     ..Recording::default()
@@ -176,15 +184,19 @@ impl Monitor {
         });
     }
 
-    /// Returns the timestamp up to which the log itself is resolved.
+    /// Returns the timestamp up to which the log itself is resolved. `segments` is `None` if they are unchanged.
     pub(crate) fn publish(
         &self,
         applied: Timestamp,
         locks: Arc<Locks>,
         recovery: &RecoveryState,
+        segments: Option<SegmentStatus>,
     ) -> Timestamp {
         self.status.send_modify(|status| {
             (status.applied, status.locks) = (applied, locks);
+            if let Some(segments) = segments {
+                status.segments = Arc::new(segments);
+            }
             (status.is_archiving, status.is_loading) = (recovery.archive.is_recording(), recovery.is_loading);
         });
         self.status().resolved().min(applied)

@@ -60,7 +60,7 @@ pub(crate) fn observe<S: Snapshot>(
     let footprint = traced.into_footprint();
     let intents = status
         .locks
-        .writing(&footprint)
+        .writing(&footprint, &point.state.segments)
         .filter(|_| !has(SeededBug::ObservationIgnoresIntents));
     let (pending, prepared): (_, Vec<_>) = intents.unzip();
     let validity = Validity {

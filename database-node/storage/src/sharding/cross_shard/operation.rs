@@ -1,11 +1,10 @@
 //! The log entries of transactions across shards, from apply version 3. The order of variants and fields is the encoding.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 
 use pliantdb_core::{
     ChangeOutcome, CollectionName, DatabaseName, DocumentAction, DocumentChange, DocumentId, IndexedDocument,
-    Operation, Outcome, Rejection, RequestId, Timestamp, ViewId,
+    Operation, Outcome, Rejection, RequestId, Subslot, Timestamp, ViewId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -13,14 +12,15 @@ use crate::layout::catalog::DatabaseState;
 use crate::layout::keys;
 use crate::machine::CommandResult;
 use crate::machine::recovery::RecoveryOperation;
+use crate::repack::RepackOperation;
 use crate::sharding::partitioner::Partitioner;
 use crate::sharding::replica::LogEntry;
 
 /// Identifies one attempt at a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct TransactionId {
-    /// The slot that stores the decision and the request record.
-    pub home: u16,
+    /// The subslot that stores the decision and the request record.
+    pub home: Subslot,
     /// Unique, and dated by the home's clock. The transaction cannot commit once it has left the deduplication window.
     pub id: RequestId,
 }
@@ -62,13 +62,13 @@ pub enum Action {
     Schema {
         operation: Operation,
         /// The shard's slots as planned. If they have changed, the transaction may have missed a shard.
-        slots: Range<u16>,
+        slots: Range<Subslot>,
     },
 }
 
 impl Action {
-    /// The slot whose data it changes. Actions in different slots are independent.
-    pub(crate) fn slot(&self, database: &DatabaseState) -> u16 {
+    /// The subslot whose data it changes. Actions in different subslots are independent.
+    pub(crate) fn slot(&self, database: &DatabaseState) -> Subslot {
         match self {
             Self::Change {
                 change: DocumentChange { collection, id, .. },
@@ -78,9 +78,9 @@ impl Action {
                 collection,
                 document: IndexedDocument { id, .. },
                 ..
-            } => database.slot_of(collection, id).get(),
+            } => database.slot_of(collection, id),
             Self::Claim { view, key, .. } | Self::Release { view, key } => {
-                keys::slot_of_owner(database, *view, key).get()
+                keys::slot_of_owner(database, *view, key)
             }
             Self::Schema { slots, .. } => slots.start,
         }
@@ -93,19 +93,6 @@ impl Part {
         self.actions
             .iter()
             .any(|(_, action)| matches!(action, Action::Schema { .. }))
-    }
-
-    /// Divides it by slot.
-    pub(crate) fn by_slot(&self, database: &DatabaseState) -> BTreeMap<u16, Self> {
-        let mut parts = BTreeMap::new();
-        for (number, action) in &self.actions {
-            let part = parts.entry(action.slot(database)).or_insert_with(|| Self {
-                database: self.database.clone(),
-                actions: Vec::new(),
-            });
-            part.actions.push((*number, action.clone()));
-        }
-        parts
     }
 
     fn frees(&self) -> bool {
@@ -161,6 +148,8 @@ pub enum ShardOperation {
     Forget { before: u64 },
     /// From apply version 10.
     Recovery(RecoveryOperation),
+    /// From apply version 11.
+    Repack(RepackOperation),
 }
 
 impl ShardOperation {
@@ -208,6 +197,7 @@ impl ShardOperation {
     pub fn frees(&self) -> bool {
         match self {
             Self::Recovery(RecoveryOperation::StartArchive { .. } | RecoveryOperation::Load { .. }) => false,
+            Self::Repack(operation) => operation.frees(),
             _ => self.part().is_none_or(Part::frees),
         }
     }
@@ -267,7 +257,7 @@ pub enum ShardOutcome {
     Decided(Decision),
     /// A restore lacks a block, and must be resumed.
     Gone(String),
-    /// Repeating the [`RecoveryOperation`] would not help.
+    /// Repeating the [`RecoveryOperation`] or [`RepackOperation`] would not help.
     Refused(String),
 }
 

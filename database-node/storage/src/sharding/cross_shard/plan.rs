@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use pliantdb_core::{
     ChangeAction, CollectionName, DatabaseName, DocumentAction, DocumentChange, DocumentId, GroupId,
-    IndexedDocument, Operation, Precondition, Request, RequestId, Revision, Slot, ViewEntry, ViewId,
+    IndexedDocument, Operation, Precondition, Request, RequestId, Revision, Subslot, ViewEntry, ViewId,
     ViewPolicy, WriteAction,
 };
 use serde::{Deserialize, Serialize};
@@ -25,9 +25,9 @@ pub struct StoredKeys {
     pub keys: UniqueKeys,
 }
 
-/// The slot of a request's first document or key. `None` if it has none, or if that document has no id yet.
+/// The subslot of a request's first document or key. `None` if it has none, or if that document has no id yet.
 #[must_use]
-pub fn first_slot(database: &impl Partitioner, request: &Request) -> Option<Slot> {
+pub fn first_slot(database: &impl Partitioner, request: &Request) -> Option<Subslot> {
     let (collection, id) = match request {
         Request::Get { collection, ids } => (collection, ids.first()?),
         Request::Transact(changes) => (
@@ -49,7 +49,7 @@ pub fn first_slot(database: &impl Partitioner, request: &Request) -> Option<Slot
 
 /// Like [`first_slot`], for a prepared write.
 #[must_use]
-pub fn operation_slot(database: &impl Partitioner, operation: &Operation) -> Option<Slot> {
+pub fn operation_slot(database: &impl Partitioner, operation: &Operation) -> Option<Subslot> {
     match operation {
         Operation::ChangeKey { namespace, key, .. }
         | Operation::Once {
@@ -62,9 +62,9 @@ pub fn operation_slot(database: &impl Partitioner, operation: &Operation) -> Opt
     }
 }
 
-/// The slot that records which document has a key of a unique view that lacks the `shardBy` field.
+/// The subslot that records which document has a key of a unique view that lacks the `shardBy` field.
 #[must_use]
-pub fn owner_slot(database: DatabaseEntry, view: ViewId, key: &[u8]) -> Slot {
+pub fn owner_slot(database: DatabaseEntry, view: ViewId, key: &[u8]) -> Subslot {
     keys::slot_of_unique_key(database, view, key)
 }
 
@@ -108,10 +108,10 @@ pub fn changes_schema(operation: &Operation) -> bool {
 
 /// Whether an operation may involve other shards than the one with `slots`. Any other is proposed as it is.
 #[must_use]
-pub fn needs_coordination(operation: &Operation, database: &DatabaseState, slots: &Range<u16>) -> bool {
+pub fn needs_coordination(operation: &Operation, database: &DatabaseState, slots: &Range<Subslot>) -> bool {
     let metadata = &database.makeup;
     let involves_others = |change: &DocumentChange| {
-        !slots.contains(&database.slot_of(&change.collection, &change.id).get())
+        !slots.contains(&database.slot_of(&change.collection, &change.id))
             || unique_views(metadata, &change.collection).next().is_some()
     };
     changes_schema(operation)
@@ -145,8 +145,8 @@ pub fn unique_lookups(operation: &Operation, metadata: &DatabaseMetadata) -> Vec
 /// A transaction, by shard.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {
-    /// See [`super::TransactionId::home`].
-    pub home_slot: u16,
+    /// See [`super::TransactionId::home`]. Below apply version 11, the coordinator must floor it.
+    pub home_slot: Subslot,
     pub request: Option<RequestId>,
     /// What the commit itself applies.
     pub home: Part,
@@ -162,7 +162,7 @@ impl Plan {
         shard: &Shard,
         state: &DatabaseState,
         stored: BTreeMap<DocumentKey, StoredKeys>,
-        shards: &[(Range<u16>, GroupId)],
+        shards: &[(Range<Subslot>, GroupId)],
     ) -> Self {
         let group_at = |slot| {
             shards
@@ -177,7 +177,7 @@ impl Plan {
         };
         match operation {
             _ if changes_schema(operation) => {
-                let action = |slots: &Range<u16>| Action::Schema {
+                let action = |slots: &Range<Subslot>| Action::Schema {
                     operation: operation.clone(),
                     slots: slots.clone(),
                 };
@@ -201,9 +201,9 @@ impl Plan {
                 .or_insert_with(|| empty(&shard.database));
             part.actions.push((number, action));
         }
-        let home = (!changes_schema(operation)).then(|| participants.remove(&group_at(shard.first_slot)));
+        let home = (!changes_schema(operation)).then(|| participants.remove(&group_at(shard.range().start)));
         Self {
-            home_slot: operation_slot(state, operation).map_or(shard.first_slot, Slot::get),
+            home_slot: operation_slot(state, operation).unwrap_or(shard.range().start),
             request: if let Operation::Once { id, .. } = operation {
                 Some(*id)
             } else {

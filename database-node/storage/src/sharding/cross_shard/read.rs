@@ -1,8 +1,8 @@
 //! One shard's part of a read across shards.
 
 use pliantdb_core::{
-    ChangedDocument, CollectionName, DocumentId, Error, Group, Query, Request, Response, Rows, Timestamp,
-    ViewId,
+    ChangedDocument, CollectionName, DocumentId, Error, Group, Query, Request, Response, Rows, Subslot,
+    Timestamp, ViewId,
 };
 use pliantdb_query::Schema;
 use serde::{Deserialize, Serialize};
@@ -44,7 +44,8 @@ pub enum ShardRead {
     },
     /// A base block, for a backup. This and the next are sent only from apply version 10 on.
     Block {
-        slot: u16,
+        /// The segment's first subslot.
+        slot: Subslot,
         /// Empty, or the previous block's `next`.
         after: Vec<u8>,
     },
@@ -83,7 +84,7 @@ impl PointInTime {
                 // The node's other shards share the store.
                 ids.retain(|id| {
                     self.extent
-                        .check_slot(self.state.slot_of(&collection, id).get())
+                        .check_slot(self.state.slot_of(&collection, id))
                         .is_ok()
                 });
                 let found = self.get_all(snapshot, &collection, &ids, max_bytes)?;
@@ -95,7 +96,7 @@ impl PointInTime {
                 ShardResponse::Changes(feed::read_numbered(
                     snapshot,
                     &self.name,
-                    self.extent,
+                    &self.state.segments,
                     &self.state.makeup,
                     &from,
                     limit,
@@ -117,7 +118,8 @@ impl PointInTime {
             ShardRead::Request(request) => ShardResponse::Response(self.handle_read(snapshot, &request)?),
             ShardRead::Declared(read) => ShardResponse::Declared(self.read_declared(snapshot, &read, limit)?),
             ShardRead::Collections => {
-                let names = reading::collections(snapshot, self.extent).map_err(StorageError::from)?;
+                let names =
+                    reading::collections(snapshot, &self.state.segments).map_err(StorageError::from)?;
                 ShardResponse::Collections(names.into_iter().collect())
             }
             ShardRead::Reduce { query, groups } => {
@@ -140,7 +142,7 @@ impl PointInTime {
                 ShardResponse::Owners(self.owners(snapshot, view, &keys)?)
             }
             ShardRead::Block { slot, after } => {
-                ShardResponse::Block(read_block(snapshot, self.extent, slot, &after)?)
+                ShardResponse::Block(read_block(snapshot, &self.state.segments, slot, &after)?)
             }
             ShardRead::Chunk { .. } | ShardRead::Metadata => return Err(Error::unexpected_response()),
         })

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use pliantdb_core::{
-    CollectionName, DocumentId, Error, Freshness, Order, Query, Rejection, ViewId, ViewPolicy,
+    CollectionName, DocumentId, Error, Freshness, Order, Query, Rejection, Subslot, ViewId, ViewPolicy,
 };
 
 use super::{
@@ -43,7 +43,7 @@ impl Database {
 
 impl<'d> ShardReplica<'d> {
     #[must_use]
-    pub fn slots(self) -> Range<u16> {
+    pub fn slots(self) -> Range<Subslot> {
         self.1.range()
     }
 
@@ -63,7 +63,7 @@ impl<'d> ShardReplica<'d> {
     }
 
     pub fn state(self) -> Result<DatabaseState, Error> {
-        Ok(self.0.state()?)
+        Ok(self.0.state()?.state)
     }
 
     #[must_use]
@@ -71,7 +71,7 @@ impl<'d> ShardReplica<'d> {
         self.is_whole()
             || self
                 .state()
-                .is_ok_and(|state| self.slots().contains(&state.slot_of(collection, id).get()))
+                .is_ok_and(|state| self.slots().contains(&state.slot_of(collection, id)))
     }
 
     /// Whether this replica has indexed all of the shard's documents for a view.
@@ -81,8 +81,8 @@ impl<'d> ShardReplica<'d> {
 
     /// Reads the revisions and unique keys of documents. May block.
     pub fn stored_keys(self, documents: &[DocumentKey]) -> Result<Vec<StoredKeys>, Error> {
-        let state = self.state()?;
-        let snapshot = self.0.engine.store.snapshot();
+        let (state, snapshot) = (self.0.state()?, self.0.engine.store.snapshot());
+        let state = state.at(&snapshot).map_err(StorageError::from)?;
         let read = |(collection, id): &DocumentKey| {
             let revision =
                 reading::get_at(&snapshot, &state, collection, id)?.map(|document| document.revision);
@@ -97,7 +97,7 @@ impl<'d> ShardReplica<'d> {
             {
                 let mut key = keys::view(
                     state.entry.id,
-                    state.slot_of(collection, id),
+                    state.segment_of(collection, id),
                     Space::Emitted,
                     view.id,
                     id.as_str().len(),
@@ -121,9 +121,9 @@ impl<'d> ShardReplica<'d> {
 
     /// Whether a decision is older than `millis` since the Unix epoch. May block.
     pub fn has_decisions_before(self, millis: u64) -> Result<bool, Error> {
-        let (extent, snapshot) = (self.1, self.0.engine.store.snapshot());
-        for slot in extent.slots() {
-            let range = keys::dated_before(extent.database.id, slot, Space::Decisions, millis);
+        let (state, snapshot) = (self.0.state()?, self.0.engine.store.snapshot());
+        for segment in state.at(&snapshot).map_err(StorageError::from)?.segments.iter() {
+            let range = keys::dated_before(state.entry.id, segment, Space::Decisions, millis);
             if snapshot
                 .scan(range, Order::Ascending)
                 .map_err(StorageError::from)?
@@ -179,7 +179,17 @@ impl<'d> ShardReplica<'d> {
             // If the views change before the snapshot is taken, the observation is valid at no timestamp.
             let state = engine.state(self.0.name())?;
             let (snapshot, captured) = engine.take_snapshot(id, take)?;
-            let point = PointInTime::with_state(&snapshot, self.0.name(), (state, captured.synced), captured);
+            let point = state
+                .at(&snapshot)
+                .map_err(|error| Error::from(StorageError::from(error)))
+                .and_then(|state| {
+                    PointInTime::with_state(
+                        &snapshot,
+                        self.0.name(),
+                        (state.into_owned(), captured.synced),
+                        captured,
+                    )
+                });
             // A replica that was removed meanwhile has no records.
             self.0.entry()?;
             Ok((snapshot, point?))

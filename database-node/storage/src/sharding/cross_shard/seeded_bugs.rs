@@ -1,4 +1,4 @@
-//! The seeded bugs of transactions across shards. `pliantdb_cluster::seeded_bugs` describes and enables them.
+//! The seeded bugs of repacks and of transactions across shards. `pliantdb_cluster::seeded_bugs` describes and enables them.
 //!
 //! Without the `mistakes` feature, every check compiles to `false`.
 
@@ -15,6 +15,11 @@ pub enum SeededBug {
     SnapshotIgnoresIntents,
     ObservationIgnoresIntents,
     DeleteSharesLocks,
+    MirrorSkipsPuts,
+    MirrorSkipsDeletes,
+    RepackDropsIntents,
+    OutcomesToFirstOutput,
+    RepackKeepsInputs,
 }
 
 #[cfg(feature = "mistakes")]

@@ -17,6 +17,7 @@ use crate::layout::catalog::{DatabaseId, ViewState};
 use crate::machine::Scope;
 use crate::reads::feed;
 use crate::reads::point_in_time::{CapturedState, PointInTime};
+use crate::recovery::SegmentLayout;
 use crate::sharding::replica;
 use crate::store::{OrderedStore, Overlaid, Overlay};
 
@@ -97,6 +98,10 @@ impl<S: OrderedStore> ShardSnapshot<S> {
         self.bounds
     }
 
+    pub fn layout(&self) -> SegmentLayout {
+        SegmentLayout::of(&self.point.state.segments)
+    }
+
     /// The monitor of the replica that the snapshot was taken from.
     pub fn monitor(&self) -> &Arc<Monitor> {
         &self.monitor
@@ -115,7 +120,7 @@ impl<S: OrderedStore> ShardSnapshot<S> {
     }
 
     /// Fixes the snapshot at `at`. Returns `false` if the replica is not resolved that far, or if the snapshot must be taken
-    /// again because the views changed or too much was written.
+    /// again because the views or the segments changed, or too much was written.
     pub fn seal(&self, at: Timestamp) -> bool {
         let mut recording = self.recording.lock();
         if self.bounds.last_write <= at

@@ -34,7 +34,7 @@ impl GroupState<StateStore> {
         if !shard.is_whole() {
             return Err(StorageError::InvalidShard(format!(
                 "the shard has only the slots {:?} of the database {:?}, which has {} slots, so it cannot serve the whole database",
-                shard.slots(),
+                shard.range(),
                 shard.database,
                 shard.entry.slots.get()
             )));

@@ -89,12 +89,13 @@ impl Installation {
         let mut batch = Batch::default();
         for shard in shards {
             // A needless tombstone would force the tables into level 0, from where compaction rewrites them.
-            let keys = shard.extent()?.keys();
-            if !snapshot
-                .scan_bulk(keys.clone())
-                .is_ok_and(|cursor| cursor.entry().is_none())
-            {
-                batch.delete_range(keys);
+            for keys in shard.extent()?.keys() {
+                if !snapshot
+                    .scan_bulk(keys.clone())
+                    .is_ok_and(|cursor| cursor.entry().is_none())
+                {
+                    batch.delete_range(keys);
+                }
             }
             delete_local_data(&mut batch, shard.extent()?);
         }
@@ -220,7 +221,7 @@ pub fn install_unmarked<S: OrderedStore>(
     let extent = staged.head.shard.extent()?;
     let mut batch = Batch::default();
     staged.head.write(group, &mut batch)?;
-    batch.delete_range(extent.keys());
+    extent.keys().for_each(|keys| batch.delete_range(keys));
     write(store.as_ref(), &batch)?;
     let tables = store.tables().zip(StagedTables::read(&store.snapshot(), group)?);
     if let Some((files, tables)) = &tables {

@@ -8,7 +8,7 @@
 //! A replica that is new or too far behind receives a snapshot. The sender reads a [`GroupSnapshot`] in chunks. The
 //! receiver stages them as they arrive ([`stage`]) and installs them once all are present ([`install`]).
 //!
-//! - `state`: the replica, and applying its log
+//! - `state`, `apply`: the replica, and applying its log
 //! - `requests`: shard reads, and the conversion of writes into operations
 //! - `database`: the full database interface on top of a replica
 //! - `local_data`: node-local data derived from a replica
@@ -19,6 +19,7 @@
 //! - `size`: the bytes that a snapshot would transfer
 //! - `reader`: validates and decodes a snapshot's chunks for a backup
 
+mod apply;
 mod chunk;
 mod database;
 mod installation;
@@ -35,7 +36,7 @@ mod state;
 
 use std::ops::Range;
 
-use pliantdb_core::{Command, DatabaseName, GroupId, Timestamp};
+use pliantdb_core::{Command, DatabaseName, GroupId, Subslot, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::error::StorageError;
@@ -73,23 +74,49 @@ pub struct Shard {
     pub database: DatabaseName,
     /// The database's id and slot count.
     pub entry: DatabaseEntry,
-    /// The first slot of the shard.
+    /// The first slot of the shard. Here and in `end_slot`, a value from 32,768 on encodes a fraction of a slot.
     pub first_slot: u16,
     /// The end of the slot range, exclusive.
     pub end_slot: u16,
 }
 
 impl Shard {
-    /// The slots. A group that is about to receive its first slots, or has given up its last, has none.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn new(database: DatabaseName, entry: DatabaseEntry, range: Range<Subslot>) -> Self {
+        Self {
+            database,
+            entry,
+            first_slot: range.start.code(),
+            end_slot: range.end.code(),
+        }
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn range(&self) -> Range<Subslot> {
+        Subslot::from_code(self.first_slot)..Subslot::from_code(self.end_slot)
+    }
+
+    /// Another shard of the same database.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_range(&self, range: Range<Subslot>) -> Self {
+        Self::new(self.database.clone(), self.entry, range)
+    }
+
+    /// The slots that the shard has wholly or in part. A group that is about to receive its first slots, or has given up its
+    /// last, has none.
     #[must_use]
     pub fn slots(&self) -> Range<u16> {
-        self.first_slot..self.end_slot
+        let Range { start, end } = self.range();
+        start.slot()..if start < end { end.next_slot() } else { end.slot() }
     }
 
     /// Whether the shard has all slots of its database.
     #[must_use]
     pub fn is_whole(&self) -> bool {
-        self.first_slot == 0 && self.end_slot == self.entry.slots.get()
+        self.range() == self.entry.slots.subslots()
     }
 
     /// Returns the validated slot range.
@@ -97,25 +124,20 @@ impl Shard {
     /// # Errors
     /// [`StorageError::InvalidShard`] if the range is out of bounds, or the database id is 0.
     pub(super) fn extent(&self) -> Result<Extent, StorageError> {
-        let Self {
-            database,
-            entry,
-            first_slot,
-            end_slot,
-        } = self;
+        let (Self { database, entry, .. }, Range { start, end }) = (self, self.range());
         let count = entry.slots.get();
         if entry.id < DatabaseId::FIRST {
             return Err(StorageError::InvalidShard(format!(
                 "a shard of the database {database:?} has the reserved database id 0"
             )));
         }
-        if first_slot > end_slot || *end_slot > count {
+        if start > end || !entry.slots.has_boundary(start) || !entry.slots.has_boundary(end) {
             return Err(StorageError::InvalidShard(format!(
-                "a shard of the database {database:?} has the invalid slot range {first_slot}..{end_slot}; \
+                "a shard of the database {database:?} has the invalid slot range {start}..{end}; \
                  it must be a part of 0..{count}"
             )));
         }
-        Ok(Extent::new(*entry, *first_slot, *end_slot))
+        Ok(Extent::new(*entry, start..end))
     }
 }
 

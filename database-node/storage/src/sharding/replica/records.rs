@@ -5,9 +5,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{Position, Shard};
 use crate::error::StorageError;
-use crate::layout::catalog::DatabaseMetadata;
+use crate::layout::catalog::{DatabaseMetadata, StoredDatabase};
 use crate::layout::keys::{self, GroupRecord};
 use crate::layout::records::{self, corrupt};
+use crate::layout::segment_map::SegmentMap;
 use crate::sharding::extent::Extent;
 use crate::store::{Batch, Cursor, KeyRange, Snapshot, StoreError};
 
@@ -35,6 +36,15 @@ impl Head {
             metadata: metadata.unwrap_or_default(),
             position,
         }))
+    }
+
+    /// The shard's schema, with the segments that it has in `snapshot`.
+    pub(in crate::sharding) fn stored(
+        &self,
+        snapshot: &impl Snapshot,
+    ) -> Result<StoredDatabase, StorageError> {
+        let segments = SegmentMap::read(snapshot, self.shard.extent()?)?;
+        Ok(StoredDatabase::new(segments, self.metadata.clone()))
     }
 
     pub(in crate::sharding) fn write(&self, group: GroupId, batch: &mut Batch) -> Result<(), StoreError> {

@@ -28,13 +28,12 @@ impl<S: OrderedStore> GroupState<S> {
     /// locked document, [`Error::Invalid`] for an unsupported request, and any store error.
     pub fn handle_read(&self, request: &Request) -> Result<Response, Error> {
         let (store, extent) = (self.store.as_ref(), self.extent);
-        let (entry, now) = (extent.database, self.position().timestamp.millis());
+        let (state, now) = (&self.stored, self.position().timestamp.millis());
         let store_error = |error| Error::from(StorageError::Store(error));
         match request {
             Request::Get { collection, ids } => {
-                let state = self.state();
                 for id in ids {
-                    extent.check_slot(state.slot_of(collection, id).get())?;
+                    extent.check_slot(state.slot_of(collection, id))?;
                 }
                 if !self
                     .monitor
@@ -46,30 +45,30 @@ impl<S: OrderedStore> GroupState<S> {
                     return Err(Error::Busy);
                 }
                 if let [id] = ids.as_slice() {
-                    let found = reading::get(store, &state, collection, id)?;
+                    let found = reading::get(store, state, collection, id)?;
                     return Ok(Response::Documents(found.into_iter().collect()));
                 }
                 // Use one snapshot, or the result could include part of a transaction.
                 let snapshot = store.snapshot();
-                let get = |id| reading::get_at(&snapshot, &state, collection, id).transpose();
+                let get = |id| reading::get_at(&snapshot, state, collection, id).transpose();
                 let found = ids.iter().filter_map(get).collect::<Result<_, _>>();
                 Ok(Response::Documents(found.map_err(store_error)?))
             }
             Request::List { collection, listing } => {
-                let page = reading::list(&store.snapshot(), extent, collection, listing)?;
+                let page = reading::list(&store.snapshot(), &state.segments, collection, listing)?;
                 Ok(Response::Page(page))
             }
             Request::Count { collection, listing } => {
-                let count = reading::count(&store.snapshot(), extent, collection, listing);
+                let count = reading::count(&store.snapshot(), &state.segments, collection, listing);
                 Ok(Response::Count(count.map_err(store_error)?))
             }
             Request::GetKey { namespace, key } => {
-                extent.check(&keys::value(entry, namespace, key))?;
-                let value = values::get(store, entry, namespace, key, now);
+                extent.check(&keys::value(state, namespace, key))?;
+                let value = values::get(store, state, namespace, key, now);
                 Ok(Response::Value(value.map_err(store_error)?))
             }
             Request::ListKeys { namespace, listing } => {
-                let page = values::list(&store.snapshot(), extent, namespace, listing, now);
+                let page = values::list(&store.snapshot(), &state.segments, namespace, listing, now);
                 Ok(Response::Keys(page.map_err(store_error)?))
             }
             Request::Query { .. }
@@ -127,10 +126,7 @@ impl<S: OrderedStore> GroupState<S> {
     #[doc(hidden)]
     #[must_use]
     pub fn state(&self) -> DatabaseState {
-        DatabaseState {
-            entry: self.extent.database,
-            makeup: self.metadata(),
-        }
+        self.stored.state.clone()
     }
 
     fn capture(&self) -> CapturedState {
@@ -175,7 +171,7 @@ impl<S: OrderedStore> GroupState<S> {
         )
     }
 
-    /// Returns the keys that have expired by log time, at most `limit` per slot, for the leader to remove with a
+    /// Returns the keys that have expired by log time, at most `limit` per segment, for the leader to remove with a
     /// command.
     ///
     /// # Errors
@@ -184,7 +180,7 @@ impl<S: OrderedStore> GroupState<S> {
         let millis = self.position().timestamp.millis();
         Ok(values::expired(
             &self.store.snapshot(),
-            self.extent,
+            &self.stored.segments,
             millis,
             limit,
         )?)

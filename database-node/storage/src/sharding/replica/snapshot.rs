@@ -9,7 +9,8 @@ use super::records::Head;
 use super::{Position, Shard};
 use crate::error::StorageError;
 use crate::layout::keys;
-use crate::store::{Cursor, Holds, OrderedStore, Snapshot};
+use crate::layout::segment_map::SegmentMap;
+use crate::store::{Cursor, Holds, KeyRange, OrderedStore, Snapshot};
 
 /// An immutable copy of a shard, read in chunks. While it exists, its store stays open and keeps overwritten and
 /// deleted data on disk.
@@ -29,7 +30,7 @@ impl<S: OrderedStore> GroupSnapshot<S> {
 
     fn new(group: GroupId, head: Head, mut snapshot: S::Kept) -> Self {
         if let Ok(extent) = head.shard.extent() {
-            snapshot.restrict(extent.keys());
+            snapshot.restrict(extent.keys().collect());
         }
         Self {
             group,
@@ -88,8 +89,10 @@ pub(crate) fn backup_chunk(
 ) -> Result<Chunk, StorageError> {
     let mut head = Head::read(base, group)?.ok_or(StorageError::Closed)?;
     head.position.timestamp = head.position.timestamp.max(at);
+    // `data` has the latest writes only in the active segments, so the outputs of a repack would be incomplete.
+    let segments = SegmentMap::read(base, head.shard.extent()?)?;
     read_chunk(data, group, &head, after, limit, |key| {
-        keys::is_shard_data(key) && !keys::is_transaction_record(key)
+        keys::is_shard_data(key) && !keys::is_transaction_record(key) && segments.containing(key).is_some()
     })
 }
 
@@ -99,37 +102,40 @@ fn read_chunk(
     head: &Head,
     after: &[u8],
     limit: usize,
-    includes: fn(&[u8]) -> bool,
+    includes: impl Fn(&[u8]) -> bool,
 ) -> Result<Chunk, StorageError> {
-    let mut range = head.shard.extent()?.keys();
-    if !after.is_empty() {
-        let successor = [after, &[0]].concat();
-        let is_within = range.start <= successor && range.end.as_ref().is_some_and(|end| successor <= *end);
-        if !is_within {
-            return Err(StorageError::InvalidChunk {
-                group,
-                reason: format!(
-                    "the requested cursor \"{}\" is outside the shard",
-                    after.escape_ascii()
-                ),
-            });
-        }
-        range.start = successor;
+    let (extent, successor) = (head.shard.extent()?, [after, &[0]].concat());
+    let is_within =
+        |range: KeyRange| range.start <= successor && range.end.is_some_and(|end| successor <= end);
+    if !after.is_empty() && !extent.keys().any(is_within) {
+        return Err(StorageError::InvalidChunk {
+            group,
+            reason: format!(
+                "the requested cursor \"{}\" is outside the shard",
+                after.escape_ascii()
+            ),
+        });
     }
-    let mut cursor = snapshot.scan_bulk(range)?;
     let (mut entries, mut size, mut last, mut next) =
         (Vec::with_capacity(limit.min(1 << 20) * 9 / 8), 0, None, None);
-    while let Some((key, value)) = cursor.entry() {
-        if includes(key) {
-            if size >= limit && last.is_some() {
-                next = last;
-                break;
+    let rest = extent.keys().map(|range| KeyRange {
+        start: range.start.max(successor.clone()),
+        end: range.end,
+    });
+    'ranges: for range in rest.filter(|range| !range.is_empty()) {
+        let mut cursor = snapshot.scan_bulk(range)?;
+        while let Some((key, value)) = cursor.entry() {
+            if includes(key) {
+                if size >= limit && last.is_some() {
+                    next = last;
+                    break 'ranges;
+                }
+                size += key.len() + value.len();
+                chunk::push_entry(&mut entries, key, value)?;
+                key.clone_into(last.get_or_insert_with(Vec::new));
             }
-            size += key.len() + value.len();
-            chunk::push_entry(&mut entries, key, value)?;
-            key.clone_into(last.get_or_insert_with(Vec::new));
+            cursor.advance()?;
         }
-        cursor.advance()?;
     }
     let header = Header {
         group,

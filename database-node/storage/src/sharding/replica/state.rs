@@ -1,23 +1,24 @@
-//! A group's replica, and applying its log.
+//! A group's replica: its creation, opening and removal.
 
 use std::sync::{Arc, Weak};
 
-use pliantdb_core::access::Accounts;
+use pliantdb_core::GroupId;
 use pliantdb_core::sync::Mutex;
-use pliantdb_core::{APPLY_VERSION, GroupId};
 
-use super::local_data::{LocalData, delete_local_data, delete_removed_views};
+use super::local_data::{LocalData, delete_local_data};
 use super::records::{self, Head};
-use super::{GroupSnapshot, LogEntry, Position, Shard};
+use super::{GroupSnapshot, Position, Shard};
 use crate::engine::Engine;
 use crate::engine::progress::Progress;
 use crate::error::StorageError;
-use crate::layout::catalog::{Catalog, DatabaseMetadata, DatabaseState, SharedCatalog};
-use crate::layout::keys::{self, GroupRecord};
+use crate::layout::catalog::{Catalog, DatabaseMetadata, SharedCatalog, StoredDatabase};
+use crate::layout::keys;
+use crate::layout::segment::Descriptor;
+use crate::layout::segment_map::SegmentMap;
 use crate::machine::log_clock::LogClock;
 use crate::machine::recovery::RecoveryState;
-use crate::machine::{Applied, Applier, CommandResult, Scope};
-use crate::sharding::cross_shard::{Entry, EntryResult, Locks, Monitor, ShardCommand};
+use crate::repack::SegmentStatus;
+use crate::sharding::cross_shard::{Locks, Monitor};
 use crate::sharding::extent::Extent;
 use crate::store::{Batch, BatchNumber, Durability, KeyRange, OrderedStore};
 
@@ -29,9 +30,11 @@ use crate::store::{Batch, BatchNumber, Durability, KeyRange, OrderedStore};
 pub struct GroupState<S> {
     pub(super) store: Arc<S>,
     pub(super) group: GroupId,
-    shard: Shard,
+    pub(super) shard: Shard,
     pub(super) extent: Extent,
-    position: Position,
+    /// Always equal to the entry of `catalog`.
+    pub(super) stored: StoredDatabase,
+    pub(super) position: Position,
     /// Contains only the shard's database. Shared with readers.
     pub(super) catalog: SharedCatalog,
     pub(super) progress: Arc<Progress>,
@@ -42,8 +45,8 @@ pub struct GroupState<S> {
     /// The database's engine, while a handle to it exists.
     pub(super) engine: Mutex<Weak<Engine<S>>>,
     /// `None` after a failed batch, which may have changed it.
-    recovery: Option<RecoveryState>,
-    last_batch: BatchNumber,
+    pub(super) recovery: Option<RecoveryState>,
+    pub(super) last_batch: BatchNumber,
 }
 
 impl<S> Drop for GroupState<S> {
@@ -80,23 +83,25 @@ impl<S: OrderedStore> GroupState<S> {
         shard: Shard,
         position: Position,
     ) -> Result<Self, StorageError> {
-        if shard.slots().is_empty() {
+        if shard.range().is_empty() {
             return Err(StorageError::InvalidShard(format!(
                 "a shard of the database {:?} has the empty slot range {:?}",
                 shard.database,
-                shard.slots()
+                shard.range()
             )));
         }
-        Self::create_for_cluster(store, group, shard, position)
+        Self::create_for_cluster(store, group, shard, position, false)
     }
 
-    /// Like [`GroupState::create`], but the shard may have no slots yet.
+    /// Like [`GroupState::create`], but the shard may have no slots yet. With `is_packed` or a fractional boundary, it starts as
+    /// one packed segment. All replicas of the group must agree on that.
     #[doc(hidden)]
     pub fn create_for_cluster(
         store: &Arc<S>,
         group: GroupId,
         shard: Shard,
         position: Position,
+        is_packed: bool,
     ) -> Result<Self, StorageError> {
         let extent = shard.extent()?;
         let snapshot = store.snapshot();
@@ -112,17 +117,23 @@ impl<S: OrderedStore> GroupState<S> {
         };
         let mut batch = Batch::default();
         head.write(group, &mut batch)?;
+        let segments = if is_packed || !extent.range().start.is_whole() || !extent.range().end.is_whole() {
+            SegmentMap::packed(extent)
+        } else {
+            SegmentMap::new(extent, Vec::new(), Vec::new())?
+        };
+        for segment in segments.iter().filter(|segment| segment.is_packed()) {
+            batch.put(
+                keys::descriptor(extent.database.id, segment),
+                Descriptor::active(segment).encode()?,
+            );
+        }
+        let status = SegmentStatus::read(store.as_ref(), &segments)?;
         let written = store.write(&batch, Durability::Buffered);
         let last_batch = written.map_err(StorageError::Commit)?;
-        Ok(Self::from_head(
-            store,
-            group,
-            head,
-            extent,
-            Locks::default(),
-            RecoveryState::default(),
-            last_batch,
-        ))
+        let stored = StoredDatabase::new(segments, DatabaseMetadata::default());
+        let derived = (Locks::default(), RecoveryState::default(), status);
+        Ok(Self::from_head(store, group, head, stored, derived, last_batch))
     }
 
     /// Opens an existing replica. Returns `None` if there is none, including while a snapshot is being installed
@@ -132,18 +143,22 @@ impl<S: OrderedStore> GroupState<S> {
     /// [`StorageError::Store`], and [`StorageError::InvalidShard`].
     pub fn open(store: &Arc<S>, group: GroupId) -> Result<Option<Self>, StorageError> {
         // Read before `store.written()`, so that the batch number covers everything that was read.
-        let head = Head::read(&store.snapshot(), group)?;
-        let Some(head) = head else { return Ok(None) };
-        let extent = head.shard.extent()?;
-        let locks = Locks::load(&store.snapshot(), extent, &head.metadata)?;
-        let recovery = RecoveryState::read(&store.snapshot(), extent)?;
+        let snapshot = store.snapshot();
+        let Some(head) = Head::read(&snapshot, group)? else {
+            return Ok(None);
+        };
+        let stored = head.stored(&snapshot)?;
+        let derived = (
+            Locks::load(&snapshot, &stored)?,
+            RecoveryState::read(&snapshot, &stored.segments)?,
+            SegmentStatus::read(store.as_ref(), &stored.segments)?,
+        );
         Ok(Some(Self::from_head(
             store,
             group,
             head,
-            extent,
-            locks,
-            recovery,
+            stored,
+            derived,
             store.written(),
         )))
     }
@@ -152,24 +167,20 @@ impl<S: OrderedStore> GroupState<S> {
         store: &Arc<S>,
         group: GroupId,
         head: Head,
-        extent: Extent,
-        locks: Locks,
-        recovery: RecoveryState,
+        stored: StoredDatabase,
+        (locks, recovery, segments): (Locks, RecoveryState, SegmentStatus),
         last_batch: BatchNumber,
     ) -> Self {
         let mut catalog = Catalog::default();
-        let state = DatabaseState {
-            entry: head.shard.entry,
-            makeup: Arc::new(head.metadata),
-        };
-        catalog.insert(head.shard.database.clone(), state);
+        catalog.insert(head.shard.database.clone(), stored.clone());
         let catalog = SharedCatalog::new(catalog);
-        let monitor = Arc::new(Monitor::new(head.position.timestamp, locks, &recovery));
+        let monitor = Arc::new(Monitor::new(head.position.timestamp, locks, &recovery, segments));
         Self {
             store: Arc::clone(store),
             group,
             shard: head.shard,
-            extent,
+            extent: stored.segments.extent(),
+            stored,
             progress: Arc::new(Progress::new(monitor.status().resolved())),
             monitor,
             log_clock: Arc::new(LogClock::after(head.position.timestamp)),
@@ -192,6 +203,11 @@ impl<S: OrderedStore> GroupState<S> {
         &self.monitor
     }
 
+    #[doc(hidden)]
+    pub fn segments(&self) -> Arc<SegmentStatus> {
+        self.monitor.status().segments
+    }
+
     /// The shard that the group owns.
     pub fn shard(&self) -> &Shard {
         &self.shard
@@ -204,8 +220,7 @@ impl<S: OrderedStore> GroupState<S> {
 
     /// The database's schema and views as of the applied position.
     pub fn metadata(&self) -> Arc<DatabaseMetadata> {
-        let catalog = self.catalog.read();
-        metadata_of(&catalog, &self.shard)
+        Arc::clone(&self.stored.makeup)
     }
     #[doc(hidden)]
     #[deprecated(note = "renamed to `metadata`")]
@@ -219,176 +234,6 @@ impl<S: OrderedStore> GroupState<S> {
         self.last_batch
     }
 
-    /// Applies entries as one atomic, buffered batch. Returns each command's result, or `None` for an entry without a
-    /// command. A rejected command only advances the position.
-    ///
-    /// # Errors
-    /// [`StorageError::EntryOrder`] if the indexes do not continue the position without a gap, [`StorageError::Store`]
-    /// if the store cannot be read, and [`StorageError::Commit`] if it cannot be written. Also
-    /// [`StorageError::UnknownApplyVersion`] and [`StorageError::TimestampOrder`]. Nothing is applied on error.
-    pub fn apply(&mut self, entries: &[LogEntry]) -> Result<Vec<Option<CommandResult>>, StorageError> {
-        self.apply_up_to(APPLY_VERSION, entries)
-    }
-
-    /// Like [`GroupState::apply`], but treats apply versions above `max_version` as unknown.
-    ///
-    /// # Errors
-    /// As [`GroupState::apply`].
-    pub fn apply_up_to(
-        &mut self,
-        max_version: u16,
-        entries: &[LogEntry],
-    ) -> Result<Vec<Option<CommandResult>>, StorageError> {
-        let results = self.apply_all(max_version, false, entries.iter().map(|entry| (entry, None)))?;
-        let results = results.into_iter().map(|result| match result {
-            Some(EntryResult::Command(result)) => Some(result),
-            _ => None,
-        });
-        Ok(results.collect())
-    }
-
-    /// Like [`GroupState::apply_up_to`], including the entries of transactions across shards.
-    ///
-    /// # Errors
-    /// As [`GroupState::apply`].
-    #[doc(hidden)]
-    pub fn apply_entries(
-        &mut self,
-        max_version: u16,
-        entries: &[Entry],
-    ) -> Result<Vec<Option<EntryResult>>, StorageError> {
-        self.apply_all(
-            max_version,
-            true,
-            entries
-                .iter()
-                .map(|entry| (&entry.log, entry.shard_command.as_deref())),
-        )
-    }
-
-    fn apply_all<'e>(
-        &mut self,
-        max_version: u16,
-        has_router: bool,
-        entries: impl ExactSizeIterator<Item = (&'e LogEntry, Option<&'e ShardCommand>)>,
-    ) -> Result<Vec<Option<EntryResult>>, StorageError> {
-        if entries.len() == 0 {
-            return Ok(Vec::new());
-        }
-        let (accounts, store) = (Accounts::default(), self.store.as_ref());
-        let (group, extent) = (self.group, self.extent);
-        let applied = Applied {
-            index: self.position.index,
-            timestamp: self.position.timestamp,
-        };
-        let scope = Scope::Shard { group, extent };
-        // This method is the catalog's only writer (see below).
-        let catalog = self.catalog.read();
-        let mut applier = Applier::new(store, scope, max_version, &catalog, &accounts, applied);
-        (applier.locks, applier.has_router) = (self.monitor.status().locks, has_router);
-        applier.recovery = match self.recovery.take() {
-            Some(recovery) => recovery,
-            None => RecoveryState::read(&store.snapshot(), extent)?,
-        };
-        // The keys that a restore loads are not tracked.
-        let tracks_keys = !extent.is_whole() && !applier.recovery.is_loading;
-        let mut position = self.position.clone();
-        let mut writes = Vec::new();
-        let mut results = Vec::with_capacity(entries.len());
-        for (entry, shard_command) in entries {
-            let expected = position.index.saturating_add(1);
-            if entry.index != expected {
-                return Err(StorageError::EntryOrder {
-                    found: entry.index,
-                    expected,
-                });
-            }
-            let (start, capture) = (applier.pending.length(), applier.begin_capture());
-            let (result, written_at) = applier.apply_entry(extent, entry.command.as_ref(), shard_command)?;
-            writes.extend(written_at.map(|at| (at, start..applier.pending.length())));
-            if let Some((capture, at)) = capture.zip(written_at) {
-                applier.finish_capture(extent, &capture, entry.command.as_ref(), at)?;
-            }
-            results.push(result);
-            (position.index, position.term) = (entry.index, entry.term);
-            if let Some(config) = &entry.config {
-                position.config.clone_from(config);
-            }
-        }
-        position.timestamp = applier.applied.timestamp;
-        let Applier {
-            mut pending,
-            changed,
-            locks,
-            mut recovery,
-            ..
-        } = applier;
-        recovery.archive.write_headers(&mut pending, extent.database.id)?;
-        let mut batch = pending.into_counted_batch()?;
-        drop(catalog);
-        debug_assert!(
-            self.owns(&batch),
-            "the log of group {group} changed keys outside its shard"
-        );
-        let last_write = writes.iter().map(|(at, _)| *at).max();
-        self.monitor.announce(&batch, &writes, tracks_keys);
-        let mut changes_views = false;
-        match changed {
-            None => self.commit(&mut batch, position)?,
-            Some(changed) => {
-                let (before, after) = (self.metadata(), metadata_of(&changed, &self.shard));
-                changes_views = before.views != after.views;
-                if changes_views {
-                    self.monitor.announce(&batch, &writes, false);
-                }
-                delete_removed_views(&mut batch, extent, &before, &after);
-                let (local_data, catalog) = (Arc::clone(&self.local_data), self.catalog.clone());
-                local_data.pause(|| {
-                    self.commit(&mut batch, position)?;
-                    *catalog.write() = changed;
-                    Ok::<_, StorageError>(())
-                })?;
-            }
-        }
-        self.log_clock.advance_to(self.position.timestamp);
-        self.monitor.record(batch, writes, changes_views);
-        let resolved = self.monitor.publish(self.position.timestamp, locks, &recovery);
-        self.recovery = Some(recovery);
-        self.progress
-            .advance(resolved, last_write.map(|_| &self.shard.database).into_iter());
-        Ok(results)
-    }
-
-    /// Sets only [`Position::config`], for example for a forced membership change. The write is buffered.
-    ///
-    /// # Errors
-    /// [`StorageError::Commit`], in which case nothing is changed.
-    pub fn set_config(&mut self, config: Vec<u8>) -> Result<(), StorageError> {
-        let position = Position {
-            config,
-            ..self.position.clone()
-        };
-        self.commit(&mut Batch::default(), position)
-    }
-
-    /// Writes a batch together with the resulting position.
-    fn commit(&mut self, batch: &mut Batch, position: Position) -> Result<(), StorageError> {
-        let key = keys::group_record(self.group, GroupRecord::Position);
-        batch.put(key, records::encode_position(&position)?);
-        let written = self.store.write(batch, Durability::Buffered);
-        self.last_batch = written.map_err(StorageError::Commit)?;
-        self.position = position;
-        Ok(())
-    }
-
-    /// Whether a batch changes only the group's keys.
-    fn owns(&self, batch: &Batch) -> bool {
-        let own = [KeyRange::prefixed(&keys::group(self.group)), self.extent.keys()];
-        batch
-            .changes()
-            .all(|change| own.iter().any(|range| change.is_within(range)))
-    }
-
     /// Removes the replica and any staged or partly installed snapshot. The write is buffered.
     ///
     /// # Errors
@@ -396,12 +241,10 @@ impl<S: OrderedStore> GroupState<S> {
     /// error.
     pub fn destroy(store: &Arc<S>, group: GroupId) -> Result<BatchNumber, StorageError> {
         let mut batch = Batch::default();
-        if let Some(released) = records::released(&store.snapshot(), group)? {
-            batch.delete_range(released.extent()?.keys());
-        }
-        let shards = records::shards(&store.snapshot(), group)?;
+        let mut shards = records::shards(&store.snapshot(), group)?;
+        shards.extend(records::released(&store.snapshot(), group)?);
         for shard in &shards {
-            batch.delete_range(shard.extent()?.keys());
+            shard.extent()?.keys().for_each(|keys| batch.delete_range(keys));
             delete_local_data(&mut batch, shard.extent()?);
         }
         batch.delete_range(KeyRange::prefixed(&keys::group(group)));
@@ -410,7 +253,7 @@ impl<S: OrderedStore> GroupState<S> {
             .map_err(StorageError::Commit)?;
         if let Some(tables) = store.tables() {
             for shard in shards {
-                tables.mark_deleted(shard.extent()?.keys());
+                shard.extent()?.keys().for_each(|keys| tables.mark_deleted(keys));
             }
         }
         Ok(number)
@@ -425,9 +268,4 @@ impl<S: OrderedStore> GroupState<S> {
         };
         GroupSnapshot::take(&self.store, self.group, head)
     }
-}
-
-fn metadata_of(catalog: &Catalog, shard: &Shard) -> Arc<DatabaseMetadata> {
-    let state = catalog.get(&shard.database);
-    state.map(|state| Arc::clone(&state.makeup)).unwrap_or_default()
 }

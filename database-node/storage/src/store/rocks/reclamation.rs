@@ -23,8 +23,8 @@ const MAX_CALLS: u32 = 64;
 /// How long one attempt waits for older snapshots.
 const READER_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// Held by snapshots. It has the range that they may read, or `None` for all keys.
-pub(super) type ReaderGuard = Arc<Option<KeyRange>>;
+/// Held by snapshots. It has the ranges that they may read, or `None` for all keys.
+pub(super) type ReaderGuard = Arc<Option<Vec<KeyRange>>>;
 
 #[derive(Default)]
 pub(super) struct Reclamation {
@@ -36,7 +36,7 @@ pub(super) struct Reclamation {
     pub(super) file_changes: Mutex<()>,
     /// Shared by new snapshots.
     current: Mutex<ReaderGuard>,
-    older: Mutex<Vec<Weak<Option<KeyRange>>>>,
+    older: Mutex<Vec<Weak<Option<Vec<KeyRange>>>>>,
 }
 
 impl Reclamation {
@@ -56,7 +56,11 @@ impl Reclamation {
         let current = mem::take(&mut *self.current.lock());
         self.track(&current);
         drop(current);
-        let can_read = |reader: ReaderGuard| (*reader).as_ref().is_none_or(|own| own.overlaps(range));
+        let can_read = |reader: ReaderGuard| {
+            (*reader)
+                .as_ref()
+                .is_none_or(|own| own.iter().any(|own| own.overlaps(range)))
+        };
         let start = Instant::now();
         while self.older.lock().iter().filter_map(Weak::upgrade).any(can_read) {
             if start.elapsed() > READER_TIMEOUT {
@@ -77,7 +81,7 @@ impl RocksStore {
             .map_err(store_error)
     }
 
-    /// Frees the space of removed replicas. Those that a snapshot can still read are left for a later call.
+    /// Frees the space of removed replicas and segments. Those that a snapshot can still read are left for a later call.
     #[doc(hidden)]
     pub fn reclaim(&self) -> Result<(), StoreError> {
         let deleted = mem::take(&mut *self.reclamation.deleted.lock());
@@ -106,11 +110,16 @@ impl RocksStore {
             .unwrap_or(0);
         // Only a compaction tells RocksDB which blobs are garbage.
         let has_blobs = blobs > self.stats().table_bytes.max(MIN_BYTES);
-        if self.kind.has_wal() || (self.stored_bytes(range) < MIN_BYTES && !has_blobs) {
+        if self.stored_bytes(range) < MIN_BYTES && !has_blobs {
             return Ok(true);
         }
         if !self.reclamation.wait_for_readers(range) {
             return Ok(false);
+        }
+        // Dropping files needs a tombstone that bypasses the WAL, whose sequence numbers must have no gaps.
+        if self.kind.has_wal() {
+            self.compact(range, BottommostLevelCompaction::Skip);
+            return Ok(true);
         }
         if !has_blobs {
             let _exclusive = self.reclamation.file_changes.lock();

@@ -136,8 +136,8 @@ impl Snapshot for KeptRocksSnapshot {
         self.0.borrow_dependent().scan_bulk(range)
     }
 
-    fn restrict(&mut self, range: KeyRange) {
-        let reader = Arc::new(Some(range));
+    fn restrict(&mut self, ranges: Vec<KeyRange>) {
+        let reader = Arc::new(Some(ranges));
         self.0.borrow_owner().held().reclamation.track(&reader);
         self.0.with_dependent_mut(|_, snapshot| snapshot.reader = reader);
     }

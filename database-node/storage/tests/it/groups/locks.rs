@@ -20,7 +20,7 @@ struct Log {
 
 fn transaction(number: u128) -> TransactionId {
     TransactionId {
-        home: 0,
+        home: 0.into(),
         id: RequestId::new(0, number),
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use pliantdb_core::{
     APPLY_VERSION, Body, Change, ChangeAction, Command, DocumentAction, DocumentChange, Error, Expiry,
     GroupId, KeyAction, KeyCondition, KeyListing, Operation, Outcome, Precondition, Rejection, Request,
-    RequestId, Response, Schematic, Timestamp, ViewId, WriteAction,
+    RequestId, Response, SEGMENTS_VERSION, Schematic, Timestamp, ViewId, WriteAction,
 };
 use pliantdb_storage::StorageError;
 use pliantdb_storage::group::{GroupState, LogEntry, Position, Shard};
@@ -62,6 +62,7 @@ proptest! {
     #[test]
     fn full_shard_matches_embedded_database(
         log in script(60),
+        is_packed in any::<bool>(),
         sizes in prop::collection::vec(1..10usize, 1..4),
     ) {
         let embedded = Arc::new(MemoryStore::default());
@@ -71,14 +72,15 @@ proptest! {
             name: shard.database.clone(),
             slots: shard.entry.slots,
         };
-        machine.apply(&[Command::new(Timestamp::from_bits(1), create_shop)]).unwrap();
+        let version = SEGMENTS_VERSION - u16::from(!is_packed);
+        machine.apply(&[Command { version, ..Command::new(Timestamp::from_bits(1), create_shop) }]).unwrap();
         let mut expected = Vec::new();
         for entry in &log {
             expected.push(machine.apply(entry.command.as_slice()).unwrap().pop());
         }
 
         let store = Arc::new(MemoryStore::default());
-        let mut state = create(&store, GROUP, shard.clone());
+        let mut state = GroupState::create_for_cluster(&store, GROUP, shard.clone(), Position::default(), is_packed).unwrap();
         prop_assert_eq!(apply(&mut state, &log, &sizes), expected);
         prop_assert_eq!(data(&*store, &shard), data(&*embedded, &shard));
         let catalog = machine.catalog();

@@ -7,9 +7,11 @@ mod interrupted;
 mod locks;
 mod log;
 mod recovery;
+mod repack;
 mod script;
 mod transfer;
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use pliantdb_core::{
@@ -47,17 +49,24 @@ fn replicated(store: &impl OrderedStore) -> Entries {
     found
 }
 
-/// The replicated entries in a shard's slots.
+/// The replicated entries in a shard's original and packed segments.
 fn data(store: &impl OrderedStore, shard: &Shard) -> Entries {
     let bound = |slot: u16| {
         let id = shard.entry.id.get().to_be_bytes();
         [&id[..], &slot.to_be_bytes()].concat()
     };
-    let range = KeyRange {
-        start: bound(shard.first_slot),
-        end: Some(bound(shard.end_slot)),
-    };
-    let mut found = entries(&store.snapshot(), range);
+    let Range { start, end } = shard.range();
+    let packed = [start, end].map(|boundary| 8192 + 2 * boundary.index(shard.entry.slots));
+    let mut found = Vec::new();
+    for [first, end] in [[start.next_slot(), end.slot()], packed] {
+        found.extend(entries(
+            &store.snapshot(),
+            KeyRange {
+                start: bound(first),
+                end: Some(bound(end)),
+            },
+        ));
+    }
     found.retain(|(key, _)| !matches!(key[6], 7 | 8));
     found
 }

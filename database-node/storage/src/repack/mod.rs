@@ -1,0 +1,74 @@
+//! Rewrites the segments of a shard, or of a standalone database, so that they have given boundaries.
+//!
+//! ```text
+//!                    ┌─ Step ─┐
+//!                    ▼        │
+//! idle ── Begin ──► copying ──┴── last Step ──► copied ── Commit ──► idle, with the outputs active
+//!  ▲                   │                          │
+//!  └───────────────────┴── Abort, or a failure ───┘
+//! ```
+//!
+//! The inputs serve all requests until the commit. The outputs always hold exactly those records of the inputs that the
+//! [`Progress`] covers: a step extends that set, and the mirror repeats every later change within it. Each operation is
+//! deterministic, and is a store batch of its own.
+//!
+//! - `operation`: the log entries, and the status for their driver
+//! - `transition`: the effect of each operation
+//! - `progress`, `step`: the cursor, and the copy that advances it
+//! - `mirror`: repeats writes in the outputs
+//! - `owner`: the outputs that a record belongs to
+
+mod mirror;
+mod operation;
+mod owner;
+mod progress;
+mod step;
+mod transition;
+
+pub(crate) use mirror::mirror;
+pub use operation::{RepackOperation, RepackProgress, STEP_BYTES, SegmentStatus};
+pub(crate) use owner::{Owner, owner};
+pub(crate) use progress::Progress;
+pub(crate) use transition::Transition;
+
+use std::ops::Range;
+
+use pliantdb_core::Subslot;
+
+use crate::layout::segment::Segment;
+use crate::layout::segment_map::SegmentMap;
+
+/// The outputs that have any of these subslots.
+fn outputs_in<'m>(segments: &'m SegmentMap, range: &Range<Subslot>) -> &'m [Segment] {
+    let outputs = segments.filling();
+    let first = outputs.partition_point(|output| output.range().end <= range.start);
+    let end = outputs.partition_point(|output| output.range().start < range.end);
+    outputs.get(first..end).unwrap_or_default()
+}
+
+fn is_input(segments: &SegmentMap, segment: Segment) -> bool {
+    !outputs_in(segments, &segment.range()).is_empty()
+}
+
+/// The active segments that the running repack replaces.
+fn inputs(segments: &SegmentMap) -> Vec<Segment> {
+    segments
+        .iter()
+        .filter(|segment| is_input(segments, *segment))
+        .collect()
+}
+
+/// The segments that are active after the commit, in order.
+fn committed(segments: &SegmentMap) -> Vec<Segment> {
+    let kept = segments.iter().filter(|segment| !is_input(segments, *segment));
+    let mut all: Vec<_> = kept.chain(segments.filling().iter().copied()).collect();
+    all.sort_unstable();
+    all
+}
+
+fn boundaries(segments: &[Segment]) -> Vec<Subslot> {
+    let starts = segments.iter().map(|segment| segment.range().start);
+    starts
+        .chain(segments.last().map(|last| last.range().end))
+        .collect()
+}

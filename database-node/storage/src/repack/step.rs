@@ -1,0 +1,168 @@
+//! Copies the next records of a repack's inputs to its outputs.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use pliantdb_core::Order;
+
+use super::owner::destinations;
+use super::{Owner, Progress, inputs, owner};
+use crate::layout::catalog::StoredDatabase;
+use crate::layout::counts::Tallies;
+use crate::layout::keys::{self, Space};
+use crate::layout::records::corrupt;
+use crate::layout::segment::Segment;
+use crate::machine::schema_records;
+use crate::reads::merge::MergedScan;
+use crate::store::{Batch, Cursor, KeyRange, OrderedStore, Snapshot, StoreError};
+
+/// Bounds the memory of a step, whatever its entry asks for.
+const MAX_BYTES: u32 = 8 << 20;
+/// Replicas differ in these spaces, which can also be large.
+const LOCAL_SPACES: Range<u8> = Space::Partials as u8..Space::Stale as u8 + 1;
+
+/// Returns the copies and their counters, and advances `progress` or sets its failure.
+pub(super) fn step(
+    store: &impl OrderedStore,
+    state: &StoredDatabase,
+    progress: &mut Progress,
+    bytes: u32,
+) -> Result<Batch, StoreError> {
+    let mut step = Step {
+        snapshot: &Uncached(store.snapshot()),
+        state,
+        inputs: inputs(&state.segments),
+        limit: bytes.clamp(1, MAX_BYTES) as usize,
+        batch: Batch::default(),
+        tallies: Tallies::default(),
+    };
+    while !progress.is_copied {
+        let local = vec![LOCAL_SPACES.start]..vec![LOCAL_SPACES.end];
+        let skipped = progress
+            .tail
+            .clone()
+            .or((progress.next < local.end).then_some(local));
+        if !step.copy_until(progress, skipped.as_ref().map(|skipped| skipped.start.as_slice()))? {
+            break;
+        }
+        match skipped {
+            Some(skipped) => (progress.next, progress.tail) = (skipped.end, None),
+            None => progress.is_copied = true,
+        }
+    }
+    step.tallies.write_changes(store, store, &mut step.batch)?;
+    Ok(step.batch)
+}
+
+struct Step<'a, S> {
+    snapshot: &'a S,
+    state: &'a StoredDatabase,
+    inputs: Vec<Segment>,
+    limit: usize,
+    batch: Batch,
+    tallies: Tallies,
+}
+
+impl<S: Snapshot> Step<'_, S> {
+    fn prefix(&self, segment: Segment) -> [u8; 6] {
+        keys::segment_prefix(self.state.entry.id, segment)
+    }
+
+    /// Copies from the cursor on. Returns whether it has reached `end`, or the end of the inputs.
+    fn copy_until(&mut self, progress: &mut Progress, end: Option<&[u8]>) -> Result<bool, StoreError> {
+        let bases = self.inputs.iter().map(|input| self.prefix(*input).to_vec());
+        let range_of = |base: &[u8]| KeyRange {
+            start: [base, &progress.next].concat(),
+            end: end
+                .map(|end| [base, end].concat())
+                .or_else(|| KeyRange::prefixed(base).end),
+        };
+        let mut scan = MergedScan::scan(self.snapshot, bases, range_of, Order::Ascending)?;
+        // Several inputs can have the same key. `written` has the outputs that got the `last` one.
+        let (mut key, mut last, mut written) = (Vec::new(), Vec::new(), BTreeSet::new());
+        while let Some(base) = scan.base() {
+            base.clone_into(&mut key);
+            let (Some((relative, value)), Some(input)) =
+                (scan.entry()?, self.state.segments.containing(&key))
+            else {
+                return Err(corrupt("segment", "a scanned record has disappeared"));
+            };
+            key.extend_from_slice(relative);
+            let outputs = match destinations(self.state, input, &key, value) {
+                Ok(outputs) => outputs,
+                Err(reason) => {
+                    progress.failure = Some(reason);
+                    return Ok(false);
+                }
+            };
+            if !outputs.is_empty() {
+                if relative != last {
+                    if self.batch.size() >= self.limit {
+                        return self.stop_at(progress, &key).map(|()| false);
+                    }
+                    relative.clone_into(&mut last);
+                    written.clear();
+                }
+                progress.copied_bytes += (key.len() + value.len()) as u64;
+            }
+            for output in outputs {
+                if written.insert(*output) {
+                    let copy = match schema_records::pointer_of(&key) {
+                        Some(pointer) => schema_records::key(self.state.entry, *output, pointer),
+                        None => [&self.prefix(*output), relative].concat(),
+                    };
+                    self.tallies.add_record(&copy, value);
+                    self.batch.put(copy, value);
+                } else if owner(self.state, &input.range(), &key, value) != Some(Owner::All) {
+                    let key = key.escape_ascii();
+                    progress.failure = Some(format!(
+                        "the record \"{key}\" exists in several segments; run `pliant-node check`"
+                    ));
+                    return Ok(false);
+                }
+            }
+            scan.advance()?;
+        }
+        Ok(true)
+    }
+
+    /// Leaves the record with this full key to the next step.
+    fn stop_at(&self, progress: &mut Progress, key: &[u8]) -> Result<(), StoreError> {
+        progress.next = keys::relative(key).to_vec();
+        if progress.tail.is_some() {
+            return Ok(());
+        }
+        let (family, mut last) = (keys::relative(keys::family(key)), progress.next.clone());
+        for input in &self.inputs {
+            let range = KeyRange::prefixed(&[&self.prefix(*input), family].concat());
+            if let Some((key, _)) = self.snapshot.scan(range, Order::Descending)?.entry() {
+                last = last.max(keys::relative(key).to_vec());
+            }
+        }
+        // Appending a zero byte gives the key's immediate successor.
+        last.push(0);
+        progress.tail = KeyRange::prefixed(family).end.map(|end| last..end);
+        Ok(())
+    }
+}
+
+/// Keeps the copy from evicting the blocks that requests use.
+struct Uncached<S>(S);
+
+impl<S: Snapshot> Snapshot for Uncached<S> {
+    type Cursor<'a>
+        = S::Cursor<'a>
+    where
+        Self: 'a;
+
+    fn get<T>(&self, key: &[u8], read: impl FnOnce(&[u8]) -> T) -> Result<Option<T>, StoreError> {
+        self.0.get(key, read)
+    }
+
+    fn scan(&self, range: KeyRange, order: Order) -> Result<Self::Cursor<'_>, StoreError> {
+        match order {
+            Order::Ascending => self.0.scan_bulk(range),
+            Order::Descending => self.0.scan(range, order),
+        }
+    }
+}
