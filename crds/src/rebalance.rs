@@ -265,16 +265,16 @@ impl RebalancePhase {
     }
 }
 
-/// One change to the replicas, the leader or the slots of a shard.
+/// One change to the replicas, the leader, the slots or the segments of a shard.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Move {
     /// The database.
     pub database: String,
-    /// The shard's slots when the move starts, such as 4-7. Absent if it is the whole database.
+    /// The shard's slots when the move starts, such as 4-7 or 3.25..3.5. Absent if it is the whole database.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub slots: Option<String>,
-    /// MoveReplica, AddReplica, RemoveReplica, TransferLeader, Split or Merge.
+    /// MoveReplica, AddReplica, RemoveReplica, TransferLeader, Split, Merge or Repack, which rewrites each replica on its node.
     pub kind: String,
     /// The node that gives up its replica or the leadership.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -156,11 +156,11 @@ pub struct Decision {
 /// A kind of operation that can wait for a maintenance window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub enum OperationKind {
-    /// Replicas and leaders move to other nodes, and shards are split or merged.
+    /// Replicas and leaders move to other nodes, and shards are split, merged or repacked.
     Rebalance,
-    /// Shards are split, in a plan that moves nothing. Rebalance includes this.
+    /// Shards are repacked and split, in a plan that moves nothing. Rebalance includes this.
     Split,
-    /// Shards are merged, in a plan that moves nothing. Rebalance includes this.
+    /// Shards are merged or only repacked, in a plan that moves nothing. Rebalance includes this.
     Merge,
     /// The mode changes.
     ModeSwitch,

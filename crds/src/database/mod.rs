@@ -42,8 +42,6 @@ use crate::{
         .message("name is immutable: create another PliantDatabase"),
     validation = Rule::new("has(self.slots) == has(oldSelf.slots) && (!has(self.slots) || self.slots == oldSelf.slots)")
         .message("slots is immutable: create another PliantDatabase"),
-    validation = Rule::new("!has(self.shards) || !has(self.slots) || self.shards <= self.slots")
-        .message("shards must not exceed slots, because every shard needs a slot"),
     validation = Rule::new("!has(self.shards) || !has(self.maxShards) || self.shards <= self.maxShards")
         .message("shards must not exceed maxShards")
 )]
@@ -60,17 +58,17 @@ pub struct PliantDatabaseSpec {
     /// The initial and minimum number of shards. In OneLeader mode, a database has one shard, and the minimum applies from
     /// the next switch to Quorum mode. If omitted, a new database starts with one shard, and an existing one keeps its minimum.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(range(min = 1, max = 64))]
+    #[schemars(range(min = 1, max = 256))]
     pub shards: Option<i32>,
 
     /// The most shards that splits may make; 1 keeps the database whole. A database that has more is merged in the next
     /// maintenance windows. Removing this field removes the limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(range(min = 1, max = 64))]
+    #[schemars(range(min = 1, max = 256))]
     pub max_shards: Option<i32>,
 
-    /// The number of hash slots that the shards divide among them. Defaults to 16, or to 64 for more than 16 shards.
-    /// Immutable.
+    /// The number of hash slots. From apply version 11 it does not limit the shards, because they can divide a slot.
+    /// Defaults to 16, or to 64 for more than 16 shards. Immutable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 256))]
     pub slots: Option<i32>,

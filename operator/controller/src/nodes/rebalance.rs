@@ -123,7 +123,7 @@ impl NodeClient {
     /// Changes the limits of an existing database.
     ///
     /// # Errors
-    /// [`NodeError::Refused`] if the database has too few slots.
+    /// [`NodeError::Refused`] if the database cannot have that many shards.
     pub async fn set_shard_limits(
         &self,
         node: &Address,

@@ -2,8 +2,8 @@
 //!
 //! Sizes and loads change constantly, so no resource stores them. The command asks a node through `kubectl exec`.
 
+use pliantdb_core::admin::boundaries::{Boundary, ShardReport};
 use pliantdb_core::admin::display;
-use pliantdb_core::admin::shards::ShardStatus;
 use serde_json::Value;
 
 use crate::access::Access;
@@ -30,7 +30,8 @@ pub(crate) struct ShardsArgs {
 enum Command {
     /// Split a shard now, even outside a maintenance window, and show the database's shards afterwards
     #[command(
-        after_help = "The split raises the database's minimum number of shards, so that no merge undoes it. If a \
+        after_help = "The command waits while the nodes repack the shard, which rewrites its data. If you interrupt it, the \
+             split continues. The split raises the database's minimum number of shards, so that no merge undoes it. If a \
              PliantDatabase sets spec.shards, raise that too, because the operator restores it as the minimum."
     )]
     Split {
@@ -40,9 +41,9 @@ enum Command {
         /// The database, by its name in the cluster
         database: String,
 
-        /// The first slot of the new shard [default: the middle of the shard with the most slots]
+        /// The start of the new shard, such as 4 or 3.25 [default: the middle of the widest shard]
         #[arg(long, value_name = "SLOT")]
-        at: Option<u16>,
+        at: Option<Boundary>,
     },
 }
 
@@ -68,11 +69,12 @@ pub(crate) async fn run(args: &ShardsArgs, access: &Access, out: Output) -> Resu
     if !output.status.success() {
         return Err(failure(&pod, output.status.code(), &stderr));
     }
-    if let Some(note) = field(&stderr, "note") {
+    // The notes of a split report its progress, and are outdated by now.
+    if let Some(note) = field(&stderr, "note").filter(|_| args.command.is_none()) {
         out.note(&note);
     }
     let shards = serde_json::Deserializer::from_slice(&output.stdout).into_iter();
-    let shards: Vec<ShardStatus> = shards
+    let shards: Vec<ShardReport> = shards
         .collect::<Result<_, _>>()
         .map_err(|error| Failure::failed(format!("cannot parse the response of {pod}: {error}")))?;
     out.results(
@@ -93,6 +95,11 @@ fn failure(pod: &str, code: Option<i32>, stderr: &str) -> Failure {
     if stderr.contains("unrecognized subcommand") || stderr.contains("unexpected argument 'split'") {
         return Failure::failed(format!(
             "{pod} runs a version of PliantDB without shards; upgrade the cluster"
+        ));
+    }
+    if stderr.contains("--at") && stderr.contains("invalid digit") {
+        return Failure::usage(format!(
+            "{pod} runs a version of PliantDB that cannot divide a slot; give --at a whole slot, or upgrade the cluster"
         ));
     }
     let kinds = [Kind::Usage, Kind::Unreachable, Kind::Denied];

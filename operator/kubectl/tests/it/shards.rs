@@ -29,6 +29,7 @@ fn shards_are_printed_as_a_table_or_as_json() {
     let shard = json!({
         "database": "orders", "firstSlot": 4, "lastSlot": 7, "leader": "shop-0", "voters": ["shop-0", "shop-1"],
         "learners": [], "settled": true, "forced": 0, "bytes": 2048, "writesPerSecond": 1.5,
+        "segments": 1, "bytesRepacked": null,
     });
     let script =
         format!("case \"$*\" in *'cluster shards --output json --database=orders') echo '{shard}';; esac");
@@ -50,6 +51,17 @@ fn shards_are_printed_as_a_table_or_as_json() {
 }
 
 #[test]
+fn split_takes_and_shows_fractions_of_a_slot() {
+    let shard = json!({
+        "database": "orders", "firstSlot": 3, "lastSlot": 7, "start": 3.25, "end": 8,
+        "voters": [], "learners": [], "settled": true, "forced": 0,
+    });
+    let script = format!("case \"$*\" in *'--at=3.25 -- orders') echo '{shard}';; esac");
+    let output = run_command(&script, &["shards", "split", "shop", "orders", "--at", "3.25"]);
+    assert!(output.stdout.contains("3.25..8"), "{output:?}");
+}
+
+#[test]
 fn failures_of_the_node_and_of_kubectl_keep_their_cause() {
     for (stderr, exit, code, message) in [
         (
@@ -59,6 +71,7 @@ fn failures_of_the_node_and_of_kubectl_keep_their_cause() {
             "kubectl pliant: invalid name",
         ),
         ("error: unrecognized subcommand", 3, 1, "upgrade the cluster"),
+        ("invalid value for --at: invalid digit", 3, 3, "whole slot"),
         ("Error from server (Forbidden): pods/exec", 1, 5, "pods/exec"),
     ] {
         let output = run(&format!("echo '{stderr}' >&2; exit {exit}"), &[]);

@@ -1,10 +1,10 @@
 //! Whether a database has, or can be created with, the shards and slots of its spec. Pure.
 
 use pliant_crds::{Mode, PliantDatabaseSpec};
-use pliantdb_core::SlotCount;
 use pliantdb_core::admin::placement::Explanation;
 use pliantdb_core::admin::shards::ShardLimits;
 use pliantdb_core::admin::{self, ClusterStatus};
+use pliantdb_core::{SEGMENTS_VERSION, SlotCount};
 
 use super::status::Outcome;
 use crate::nodes::Layout;
@@ -13,6 +13,7 @@ use crate::runtime::connection::NotReady;
 /// The apply version that introduced shards.
 const APPLY_VERSION: u16 = 3;
 pub(super) const MAX_SHARDS_VERSION: u16 = 7;
+const MAX_SHARDS_BEFORE_SEGMENTS: i32 = 64;
 
 /// The nodes' default number of slots for a database with more than 16 shards.
 const MANY_SLOTS: i32 = 64;
@@ -20,7 +21,7 @@ const MANY_SLOTS: i32 = 64;
 /// The layout of a new database. It is empty for the defaults, so that older nodes accept the request.
 pub(super) fn requested(spec: &PliantDatabaseSpec, desired_mode: Mode) -> Layout {
     let shards = spec.shards.filter(|_| desired_mode == Mode::Quorum);
-    // A database that starts with one shard still needs enough slots for its minimum.
+    // Before apply version 11, a database that starts with one shard still needs enough slots for its minimum.
     let slots = spec
         .slots
         .or((spec.shards > Some(default_slots())).then_some(MANY_SLOTS));
@@ -51,10 +52,18 @@ pub(super) fn changed_limits(
     (limits != ShardLimits::default()).then_some(limits)
 }
 
-/// The outcome if the nodes cannot enforce the spec's `maxShards`.
-pub(super) fn unsupported_maximum(spec: &PliantDatabaseSpec, status: &ClusterStatus) -> Option<Outcome> {
-    (spec.max_shards.is_some() && status.apply_version < MAX_SHARDS_VERSION)
-        .then(|| upgrade_required(spec, "spec.maxShards needs", MAX_SHARDS_VERSION))
+/// The outcome if the nodes cannot enforce the spec's `shards` or `maxShards`.
+pub(super) fn unsupported_limits(spec: &PliantDatabaseSpec, status: &ClusterStatus) -> Option<Outcome> {
+    let (subject, version) = if spec.shards.max(spec.max_shards) > Some(MAX_SHARDS_BEFORE_SEGMENTS) {
+        ("spec.shards or spec.maxShards above 64 needs", SEGMENTS_VERSION)
+    } else if spec.slots.is_some() && spec.shards > spec.slots {
+        ("spec.shards above spec.slots needs", SEGMENTS_VERSION)
+    } else if spec.max_shards.is_some() {
+        ("spec.maxShards needs", MAX_SHARDS_VERSION)
+    } else {
+        return None;
+    };
+    (status.apply_version < version).then(|| upgrade_required(spec, subject, version))
 }
 
 fn default_slots() -> i32 {
@@ -189,6 +198,27 @@ mod tests {
         let default = spec(json!({"shards": 1, "slots": 16}));
         assert_eq!(reason(&default, Mode::Quorum, &status), None);
         assert_eq!(requested(&default, Mode::Quorum), Layout::default());
+    }
+
+    #[test]
+    fn each_limit_waits_for_its_apply_version() {
+        let mut status = samples::quorum(&["shop-0", "shop-1", "shop-2"]);
+        for (fields, version) in [
+            (json!({"shards": 64, "maxShards": 64}), MAX_SHARDS_VERSION),
+            (json!({"shards": 65}), SEGMENTS_VERSION),
+            (json!({"maxShards": 256}), SEGMENTS_VERSION),
+            (json!({"shards": 8, "slots": 4}), SEGMENTS_VERSION),
+        ] {
+            let spec = spec(fields);
+            status.apply_version = version - 1;
+            let outcome = unsupported_limits(&spec, &status);
+            assert!(
+                matches!(outcome, Some(Outcome::NotReady("UpgradeRequired", _))),
+                "{spec:?}"
+            );
+            status.apply_version = version;
+            assert!(unsupported_limits(&spec, &status).is_none(), "{spec:?}");
+        }
     }
 
     #[test]

@@ -267,7 +267,7 @@ async fn check(
         Some(current) => layout::mismatch(spec, current),
         None => layout::creation_obstacle(spec, desired_mode, status),
     };
-    if let Some(obstacle) = obstacle.or_else(|| layout::unsupported_maximum(spec, status)) {
+    if let Some(obstacle) = obstacle.or_else(|| layout::unsupported_limits(spec, status)) {
         return Ok(Checked::Blocked(obstacle));
     }
     let layout = match current {

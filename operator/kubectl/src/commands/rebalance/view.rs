@@ -211,7 +211,12 @@ fn moves(listed: &[&Move], total: i64) -> String {
             planned.from.clone().unwrap_or_default(),
             planned.to.clone().unwrap_or_default(),
             display::bytes(planned.bytes.unsigned_abs()),
-            planned.reason.clone(),
+            // A repack only borrows the reason of a split or merge.
+            if planned.kind == "Repack" {
+                String::new()
+            } else {
+                planned.reason.clone()
+            },
             state,
         ]
     };

@@ -259,13 +259,18 @@ fn windows_needed(
     last.map(|index| index + 1)
 }
 
-/// What a window must allow for the whole plan to run in it.
+/// What a window must allow for the whole plan to run in it. Repacks belong to splits and merges. A plan of repacks
+/// alone counts as a merge, because one follows every merge.
 fn operation_kind(plan: &Plan) -> OperationKind {
-    let has_only = |kind| plan.moves.iter().all(|step| step.kind == kind);
+    let has_only = |kind| {
+        plan.moves
+            .iter()
+            .all(|step| step.kind == kind || step.is_repack())
+    };
     match (has_only(MoveKind::Split), has_only(MoveKind::Merge)) {
         (true, false) => OperationKind::Split,
-        (false, true) => OperationKind::Merge,
-        _ => OperationKind::Rebalance,
+        (_, true) => OperationKind::Merge,
+        (false, false) => OperationKind::Rebalance,
     }
 }
 
@@ -386,7 +391,12 @@ mod tests {
         };
         let kinds = ["Rebalance", "Split", "Merge"];
         assert_eq!(kinds.map(|kind| runs_in(kind, &plan)), [true, true, false]);
+        // Without nodes, this kind is a repack.
+        plan.moves[0].kind = MoveKind::MoveReplica;
+        assert_eq!(kinds.map(|kind| runs_in(kind, &plan)), [true, true, false]);
         plan.moves[1].kind = MoveKind::MoveReplica;
+        assert_eq!(kinds.map(|kind| runs_in(kind, &plan)), [true, false, true]);
+        (plan.moves[1].from, plan.moves[1].to) = (Some("shop-0".into()), Some("shop-3".into()));
         assert_eq!(kinds.map(|kind| runs_in(kind, &plan)), [true, false, false]);
     }
 

@@ -177,7 +177,7 @@ fn listed(planned: &Move) -> pliant_crds::Move {
     pliant_crds::Move {
         database: planned.database.to_string(),
         slots: planned.slots.clone(),
-        kind: format!("{:?}", planned.kind),
+        kind: planned.step(),
         from: planned.from.clone(),
         to: planned.to.clone(),
         reason: format!("{:?}", planned.reason),
@@ -240,6 +240,16 @@ mod tests {
         assert_eq!(record.moves[0].database, "db250");
         let bytes: Vec<_> = record.nodes.iter().map(|node| node.bytes).collect();
         assert_eq!(bytes, [400 * 1024, 200 * 1024 + 512]);
+    }
+
+    #[test]
+    fn a_repack_is_listed_as_such_and_changes_no_node() {
+        let mut plan = plan(1, &[1]);
+        let before = record(&plan, None, 0).nodes;
+        let step = &mut plan.moves[0];
+        (step.from, step.to, step.state) = (None, None, MoveState::Done);
+        let record = record(&plan, None, 0);
+        assert_eq!((record.moves[0].kind.as_str(), record.nodes), ("Repack", before));
     }
 
     #[test]
