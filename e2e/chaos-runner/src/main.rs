@@ -49,7 +49,7 @@ struct Arguments {
     #[arg(long, default_value_t = 3)]
     nodes: usize,
     /// Initial number of shards. More than one needs quorum mode, and adds a bank and a shop to the workload.
-    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=64))]
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=256))]
     shards: u16,
     /// Number of reading and writing clients, spread over all protocols and nodes.
     #[arg(long, default_value_t = 6)]

@@ -21,6 +21,7 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 const BACKOFF: Duration = Duration::from_millis(200);
 /// With two shards left, bank transfers still cross shards.
 const MERGE_MINIMUM: u16 = 2;
+const DEFAULT_SLOTS: usize = 16;
 
 /// The requests of a run. Each thread returns whether its request succeeded.
 pub struct Resharding {
@@ -42,16 +43,23 @@ impl Resharding {
         }
     }
 
-    /// Splits the widest shard.
+    /// Splits within a slot or, every second time, the widest shard. Either repacks the shard first.
     pub fn split(&mut self) {
-        self.splits
-            .push(self.spawn("POST", "shards/split", "{}".to_owned()));
+        let number = self.splits.len();
+        let mut bodies = Vec::new();
+        if number.is_multiple_of(2) {
+            let at = (number / 2 * 7 % DEFAULT_SLOTS) as f64 + 0.25;
+            bodies.resize(self.namespaces.len(), serde_json::json!({ "at": at }).to_string());
+        }
+        // A fraction is refused before apply version 11, and if a shard starts there already.
+        bodies.push("{}".to_owned());
+        self.splits.push(self.spawn("POST", "shards/split", bodies));
     }
 
     /// Lowers the minimum number of shards. The planner then merges shards until the next split raises it.
     pub fn merge(&mut self) {
         let body = serde_json::json!({ "minimum": MERGE_MINIMUM }).to_string();
-        self.merges.push(self.spawn("PUT", "shards", body));
+        self.merges.push(self.spawn("PUT", "shards", vec![body]));
     }
 
     /// Waits for all requests.
@@ -79,14 +87,19 @@ impl Resharding {
         Ok(())
     }
 
-    fn spawn(&self, method: &'static str, resource: &str, body: String) -> JoinHandle<bool> {
+    /// Each attempt sends the next of `bodies`, or else the last.
+    fn spawn(&self, method: &'static str, resource: &str, bodies: Vec<String>) -> JoinHandle<bool> {
         let path = format!("/admin/v1/cluster/databases/{DATABASE}/{resource}");
         let (namespaces, token) = (self.namespaces.clone(), self.token.clone());
         thread::spawn(move || {
             let start = Instant::now();
-            for namespace in namespaces.iter().cycle() {
-                match send(namespace, &token, method, &path, &body) {
-                    Ok(()) => return true,
+            let bodies = bodies.iter().chain(bodies.last().into_iter().cycle());
+            for (namespace, body) in namespaces.iter().cycle().zip(bodies) {
+                match send(namespace, &token, method, &path, body) {
+                    Ok(()) => {
+                        progress(&format!("resharding: {method} {path} {body} succeeded"));
+                        return true;
+                    }
                     Err(_) if start.elapsed() < RETRY_BUDGET => thread::sleep(BACKOFF),
                     Err(error) => {
                         progress(&format!("resharding: {error}"));

@@ -166,6 +166,15 @@ fn standalone_directory_opens(fixture: &Fixture) {
     assert_intact(fixture, "standalone");
 }
 
+fn directories_repack(fixture: &Fixture) {
+    let key = format!("--master-key-file={}", fixture.path("master-key").display());
+    fixture.run(&["repack", "--data", "standalone"]);
+    standalone_directory_opens(fixture);
+    fixture.run(&["repack", "--data", "encrypted", &key]);
+    encrypted_directory_opens(fixture);
+    fixture.run(&["check-data", "--data", "encrypted", &key]);
+}
+
 fn backup_restores(fixture: &Fixture) {
     fixture.run(&["restore", "--from", "backup", "--data", "restored"]);
     assert_intact(fixture, "restored");
@@ -258,7 +267,7 @@ fn cluster_restarts(fixture: &Fixture) {
     assert_splits(fixture, &nodes[1]);
 }
 
-/// Two splits in a row keep the release's data, and the results of idempotency keys.
+/// Two splits in a row, with their repacks, keep the release's data, and the results of idempotency keys.
 fn assert_splits(fixture: &Fixture, node: &Node) {
     let increment_once = || {
         for key in (0..32).map(|number| format!("key-{number}")) {
@@ -268,7 +277,7 @@ fn assert_splits(fixture: &Fixture, node: &Node) {
         }
     };
     increment_once();
-    for at in [4, 12] {
+    for at in [4.0, 12.5] {
         let (path, body) = (
             "/admin/v1/cluster/databases/shop/shards/split",
             json!({"at": at}).to_string(),
@@ -322,7 +331,7 @@ macro_rules! fixtures {
     ($($module:ident: $commit:literal),+) => {$(
         mod $module {
             fixtures!(@tests $commit: standalone_directory_opens, encrypted_directory_opens, cluster_restarts,
-                backup_restores, dump_loads);
+                directories_repack, backup_restores, dump_loads);
         }
     )+};
     (@tests $commit:literal: $($check:ident),+) => {$(

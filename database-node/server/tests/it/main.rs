@@ -39,6 +39,7 @@ mod protocols;
 mod queue;
 mod raw_quic;
 mod recovery;
+mod segments;
 mod shutdown;
 mod startup;
 mod test_server;

@@ -20,8 +20,7 @@ fn sharded_database_is_created_with_its_cluster_and_merges_for_one_leader_mode()
             &json!({"cluster": "db", "shards": shards, "slots": slots}),
         )
     };
-    assert!(orders(65, 256).refused().contains("spec.shards"));
-    assert!(orders(8, 4).refused().contains("must not exceed slots"));
+    assert!(orders(257, 256).refused().contains("spec.shards"));
     // The database exists as a resource while the cluster bootstraps in one-leader mode.
     orders(3, 12).ok();
     let cluster = Database::create(&namespace, "db", &json!({"nodes": 3, "mode": "Quorum"}));
@@ -75,9 +74,9 @@ fn sharded_database_is_created_with_its_cluster_and_merges_for_one_leader_mode()
     orders(4, 12).ok();
     await_count(4);
     let table = cluster
-        .plugin(&["shards", "split", "db", "default", "--at", "4"])
+        .plugin(&["shards", "split", "db", "default", "--at", "4.5"])
         .ok();
-    assert!(table.contains("0-3") && table.contains("4-15"), "{table}");
+    assert!(table.contains("0..4.5") && table.contains("4.5..16"), "{table}");
 
     cluster.change(&json!({"mode": "OneLeader"}));
     await_count(1);
@@ -95,9 +94,14 @@ fn sharded_database_is_created_with_its_cluster_and_merges_for_one_leader_mode()
 
     apply(&namespace, "narrow", &json!({"cluster": "db", "slots": 1})).ok();
     await_reason(&namespace, "narrow", "Ready", "Applied");
+    // The id `a` is in subslot 230 of 256, which becomes a shard of its own.
+    for at in ["0.8984375", "0.90234375"] {
+        let split = || cluster.plugin(&["shards", "split", "db", "narrow", "--at", at]);
+        wait_for("a split", Duration::from_secs(60), split, |output| output.success);
+    }
     let large = json!("x".repeat(100_000)).to_string();
     cluster
-        .curl(&["-X", "PUT", "--json", &large], "narrow/things/large")
+        .curl(&["-X", "PUT", "--json", &large], "narrow/things/a")
         .ok();
     let message = namespace.await_condition("db", "ShardsBlocked", "True", "ShardsBlocked");
     assert!(
@@ -136,6 +140,7 @@ fn shards_guide_works_as_written() {
 
     let rows = Vec::from_iter(output.lines().map(|line| Vec::from_iter(line.split_whitespace())));
     assert!(output.contains("1 split and "), "the proposal has no splits");
+    assert!(output.contains("Repack"), "the proposal has no repack");
     let has_shard = |slots: &str| rows.iter().any(|row| row.starts_with(&["bank", slots]));
     assert!(
         has_shard("0-7") && has_shard("0-15"),

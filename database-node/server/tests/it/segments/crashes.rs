@@ -1,0 +1,144 @@
+//! Nodes are killed while they repack data that release 0.1.1 wrote.
+
+use std::io::Write;
+use std::thread::sleep;
+use std::time::Duration;
+
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use serde_json::json;
+use tempfile::NamedTempFile;
+
+use super::client::Client;
+use super::cluster::assert_sound;
+use super::{Bookmarks, Build, Cluster, Shop};
+use crate::declared::ok;
+use crate::node::Node;
+use crate::queue::eventually;
+
+/// 64 MiB, so that a paced repack takes seconds.
+const NOTES: usize = 16_384;
+
+fn with_master_key(test: fn(&[String])) {
+    let mut file = NamedTempFile::new().unwrap();
+    write!(file, "{:064}", 7).unwrap();
+    test(&[format!("--master-key-file={}", file.path().display())]);
+}
+
+fn random_delay(rng: &mut StdRng) {
+    sleep(Duration::from_millis(rng.random_range(0..300)));
+}
+
+fn crash_cluster(key: &[String]) {
+    let mut rng = StdRng::seed_from_u64(key.len() as u64);
+    let mut cluster = Cluster::start(Build::Released, key);
+    let mut shop = Shop::create(cluster.client(), NOTES);
+    let bookmarks = Bookmarks::take(cluster.client());
+    cluster.upgrade();
+    shop.client.retries = true;
+    let mut crashes = 0;
+    // The first repack cuts the slots that the release wrote, and the later ones join packed segments.
+    for count in [20, 10] {
+        shop.serve_during(|| {
+            cluster.admin(
+                "PUT",
+                "/databases/shop/shards",
+                &json!({"minimum": count, "maxShards": count}),
+            );
+            cluster.configure(&json!({"approval": "Automatic"}));
+            for victims in [&[0][..], &[0, 1, 2], &[1], &[2], &[1, 2]] {
+                let mut is_repacking = false;
+                cluster.wait_until(|| {
+                    is_repacking = cluster
+                        .shards()
+                        .iter()
+                        .any(|shard| shard["bytesRepacked"].is_u64());
+                    is_repacking || cluster.is_packed(count)
+                });
+                crashes += usize::from(is_repacking);
+                random_delay(&mut rng);
+                cluster.crash(victims);
+            }
+            cluster.await_packed(count);
+        });
+        shop.verify();
+    }
+    assert!(crashes > 0, "no node was killed during a repack: raise NOTES");
+    bookmarks.assert_cursors_valid();
+    cluster.verify();
+}
+
+fn crash_standalone_node(key: &[String]) {
+    let mut rng = StdRng::seed_from_u64(key.len() as u64);
+    let (data, client) = (tempfile::tempdir().unwrap(), Client::default());
+    let start = |build: Build| {
+        let node = Node::spawn(build.serve(data.path(), key));
+        client.set_backend(0, Some(node.address));
+        node
+    };
+    let mut node = start(Build::Released);
+    let mut shop = Shop::create(client.clone(), NOTES);
+    let bookmarks = Bookmarks::take(client.clone());
+    // Until the first repack, a rollback is possible.
+    for build in [Build::Current, Build::Released, Build::Current] {
+        node.stop();
+        node = start(build);
+        shop.serve_during(|| {});
+    }
+    shop.client.retries = true;
+    shop.serve_during(|| {
+        let repack_until = |node: &Node, bytes: u64| {
+            ok(node.admin_send("POST", "/admin/v1/repack?database=shop", &[], ""));
+            eventually(
+                || ok(node.admin_get("/admin/v1/repack", &[]))["databases"][0].take(),
+                |repack| repack["state"] == "Done" || repack["bytesRepacked"].as_u64() > Some(bytes),
+            );
+        };
+        for _ in 0..6 {
+            repack_until(&node, 0);
+            random_delay(&mut rng);
+            node.kill();
+            assert_sound(data.path(), key);
+            node = start(Build::Current);
+        }
+        repack_until(&node, u64::MAX);
+    });
+    bookmarks.assert_valid();
+    shop.verify();
+    node.stop();
+    assert_sound(data.path(), key);
+
+    let output = Build::Released
+        .command()
+        .args(["check-data", "--data"])
+        .arg(data.path())
+        .args(key)
+        .output()
+        .unwrap();
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && error.contains("format"), "{output:?}");
+}
+
+#[test]
+#[ignore = "needs release 0.1.1: run e2e/test segments"]
+fn cluster_loses_nothing() {
+    crash_cluster(&[]);
+}
+
+#[test]
+#[ignore = "needs release 0.1.1: run e2e/test segments"]
+fn encrypted_cluster_loses_nothing() {
+    with_master_key(crash_cluster);
+}
+
+#[test]
+#[ignore = "needs release 0.1.1: run e2e/test segments"]
+fn standalone_node_loses_nothing() {
+    crash_standalone_node(&[]);
+}
+
+#[test]
+#[ignore = "needs release 0.1.1: run e2e/test segments"]
+fn encrypted_standalone_node_loses_nothing() {
+    with_master_key(crash_standalone_node);
+}
