@@ -2,6 +2,7 @@
 //! location.
 
 mod records;
+mod segments;
 mod views;
 
 use std::path::Path;
@@ -168,7 +169,7 @@ pub fn check(path: &Path, encryption: Option<&dyn KeyVault>) -> Result<CheckRepo
             records.visit(key, value);
         });
         if let Err(reason) = scanned {
-            next = resume_key(&store, &records, &at)?;
+            next = resume_key(&store, &snapshot, &at)?;
             let before = next.as_ref().map(|key| records.describe(key));
             let before = before.unwrap_or_else(|| "the end".to_owned());
             match records.report.faults.last_mut() {
@@ -206,13 +207,34 @@ fn scan(
     Ok(())
 }
 
-/// Returns the next key after `at` at which reading may work again: the start of a file or a slot.
+/// Returns the next key after `at` at which reading may work again. Block boundaries are unknown, so it probes for the
+/// longest prefix of `at` that ends in a readable block, and then for the byte after that prefix.
 fn resume_key(
     store: &EncryptedStore<RocksStore>,
-    records: &RecordChecker<'_>,
+    snapshot: &impl Snapshot,
     at: &[u8],
 ) -> Result<Option<Vec<u8>>, StoreError> {
     let mut starts = store.inner().file_starts()?;
-    starts.extend(records.slot_starts());
+    let is_readable = |start: &Vec<u8>| {
+        snapshot
+            .scan(
+                KeyRange {
+                    start: start.clone(),
+                    end: None,
+                },
+                Order::Ascending,
+            )
+            .is_ok()
+    };
+    let mut rest = at;
+    while let Some((last, prefix)) = rest.split_last() {
+        let end = KeyRange::prefixed(prefix).end;
+        if end.as_ref().is_none_or(is_readable) {
+            let later = (*last..=u8::MAX).skip(1).map(|byte| [prefix, &[byte]].concat());
+            starts.extend(later.chain(end).find(is_readable));
+            break;
+        }
+        rest = prefix;
+    }
     Ok(starts.into_iter().filter(|start| start.as_slice() > at).min())
 }

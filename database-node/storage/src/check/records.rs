@@ -4,24 +4,24 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::str::FromStr;
 
-use pliantdb_core::{
-    Body, CollectionName, DatabaseName, DocumentId, KeyName, NamespaceName, Slot, Timestamp,
-};
+use pliantdb_core::{Body, CollectionName, DatabaseName, DocumentId, KeyName, NamespaceName, Timestamp};
 
+use super::segments::Segments;
 use super::{CheckReport, CheckedDatabase, Fault};
 use crate::engine::accounts;
 use crate::layout::catalog::{DatabaseEntry, DatabaseState};
 use crate::layout::inspect::{self, ParsedKey};
 use crate::layout::keys::{self, Space};
 use crate::layout::{records, reserved};
-use crate::sharding::partitioner::Partitioner;
-use crate::store::{EncryptedStore, RocksStore};
+use crate::store::{EncryptedStore, OrderedStore, RocksStore};
 
 /// The state of the record scan. Records arrive in key order, so meta records come first.
 pub(super) struct RecordChecker<'a> {
     store: &'a EncryptedStore<RocksStore>,
     pub(super) report: CheckReport,
     databases: BTreeMap<u32, (DatabaseState, CheckedDatabase)>,
+    /// Lacks the databases whose descriptors are invalid.
+    segments: BTreeMap<u32, Segments>,
     unknown: BTreeMap<u32, u64>,
     /// The timestamp of the last commit.
     applied: Option<Timestamp>,
@@ -33,6 +33,7 @@ impl<'a> RecordChecker<'a> {
             store,
             report: CheckReport::default(),
             databases: BTreeMap::new(),
+            segments: BTreeMap::new(),
             unknown: BTreeMap::new(),
             applied: None,
         }
@@ -66,16 +67,6 @@ impl<'a> RecordChecker<'a> {
         self.report.databases = self.databases.into_values().map(|(_, checked)| checked).collect();
         self.report.databases.sort_by(|a, b| a.name.cmp(&b.name));
         self.report
-    }
-
-    /// The smallest possible key of each slot of each database.
-    pub(super) fn slot_starts(&self) -> impl Iterator<Item = Vec<u8>> {
-        self.databases
-            .values()
-            .flat_map(|(DatabaseState { entry, .. }, _)| {
-                let slots = entry.slots.slots().chain([Slot::LOCAL]);
-                slots.map(|slot| [&entry.id.get().to_be_bytes()[..], &slot.get().to_be_bytes()].concat())
-            })
     }
 
     /// Describes a key for the report.
@@ -166,7 +157,11 @@ impl<'a> RecordChecker<'a> {
             bytes: 0,
         };
         match self.databases.insert(number, (entry.into(), checked)) {
-            None => Ok(()),
+            None => {
+                self.segments
+                    .insert(number, Segments::read(&self.store.snapshot(), entry)?);
+                Ok(())
+            }
             Some((_, other)) => Err(format!(
                 "{new:?} has the same id {number} as the database {:?}",
                 other.name
@@ -185,35 +180,34 @@ impl<'a> RecordChecker<'a> {
             *self.unknown.entry(number).or_default() += 1;
             return Ok(());
         };
-        counts.bytes += (key.len() + value.len()) as u64;
+        let segments = self.segments.get(&number);
+        // The outputs of a repack hold copies.
+        let weight = u64::from(
+            segments
+                .and_then(|segments| segments.output_containing(key))
+                .is_none(),
+        );
+        counts.bytes += weight * (key.len() + value.len()) as u64;
         let count = match parsed {
             ParsedKey::Document { .. } => &mut counts.documents,
             ParsedKey::Value { .. } => &mut counts.values,
             ParsedKey::Meta { .. } | ParsedKey::Other { .. } => &mut counts.others,
         };
-        check(parsed, state, value, self.applied)?;
-        *count += 1;
+        check(parsed, key, value, self.applied)?;
+        if let Some(segments) = segments {
+            segments.check(self.store, state, key, value)?;
+        }
+        *count += weight;
         Ok(())
     }
 }
 
-/// Checks that a record can be decoded and is in the right slot.
-fn check(
-    parsed: ParsedKey<'_>,
-    state: &DatabaseState,
-    value: &[u8],
-    applied: Option<Timestamp>,
-) -> Result<(), String> {
-    let in_slot = |found: u16, expected: Slot| match expected.get() {
-        expected if expected == found => Ok(()),
-        expected => Err(format!("it is in slot {found}, but belongs in slot {expected}")),
-    };
+/// Checks that a record can be decoded.
+fn check(parsed: ParsedKey<'_>, key: &[u8], value: &[u8], applied: Option<Timestamp>) -> Result<(), String> {
     match parsed {
-        ParsedKey::Document { slot, collection, id } => {
-            in_slot(
-                slot,
-                state.slot_of(&parse::<CollectionName>(collection)?, &parse::<DocumentId>(id)?),
-            )?;
+        ParsedKey::Document { collection, id, .. } => {
+            parse::<CollectionName>(collection)?;
+            parse::<DocumentId>(id)?;
             let (revision, body) = records::decode_document(value).map_err(|error| error.to_string())?;
             Body::parse(body.into_bytes()).map_err(|error| error.to_string())?;
             match applied {
@@ -223,21 +217,18 @@ fn check(
                 _ => Ok(()),
             }
         }
-        ParsedKey::Value { slot, namespace, key } => {
-            in_slot(
-                slot,
-                keys::slot_of_key(
-                    state.entry,
-                    &parse::<NamespaceName>(namespace)?,
-                    &parse::<KeyName>(key)?,
-                ),
-            )?;
+        ParsedKey::Value { namespace, key, .. } => {
+            parse::<NamespaceName>(namespace)?;
+            parse::<KeyName>(key)?;
             let stored = records::decode_value(value).map_err(|error| error.to_string())?;
             Body::parse(stored.body.into_bytes()).map_err(|error| error.to_string())?;
             Ok(())
         }
         ParsedKey::Other { space } => {
             let checked = match space {
+                // Reading the segments has checked it.
+                _ if keys::is_descriptor(key) => Ok(()),
+                space if space == Space::Position as u8 => records::decode_lazy_view(value).map(drop),
                 space if space == Space::Changes as u8 => records::decode_change(value).map(drop),
                 space if space == Space::Emitted as u8 => records::decode_emitted(value).map(drop),
                 space if space == Space::Owners as u8 => records::decode_owner(value).map(drop),

@@ -1,16 +1,18 @@
 //! Checks that views are consistent with themselves and their documents.
 
-use pliantdb_core::{DatabaseName, DocumentId, Order, Slot, ViewPolicy};
+use pliantdb_core::{DatabaseName, DocumentId, Order, ViewPolicy};
 
 use super::{CheckReport, Fault};
 use crate::error::StorageError;
-use crate::layout::catalog::{DatabaseState, ViewRecord, ViewState};
+use crate::layout::catalog::{StoredDatabase, ViewRecord, ViewState};
 use crate::layout::inspect;
 use crate::layout::keys::{self, Space};
 use crate::layout::records::{self, LazyView, corrupt};
+use crate::layout::segment::Segment;
+use crate::layout::segment_map::SegmentMap;
 use crate::machine::views::numbered;
-use crate::sharding::partitioner::Partitioner;
 use crate::store::{Cursor, KeyRange, Snapshot, StoreError};
+use crate::views::location::{self, EntryLocation};
 
 /// Checks the views of all databases. Previous view versions are skipped, because they are not maintained.
 pub(super) fn check(snapshot: &impl Snapshot, report: &mut CheckReport) -> Result<(), StorageError> {
@@ -18,31 +20,34 @@ pub(super) fn check(snapshot: &impl Snapshot, report: &mut CheckReport) -> Resul
         let metadata = snapshot
             .get(&keys::metadata(entry.id), records::decode_metadata)?
             .transpose()?;
-        let state = DatabaseState {
-            entry,
-            makeup: metadata.unwrap_or_default().into(),
-        };
+        let state = StoredDatabase::new(
+            SegmentMap::read(snapshot, entry.into())?,
+            metadata.unwrap_or_default(),
+        );
         for record in &state.makeup.views {
             if matches!(record.state, ViewState::Failed(_)) {
                 continue;
             }
-            let lazy = snapshot
-                .get(&keys::lazy_view(entry, record.id), records::decode_lazy_view)?
-                .transpose()?;
-            let is_local =
-                record.definition.policy == ViewPolicy::Lazy && !matches!(lazy, Some(LazyView::InSlots));
+            let location = match location::position(snapshot, &state.segments, record.id)? {
+                Some(LazyView::InSlots) => EntryLocation::WithDocuments,
+                _ => record.definition.policy.into(),
+            };
             let mut checker = ViewChecker {
                 snapshot,
                 report,
                 name: &name,
                 database: &state,
                 record,
-                is_local,
+                location,
             };
-            for slot in entry.slots.slots().chain([Slot::LOCAL]) {
-                checker.emitted(slot)?;
-                checker.entries(slot)?;
-                checker.owners(slot)?;
+            for segment in state
+                .segments
+                .iter()
+                .chain(EntryLocation::Local.active(&state.segments))
+            {
+                checker.emitted(segment)?;
+                checker.entries(segment)?;
+                checker.owners(segment)?;
             }
         }
     }
@@ -53,17 +58,16 @@ struct ViewChecker<'a, S> {
     snapshot: &'a S,
     report: &'a mut CheckReport,
     name: &'a DatabaseName,
-    database: &'a DatabaseState,
+    database: &'a StoredDatabase,
     record: &'a ViewRecord,
-    /// Whether the view's entries are in the local slot, instead of their documents' slots.
-    is_local: bool,
+    location: EntryLocation,
 }
 
 impl<S: Snapshot> ViewChecker<'_, S> {
     /// Checks that every emitted key has its entry.
-    fn emitted(&mut self, slot: Slot) -> Result<(), StoreError> {
+    fn emitted(&mut self, segment: Segment) -> Result<(), StoreError> {
         let policy = self.record.definition.policy;
-        self.for_each_record(slot, Space::Emitted, |checker, id, value| {
+        self.for_each_record(segment, Space::Emitted, |checker, id, value| {
             let id = document_id(id)?;
             let keys = records::decode_emitted(value)?;
             let document = keys::document(checker.database, &checker.record.definition.collection, &id);
@@ -74,7 +78,7 @@ impl<S: Snapshot> ViewChecker<'_, S> {
                 ));
             }
             for entry in numbered(keys.iter().map(Vec::as_slice), &id) {
-                let key = [checker.base(slot, Space::Entries).as_slice(), &entry].concat();
+                let key = [checker.base(segment, Space::Entries).as_slice(), &entry].concat();
                 if checker.snapshot.get(&key, |_| ())?.is_none() {
                     checker.fault(format!("it lacks an entry for the document {id:?}"));
                 }
@@ -93,27 +97,28 @@ impl<S: Snapshot> ViewChecker<'_, S> {
     }
 
     /// Checks that every entry was emitted by its document.
-    fn entries(&mut self, slot: Slot) -> Result<(), StoreError> {
-        self.for_each_record(slot, Space::Entries, |checker, entry, _| {
+    fn entries(&mut self, segment: Segment) -> Result<(), StoreError> {
+        self.for_each_record(segment, Space::Entries, |checker, entry, _| {
             let (key, id) = keys::split_entry(entry).ok_or_else(|| corrupt("entry", "it is truncated"))?;
             checker.check_was_emitted(&document_id(id)?, key, "an entry")
         })
     }
 
     /// Checks that the owner of each unique key has emitted it.
-    fn owners(&mut self, slot: Slot) -> Result<(), StoreError> {
-        self.for_each_record(slot, Space::Owners, |checker, key, value| {
+    fn owners(&mut self, segment: Segment) -> Result<(), StoreError> {
+        self.for_each_record(segment, Space::Owners, |checker, key, value| {
             checker.check_was_emitted(&records::decode_owner(value)?, key, "a key owner record")
         })
     }
 
     fn check_was_emitted(&mut self, id: &DocumentId, key: &[u8], what: &str) -> Result<(), StoreError> {
-        let slot = if self.is_local {
-            Slot::LOCAL
-        } else {
-            self.database.slot_of(&self.record.definition.collection, id)
-        };
-        let emitted_key = [self.base(slot, Space::Emitted).as_slice(), id.as_str().as_bytes()].concat();
+        let segment = self.database.segment_of(&self.record.definition.collection, id);
+        let segment = self.location.of(&self.database.segments, segment);
+        let emitted_key = [
+            self.base(segment, Space::Emitted).as_slice(),
+            id.as_str().as_bytes(),
+        ]
+        .concat();
         let emitted = self
             .snapshot
             .get(&emitted_key, records::decode_emitted)?
@@ -124,14 +129,14 @@ impl<S: Snapshot> ViewChecker<'_, S> {
         Ok(())
     }
 
-    /// Visits all of the view's records in one space of a slot.
+    /// Visits all of the view's records in one space of a segment.
     fn for_each_record(
         &mut self,
-        slot: Slot,
+        segment: Segment,
         space: Space,
         mut check: impl FnMut(&mut Self, &[u8], &[u8]) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
-        let base = self.base(slot, space);
+        let base = self.base(segment, space);
         let snapshot = self.snapshot;
         let mut cursor = snapshot.scan(KeyRange::prefixed(&base), Order::Ascending)?;
         while let Some((key, value)) = cursor.entry() {
@@ -141,8 +146,8 @@ impl<S: Snapshot> ViewChecker<'_, S> {
         Ok(())
     }
 
-    fn base(&self, slot: Slot, space: Space) -> Vec<u8> {
-        keys::view(self.database.entry.id, slot, space, self.record.id, 0)
+    fn base(&self, segment: Segment, space: Space) -> Vec<u8> {
+        keys::view(self.database.entry.id, segment, space, self.record.id, 0)
     }
 
     fn fault(&mut self, reason: String) {

@@ -1,10 +1,10 @@
-//! The number and size of each collection's documents in each slot.
+//! The number and size of each collection's documents in each segment.
 //!
 //! Counters are node-local, and change in the same batch as their documents. A counter that began after its collection's first
 //! document holds only the changes since. A background scan then stores the rest as an offset, so it never races with writes.
 //!
 //! Counters are stored as the stale entries of a view that cannot exist. Every release keeps those out of snapshots and deletes
-//! them with their slot. Releases up to 0.1.1 do not maintain them, and give themselves away by writing the applied position
+//! them with their segment. Releases up to 0.1.1 do not maintain them, and give themselves away by writing the applied position
 //! without the mark of [`mark_maintained`].
 
 use std::collections::BTreeMap;
@@ -19,6 +19,7 @@ use crate::error::StorageError;
 use crate::layout::catalog::DatabaseEntry;
 use crate::layout::keys::{self, Space};
 use crate::layout::records;
+use crate::layout::segment::Segment;
 use crate::store::{
     Batch, Cursor, KeyRange, OrderedStore, PointReader, Snapshot, SnapshotReader, StoreError,
 };
@@ -27,7 +28,7 @@ use crate::store::{
 pub(crate) const VIEW: u32 = 0;
 const COUNTER: u8 = 0;
 const OFFSET: u8 = 1;
-/// After this long, counting leaves the next collection or slot to a later call.
+/// After this long, counting leaves the next collection or segment to a later call.
 const TIME_SLICE: Duration = Duration::from_secs(2);
 
 /// Documents, and the bytes of their keys and values.
@@ -64,11 +65,11 @@ struct Counter {
 
 /// `prefix` is from [`keys::collection`].
 fn key(kind: u8, prefix: &[u8]) -> Vec<u8> {
-    let (slot, name) = (
+    let (segment, name) = (
         prefix.get(..6).unwrap_or_default(),
         prefix.get(7..).unwrap_or_default(),
     );
-    [slot, &[Space::Stale as u8], &VIEW.to_be_bytes(), &[kind], name].concat()
+    [segment, &[Space::Stale as u8], &VIEW.to_be_bytes(), &[kind], name].concat()
 }
 
 impl Counter {
@@ -84,7 +85,7 @@ impl Counter {
     }
 }
 
-/// The tally of a collection in one slot, if it is known.
+/// The tally of a collection in one segment, if it is known.
 pub(crate) fn read(snapshot: &impl Snapshot, prefix: &[u8]) -> Result<Option<Tally>, StoreError> {
     let Counter { mut tally, is_total } =
         Counter::get(&SnapshotReader(snapshot), COUNTER, prefix)?.unwrap_or_default();
@@ -123,7 +124,7 @@ impl Tallies {
         }
     }
 
-    /// Sets the counters of slots whose documents were all tallied.
+    /// Sets the counters of segments whose documents were all tallied.
     pub(crate) fn write_totals(&self, batch: &mut Batch) -> Result<(), StoreError> {
         self.0.iter().try_for_each(|(prefix, &tally)| {
             Counter {
@@ -167,10 +168,13 @@ pub(crate) fn mark_maintained(mut position: Vec<u8>) -> Vec<u8> {
 
 /// Deletes a database's counters.
 pub(crate) fn discard(snapshot: &impl Snapshot, database: DatabaseEntry, batch: &mut Batch) {
-    for slot in database.slots.slots() {
+    let packed = |boundary| Segment::packed_id(database.slots, boundary);
+    let subslots = database.slots.subslots();
+    // A node may have only some of the shards, so there is no segment map of the database.
+    for id in (0..database.slots.get()).chain(packed(subslots.start)..packed(subslots.end)) {
         let range = KeyRange::prefixed(&keys::view(
             database.id,
-            slot,
+            Segment::pseudo(id),
             Space::Stale,
             ViewId::from(VIEW),
             0,
@@ -191,26 +195,34 @@ impl<S: OrderedStore> Engine<S> {
         if self.counted.lock().contains(&database.id) {
             return Ok(());
         }
+        let Some(map) = self.segment_map(database.id) else {
+            return Ok(());
+        };
         let (start, snapshot) = (Instant::now(), self.store.snapshot());
-        let mut rest = self.scope.extent(database).keys();
-        loop {
-            let cursor = snapshot.scan_bulk(rest.clone())?;
-            let Some((key, _)) = cursor.entry() else { break };
-            if let Some(prefix) = keys::collection_of(key)
-                && read(&snapshot, prefix)?.is_none()
-            {
-                let Some(batch) = offset(&snapshot, prefix, keep_running)? else {
-                    return Ok(());
-                };
-                self.local.write_local(batch)?;
-                if start.elapsed() > TIME_SLICE {
-                    return Ok(());
+        for mut rest in map.extent().keys() {
+            loop {
+                let cursor = snapshot.scan_bulk(rest.clone())?;
+                let Some((key, _)) = cursor.entry() else { break };
+                if let Some(prefix) = keys::collection_of(key)
+                    && read(&snapshot, prefix)?.is_none()
+                {
+                    let Some(batch) = offset(&snapshot, prefix, keep_running)? else {
+                        return Ok(());
+                    };
+                    match self.local.write_local(batch, map.generation()) {
+                        // A repack began or ended during the scan.
+                        Err(StorageError::Busy) => return Ok(()),
+                        written => written?,
+                    }
+                    if start.elapsed() > TIME_SLICE {
+                        return Ok(());
+                    }
                 }
+                let Some(end) = KeyRange::prefixed(keys::family(key)).end else {
+                    break;
+                };
+                rest.start = end;
             }
-            let Some(end) = KeyRange::prefixed(keys::family(key)).end else {
-                break;
-            };
-            rest.start = end;
         }
         self.counted.lock().insert(database.id);
         Ok(())

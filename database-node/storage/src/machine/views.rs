@@ -1,36 +1,63 @@
 //! Maintains view entries, for eager views and for views that are being built.
 
 use std::collections::HashMap;
+use std::iter::once;
 
 use pliantdb_core::{
-    DatabaseName, DocumentId, IndexedDocument, Rejection, Revision, Slot, Timestamp, ViewEntry, ViewId,
-    ViewPolicy,
+    DatabaseName, DocumentId, IndexedDocument, Rejection, Revision, Timestamp, ViewEntry, ViewId, ViewPolicy,
 };
 
 use super::{Applier, Pending};
 use crate::error::StorageError;
-use crate::layout::catalog::{DatabaseEntry, DatabaseState, ViewRecord, ViewState};
+use crate::layout::catalog::{StoredDatabase, ViewRecord, ViewState};
 use crate::layout::keys::{self, Space};
 use crate::layout::records;
+use crate::layout::segment::Segment;
+use crate::layout::segment_map::SegmentMap;
 use crate::sharding::extent::Extent;
 use crate::sharding::partitioner::Partitioner;
 use crate::store::{OrderedStore, PointReader, SequentialReader};
+use crate::views::location::{self, EntryLocation};
 
 /// Replaces a document's entries in a view. `existed` says whether the document can have had entries. `stale_at` is the
 /// timestamp for marking entries that partials do not include yet, or `None` if there are no partials. Returns the
 /// document's old keys. For a unique view, the caller must also update their owners.
 pub(crate) fn replace<S: PointReader>(
     pending: &mut Pending<'_, S>,
-    (state, extent): (&DatabaseState, Extent),
+    (state, extent): (&StoredDatabase, Extent),
     view: &ViewRecord,
     id: &DocumentId,
     existed: bool,
     entries: &[ViewEntry],
     stale_at: Option<Timestamp>,
 ) -> Result<Vec<Vec<u8>>, StorageError> {
-    let slot = entry_slot((state, extent), view, id);
-    let base = |space, extra_capacity| keys::view(extent.database.id, slot, space, view.id, extra_capacity);
-    let emitted_key = emitted_key((state, extent), view, id);
+    let (map, subslot) = (&state.segments, state.slot_of(&view.definition.collection, id));
+    extent.check_slot(subslot)?;
+    let segments = (map.segment_of(subslot), map.filling_of(subslot));
+    replace_in(pending, (map, segments), view, id, existed, entries, stale_at)
+}
+
+/// Like [`replace`], given the document's segment and the repack output that will replace it.
+pub(crate) fn replace_in<S: PointReader>(
+    pending: &mut Pending<'_, S>,
+    (map, (segment, output)): (&SegmentMap, (Segment, Option<Segment>)),
+    view: &ViewRecord,
+    id: &DocumentId,
+    existed: bool,
+    entries: &[ViewEntry],
+    stale_at: Option<Timestamp>,
+) -> Result<Vec<Vec<u8>>, StorageError> {
+    let location = EntryLocation::from(view.definition.policy);
+    let (segment, output) = (
+        location.of(map, segment),
+        output.map(|output| location.of(map, output)),
+    );
+    // Apply mirrors only replicated records into the output.
+    let mirror = output.filter(|_| location == EntryLocation::Local);
+    let base =
+        |segment, space, extra_capacity| keys::view(map.database(), segment, space, view.id, extra_capacity);
+    let key = |segment, space, rest: &[u8]| concat(base(segment, space, rest.len()), rest);
+    let emitted_key = key(segment, Space::Emitted, id.as_str().as_bytes());
     let before = if existed {
         pending
             .get(&emitted_key, records::decode_emitted)?
@@ -42,38 +69,45 @@ pub(crate) fn replace<S: PointReader>(
 
     let mark_stale = |pending: &mut Pending<'_, S>, entry: &[u8]| {
         if let Some(time) = stale_at.filter(|_| view.definition.reduces) {
-            let stale_key = concat(base(Space::Stale, 8 + entry.len()), &time.bits().to_be_bytes());
-            pending.put_unread(concat(stale_key, entry), Vec::new());
+            for segment in once(segment).chain(output) {
+                let stale_key = concat(
+                    base(segment, Space::Stale, 8 + entry.len()),
+                    &time.bits().to_be_bytes(),
+                );
+                pending.put_unread(concat(stale_key, entry), []);
+            }
         }
     };
     for entry in numbered(before.iter().map(Vec::as_slice), id) {
         mark_stale(pending, &entry);
-        pending.delete_unread(concat(base(Space::Entries, entry.len()), &entry));
+        for segment in once(segment).chain(mirror) {
+            pending.delete_unread(key(segment, Space::Entries, &entry));
+        }
     }
 
     for (entry, ViewEntry { value, .. }) in numbered(new_keys.iter().copied(), id).zip(entries) {
         mark_stale(pending, &entry);
-        pending.put_unread(concat(base(Space::Entries, entry.len()), &entry), value.clone());
+        for segment in once(segment).chain(mirror) {
+            pending.put_unread(key(segment, Space::Entries, &entry), value);
+        }
     }
-    if !new_keys.is_empty() {
-        pending.put(emitted_key, records::encode_emitted(&new_keys)?);
-    } else if !before.is_empty() {
-        pending.delete(emitted_key);
+    let mirrored_key = mirror.map(|mirror| key(mirror, Space::Emitted, id.as_str().as_bytes()));
+    for emitted_key in once(emitted_key).chain(mirrored_key) {
+        if !new_keys.is_empty() {
+            pending.put(emitted_key, records::encode_emitted(&new_keys)?);
+        } else if !before.is_empty() {
+            pending.delete(emitted_key);
+        }
     }
     Ok(before)
 }
 
-fn entry_slot((state, extent): (&DatabaseState, Extent), view: &ViewRecord, id: &DocumentId) -> Slot {
-    match view.definition.policy {
-        ViewPolicy::Lazy => extent.local_slot(),
-        ViewPolicy::Eager | ViewPolicy::Unique => state.slot_of(&view.definition.collection, id),
-    }
-}
-
-fn emitted_key((state, extent): (&DatabaseState, Extent), view: &ViewRecord, id: &DocumentId) -> Vec<u8> {
-    let (slot, id) = (entry_slot((state, extent), view, id), id.as_str().as_bytes());
+fn emitted_key(state: &StoredDatabase, view: &ViewRecord, id: &DocumentId) -> Vec<u8> {
+    let location = EntryLocation::from(view.definition.policy);
+    let segment = location.of(&state.segments, state.segment_of(&view.definition.collection, id));
+    let id = id.as_str().as_bytes();
     concat(
-        keys::view(extent.database.id, slot, Space::Emitted, view.id, id.len()),
+        keys::view(state.entry.id, segment, Space::Emitted, view.id, id.len()),
         id,
     )
 }
@@ -84,7 +118,7 @@ fn emitted_key((state, extent): (&DatabaseState, Extent), view: &ViewRecord, id:
 /// [`Rejection::NotUnique`], [`Rejection::WrongShard`] if a key's slot is outside `extent`, and any store error.
 pub(super) fn update_owners<S: PointReader>(
     pending: &mut Pending<'_, S>,
-    (state, extent): (&DatabaseState, Extent),
+    (state, extent): (&StoredDatabase, Extent),
     view: &ViewRecord,
     id: &DocumentId,
     old: &[Vec<u8>],
@@ -103,7 +137,7 @@ pub(super) fn update_owners<S: PointReader>(
 
 pub(super) fn release<S: PointReader>(
     pending: &mut Pending<'_, S>,
-    (state, extent): (&DatabaseState, Extent),
+    (state, extent): (&StoredDatabase, Extent),
     view: ViewId,
     key: &[u8],
 ) -> Result<(), StorageError> {
@@ -115,7 +149,7 @@ pub(super) fn release<S: PointReader>(
 
 pub(super) fn claim<S: PointReader>(
     pending: &mut Pending<'_, S>,
-    (state, extent): (&DatabaseState, Extent),
+    (state, extent): (&StoredDatabase, Extent),
     view: &ViewRecord,
     key: &[u8],
     id: &DocumentId,
@@ -179,7 +213,13 @@ impl<S: OrderedStore> Applier<'_, S> {
         let extent = self.scope.extent(state.entry);
         if self.scope.is_shard() && view.definition.policy == ViewPolicy::Lazy && !documents.is_empty() {
             // Lazy view entries are node-local, so a command cannot write them.
-            extent.check_slot(Slot::LOCAL.get())?;
+            let (slot, range) = (Segment::LOCAL.id(), extent.range());
+            return Err(Rejection::WrongShard {
+                slot,
+                first_slot: range.start.code(),
+                end_slot: range.end.code(),
+            }
+            .into());
         }
         // A build sends the documents in key order.
         let snapshot = self.pending.store().snapshot();
@@ -199,7 +239,7 @@ impl<S: OrderedStore> Applier<'_, S> {
             }
             let before = self.pending.savepoint();
             let (owner, entries) = (&document.id, document.entries.as_slice());
-            let key = emitted_key((&state, extent), view, owner);
+            let key = emitted_key(&state, view, owner);
             let existed = self.pending.has_changed(&key) || emitted.get(&key, prefix_length(&key))?.is_some();
             let indexed = replace(
                 &mut self.pending,
@@ -240,7 +280,7 @@ impl<S: OrderedStore> Applier<'_, S> {
         id: ViewId,
         reason: String,
     ) -> Result<(), StorageError> {
-        self.delete_view(self.database(database)?.entry, id);
+        self.delete_view(&self.database(database)?.segments, id);
         self.change_view(database, id, |view| {
             view.state = ViewState::Failed(reason);
             view.previous.take()
@@ -259,21 +299,24 @@ impl<S: OrderedStore> Applier<'_, S> {
         if let Some(view) = metadata.views.iter_mut().find(|view| view.id == id)
             && let Some(previous) = change(view)
         {
-            self.delete_view(state.entry, previous);
+            self.delete_view(&state.segments, previous);
         }
         self.set_metadata(database, state.entry, metadata)
     }
 
     /// Deletes all data of one view version.
-    pub(super) fn delete_view(&mut self, database: DatabaseEntry, id: ViewId) {
-        let local = Some(Slot::LOCAL).filter(|_| !self.scope.is_shard());
-        for slot in self.scope.extent(database).slots().chain(local) {
-            for range in keys::view_ranges(database.id, slot, id) {
-                self.pending.delete_range(range);
-            }
+    pub(super) fn delete_view(&mut self, map: &SegmentMap, id: ViewId) {
+        for range in map
+            .iter()
+            .flat_map(|segment| keys::view_ranges(map.database(), segment, id))
+        {
+            self.pending.delete_range(range);
         }
-        if local.is_some() {
-            self.pending.delete_unread(keys::lazy_view(database, id));
+        if !self.scope.is_shard() {
+            EntryLocation::Local
+                .ranges(map, id)
+                .for_each(|range| self.pending.delete_range(range));
+            location::position_keys(map, id).for_each(|key| self.pending.delete_unread(key));
         }
     }
 }

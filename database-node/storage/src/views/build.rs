@@ -4,21 +4,21 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, sync_channel};
 
 use pliantdb_core::{
-    DatabaseName, Document, DocumentId, Error, IndexedDocument, Operation, Order, Outcome, Slot, Timestamp,
+    DatabaseName, Document, DocumentId, Error, IndexedDocument, Operation, Order, Outcome, Timestamp,
     ViewPolicy,
 };
 
 use pliantdb_query::CONVERSION_VIEW;
 
 use super::update::BATCH_BYTES;
-use super::{ResolvedView, ViewRuntime, store_result};
+use super::{EntryLocation, ResolvedView, ViewRuntime, location, store_result};
 use crate::engine::{Engine, MAX_WRITE_BYTES};
 use crate::error::StorageError;
-use crate::layout::catalog::{DatabaseState, ViewState};
+use crate::layout::catalog::{StoredDatabase, ViewState};
 use crate::layout::records::{LazyView, corrupt};
+use crate::layout::segment::Segment;
 use crate::layout::{keys, records};
 use crate::machine::{Pending, views};
-use crate::sharding::extent::Extent;
 use crate::store::{Cursor, KeyRange, OrderedStore, Snapshot, StoreError};
 
 /// Maximum number of documents that one command adds to a view.
@@ -74,7 +74,7 @@ impl<S: OrderedStore> Engine<S> {
     fn run_conversions(
         &self,
         name: &DatabaseName,
-        state: &DatabaseState,
+        state: &StoredDatabase,
         views: &[ResolvedView],
     ) -> Result<(), Error> {
         for (view, schema) in views
@@ -105,7 +105,7 @@ impl<S: OrderedStore> Engine<S> {
         if !runtime.is_built.load(Ordering::Acquire) {
             if view.record.definition.policy == ViewPolicy::Lazy {
                 let mut up_to = runtime.up_to.lock();
-                *up_to = Some(self.build_lazy_view(name, view, &runtime)?);
+                *up_to = Some(self.across_repacks(view, |view| self.build_lazy_view(name, view, &runtime))?);
             } else {
                 self.build_eager_view(name, view, &runtime, keep_running)?;
             }
@@ -123,58 +123,62 @@ impl<S: OrderedStore> Engine<S> {
     ) -> Result<Timestamp, Error> {
         tracing::info!(database = %name, view = %view.record.definition.name, "building a view");
         runtime.reset_progress();
-        // Entries in the documents' slots keep serving stale queries until this build is done.
+        // The entries get no stale markers, so no partials may be computed from them before all are written.
+        let guards = (runtime.partials.lock(), runtime.output_partials.lock());
+        let map = &view.state.segments;
+        // Entries in the documents' segments keep serving stale queries until this build is done.
         let is_in_slots = matches!(store_result(self.lazy_position(view))?, Some(LazyView::InSlots));
         let mut pending = Pending::new(self.store.as_ref());
         if !is_in_slots {
-            pending.delete_unread(keys::lazy_view(view.extent, view.id));
+            location::position_keys(map, view.id).for_each(|key| pending.delete_unread(key));
         }
-        for range in keys::view_ranges(view.state.entry.id, view.extent.local_slot(), view.id) {
-            store_result(self.delete_range_if_present(&mut pending, range))?;
+        for range in EntryLocation::Local.ranges(map, view.id) {
+            if map.filling().is_empty() {
+                store_result(self.delete_range_if_present(&mut pending, range))?;
+            } else {
+                // A step can copy entries into the range before this batch is written.
+                pending.delete_range(range);
+            }
         }
-        self.write_pending(std::mem::replace(&mut pending, Pending::new(self.store.as_ref())))?;
-        let (snapshot, now) = self.resolved_snapshot()?;
-        // The partials are computed in one pass at the end.
-        let mut record = view.record.clone();
-        record.definition.reduces = false;
-        for slot in view.extent.slots() {
-            let mut documents = store_result(SlotDocuments::scan(&snapshot, view, slot))?;
+        self.write_pending(
+            view,
+            std::mem::replace(&mut pending, Pending::new(self.store.as_ref())),
+        )?;
+        let (snapshot, now) = self.resolved_snapshot(view)?;
+        for segment in map.iter() {
+            let mut documents = store_result(SegmentDocuments::scan(&snapshot, view, segment))?;
             while let Some(document) = fail_if_corrupt(view, documents.next())? {
                 let entries = view.entries_of(&document)?;
                 views::replace(
                     &mut pending,
-                    (&view.state, view.extent),
-                    &record,
+                    (&view.state, map.extent()),
+                    &view.record,
                     &document.id,
                     false,
                     &entries,
-                    Some(now),
+                    None,
                 )?;
                 let processed = runtime.documents.fetch_add(1, Ordering::Relaxed);
                 if processed.is_multiple_of(DOCUMENTS_PER_COMMAND as u64) && self.progress.is_closed() {
                     return Err(Error::Closed);
                 }
                 if pending.size() > BATCH_BYTES {
-                    self.write_pending(std::mem::replace(&mut pending, Pending::new(self.store.as_ref())))?;
+                    self.write_pending(
+                        view,
+                        std::mem::replace(&mut pending, Pending::new(self.store.as_ref())),
+                    )?;
                 }
             }
-            runtime.slots_done.fetch_add(1, Ordering::Relaxed);
         }
         drop(snapshot);
-        pending.put_unread(
-            keys::lazy_view(view.extent, view.id),
-            store_result(records::encode_lazy_view(now))?,
-        );
-        for slot in is_in_slots
-            .then_some(view.extent)
-            .into_iter()
-            .flat_map(Extent::slots)
-        {
-            for range in keys::view_ranges(view.state.entry.id, slot, view.id) {
-                pending.delete_range(range);
-            }
+        view.put_position(&mut pending, now)?;
+        if is_in_slots {
+            EntryLocation::WithDocuments
+                .ranges(map, view.id)
+                .for_each(|range| pending.delete_range(range));
         }
-        self.write_pending(pending)?;
+        self.write_pending(view, pending)?;
+        drop(guards);
         self.rebuild_partials(view)?;
         Ok(now)
     }
@@ -198,8 +202,9 @@ impl<S: OrderedStore> Engine<S> {
         };
         // The next documents are mapped while the previous ones are written.
         let mut in_flight = None;
-        for slot in view.extent.slots() {
-            let mut documents = store_result(SlotDocuments::scan(&snapshot, view, slot))?;
+        // Commands name documents by id, so a repack that commits after the snapshot does not affect them.
+        for segment in store_result(view.state.at(&snapshot))?.segments.iter() {
+            let mut documents = store_result(SegmentDocuments::scan(&snapshot, view, segment))?;
             while let Some(document) = fail_if_corrupt(view, documents.next())? {
                 let entries = view.entries_of(&document)?;
                 let document_bytes = entries.iter().map(|entry| entry.key.len() + entry.value.len());
@@ -230,7 +235,6 @@ impl<S: OrderedStore> Engine<S> {
                     return Err(Error::Closed);
                 }
             }
-            runtime.slots_done.fetch_add(1, Ordering::Relaxed);
         }
         drop(snapshot);
         in_flight.map_or(Ok(()), wait)?;
@@ -292,28 +296,33 @@ fn fail_if_corrupt<T>(view: &ResolvedView, read: Result<T, StoreError>) -> Resul
     }
 }
 
-/// Iterates over the documents of a view's collection in one slot.
-pub(super) struct SlotDocuments<C> {
+/// Iterates over the documents of a view's collection in one segment.
+pub(super) struct SegmentDocuments<C> {
     base: usize,
     cursor: C,
 }
 
-impl<C: Cursor> SlotDocuments<C> {
+impl<C: Cursor> SegmentDocuments<C> {
     fn scan<'s, S: Snapshot<Cursor<'s> = C>>(
         snapshot: &'s S,
         view: &ResolvedView,
-        slot: Slot,
+        segment: Segment,
     ) -> Result<Self, StoreError> {
-        Self::scan_after(snapshot, view, slot, None)
+        Self::scan_after(snapshot, view, segment, None)
     }
 
     pub(super) fn scan_after<'s, S: Snapshot<Cursor<'s> = C>>(
         snapshot: &'s S,
         view: &ResolvedView,
-        slot: Slot,
+        segment: Segment,
         after: Option<&DocumentId>,
     ) -> Result<Self, StoreError> {
-        let base = keys::collection(view.state.entry.id, slot, &view.record.definition.collection, 0);
+        let base = keys::collection(
+            view.state.entry.id,
+            segment,
+            &view.record.definition.collection,
+            0,
+        );
         Ok(Self {
             base: base.len(),
             cursor: snapshot.scan_bulk(KeyRange::listed(

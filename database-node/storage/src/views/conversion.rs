@@ -9,10 +9,11 @@ use pliantdb_core::{
 };
 use pliantdb_query::Schema;
 
-use super::build::SlotDocuments;
+use super::build::SegmentDocuments;
 use super::{ResolvedView, ViewRuntime, store_result};
 use crate::engine::{self, Engine};
-use crate::layout::catalog::DatabaseState;
+use crate::layout::catalog::StoredDatabase;
+use crate::layout::segment::Segment;
 use crate::store::OrderedStore;
 
 /// A batch fails if one of its documents was written meanwhile, so it is small.
@@ -26,7 +27,10 @@ const TIME_SLICE: Duration = Duration::from_millis(500);
 /// How far this process has converted a collection. Starting again only costs reads.
 #[derive(Default)]
 pub(super) struct ConversionCursor {
-    /// The last document done in the first unfinished slot.
+    /// The active segments, which the next two fields refer to.
+    segments: Vec<Segment>,
+    segments_done: usize,
+    /// The last document done in the first unfinished segment.
     after: Option<DocumentId>,
     last_run: Option<Instant>,
 }
@@ -36,7 +40,7 @@ impl<S: OrderedStore> Engine<S> {
     pub(super) fn convert(
         &self,
         name: &DatabaseName,
-        state: &DatabaseState,
+        state: &StoredDatabase,
         view: &ResolvedView,
         schema: &Schema,
         runtime: &ViewRuntime,
@@ -50,18 +54,21 @@ impl<S: OrderedStore> Engine<S> {
             cursor.last_run = Some(started);
         }
         while budget > 0 && started.elapsed() < TIME_SLICE {
-            let Some(slot) = view
-                .extent
-                .slots()
-                .nth(runtime.slots_done.load(Ordering::Relaxed).into())
-            else {
+            let (snapshot, collection) = (self.store.snapshot(), &view.record.definition.collection);
+            let current = store_result(state.at(&snapshot))?;
+            if cursor.segments != current.segments.active() {
+                // A repack has mixed finished and unfinished documents.
+                (cursor.segments, cursor.segments_done, cursor.after) =
+                    (current.segments.active().to_vec(), 0, None);
+                runtime.reset_progress();
+            }
+            let Some(&segment) = cursor.segments.get(cursor.segments_done) else {
                 return Ok(true);
             };
-            let (snapshot, collection) = (self.store.snapshot(), &view.record.definition.collection);
-            let mut documents = store_result(SlotDocuments::scan_after(
+            let mut documents = store_result(SegmentDocuments::scan_after(
                 &snapshot,
                 view,
-                slot,
+                segment,
                 cursor.after.as_ref(),
             ))?;
             let (mut changes, mut bytes, mut scanned, mut last) = (Vec::new(), 0, 0, None);
@@ -98,9 +105,7 @@ impl<S: OrderedStore> Engine<S> {
                 )?)?;
             }
             runtime.documents.fetch_add(scanned as u64, Ordering::Relaxed);
-            runtime
-                .slots_done
-                .fetch_add(last.is_none().into(), Ordering::Relaxed);
+            cursor.segments_done += usize::from(last.is_none());
             cursor.after = last;
         }
         Ok(false)

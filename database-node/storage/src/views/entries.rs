@@ -1,21 +1,22 @@
 //! Ordered scans of a view's entries.
 
-use pliantdb_core::{Order, Slot};
+use pliantdb_core::Order;
 
 use super::ResolvedView;
 use crate::layout::keys::{self, Space};
+use crate::layout::segment::Segment;
 use crate::reads::merge::MergedScan;
 use crate::store::{Cursor, KeyRange, Snapshot, StoreError};
 
-/// An entry's key without its slot prefix, and its value.
+/// An entry's key without its segment prefix, and its value.
 type Entry<'e> = (&'e [u8], &'e [u8]);
 
 /// An ordered scan of a range of a view's entries.
 pub(super) enum Entries<'s, S: Snapshot + 's> {
-    /// One slot: the length of its key prefix, and the cursor.
-    Slot(usize, S::Cursor<'s>),
-    /// Several slots, merged.
-    Slots(MergedScan<'s, S>),
+    /// One segment: the length of its key prefix, and the cursor.
+    Segment(usize, S::Cursor<'s>),
+    /// Several segments, merged.
+    Segments(MergedScan<'s, S>),
 }
 
 impl<'s, S: Snapshot> Entries<'s, S> {
@@ -23,12 +24,12 @@ impl<'s, S: Snapshot> Entries<'s, S> {
     pub(super) fn scan(
         snapshot: &'s S,
         view: &ResolvedView,
-        mut slots: impl Iterator<Item = Slot>,
+        mut segments: impl Iterator<Item = Segment>,
         start: &[u8],
         end: Option<&[u8]>,
         order: Order,
     ) -> Result<Self, StoreError> {
-        let base = |slot| keys::view(view.state.entry.id, slot, Space::Entries, view.id, 0);
+        let base = |segment| keys::view(view.state.entry.id, segment, Space::Entries, view.id, 0);
         let range_of = |base: &[u8]| {
             let mut range = KeyRange::prefixed(base);
             range.start.extend_from_slice(start);
@@ -37,14 +38,16 @@ impl<'s, S: Snapshot> Entries<'s, S> {
             }
             range
         };
-        match (slots.next(), slots.next()) {
+        match (segments.next(), segments.next()) {
             (Some(only), None) => {
                 let base = base(only);
-                Ok(Self::Slot(base.len(), snapshot.scan(range_of(&base), order)?))
+                Ok(Self::Segment(base.len(), snapshot.scan(range_of(&base), order)?))
             }
             (first, second) => {
-                let bases = first.into_iter().chain(second).chain(slots).map(base);
-                Ok(Self::Slots(MergedScan::scan(snapshot, bases, range_of, order)?))
+                let bases = first.into_iter().chain(second).chain(segments).map(base);
+                Ok(Self::Segments(MergedScan::scan(
+                    snapshot, bases, range_of, order,
+                )?))
             }
         }
     }
@@ -52,17 +55,17 @@ impl<'s, S: Snapshot> Entries<'s, S> {
     /// The current entry, or `None` past the end.
     pub(super) fn entry(&mut self) -> Result<Option<Entry<'_>>, StoreError> {
         match self {
-            Self::Slot(base, cursor) => Ok(cursor
+            Self::Segment(base, cursor) => Ok(cursor
                 .entry()
                 .map(|(key, value)| (key.get(*base..).unwrap_or_default(), value))),
-            Self::Slots(merged) => merged.entry(),
+            Self::Segments(merged) => merged.entry(),
         }
     }
 
     pub(super) fn advance(&mut self) -> Result<(), StoreError> {
         match self {
-            Self::Slot(_, cursor) => cursor.advance(),
-            Self::Slots(merged) => merged.advance(),
+            Self::Segment(_, cursor) => cursor.advance(),
+            Self::Segments(merged) => merged.advance(),
         }
     }
 }

@@ -4,34 +4,38 @@ mod build;
 mod conversion;
 mod deletion;
 mod entries;
+pub(crate) mod location;
 mod partials;
 mod point_in_time;
 mod query;
 #[cfg(test)]
 mod read_cost_tests;
+mod repack;
+mod status;
 mod update;
 
+use std::borrow::Cow;
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use pliantdb_core::sync::Mutex;
 use pliantdb_core::{
-    CollectionName, DatabaseName, DocumentId, Error, Freshness, Query, Rejection, Schematic, Slot, Timestamp,
-    ViewDefinition, ViewId, ViewName, ViewPolicy, ViewSchema, ViewStatus,
+    DatabaseName, DocumentId, Error, Freshness, Query, Rejection, Schematic, Timestamp, ViewDefinition,
+    ViewId, ViewPolicy, ViewSchema,
 };
 
 pub(crate) use self::deletion::delete_matching;
+use self::location::EntryLocation;
 use self::partials::MarkedFrom;
 pub(crate) use self::point_in_time::ViewsAt;
 pub(crate) use self::query::MAX_RESPONSE_BYTES;
+pub(crate) use self::repack::follow_repack;
 use crate::engine::Engine;
 use crate::error::StorageError;
-use crate::layout::catalog::{DatabaseId, DatabaseState, ViewRecord, ViewState};
-use crate::layout::keys;
-use crate::layout::records::{self, LazyView, corrupt};
-use crate::machine::Scope;
-use crate::sharding::extent::Extent;
+use crate::layout::catalog::{DatabaseId, StoredDatabase, ViewRecord, ViewState};
+use crate::layout::records::{LazyView, corrupt};
+use crate::layout::segment_map::SegmentMap;
 use crate::store::{OrderedStore, Snapshot, StoreError};
 
 /// The in-memory state of all views.
@@ -48,11 +52,11 @@ pub(crate) struct ViewRuntime {
     /// Where scans for stale markers start, so that RocksDB need not skip the tombstones of removed ones. The lock
     /// serializes rebuilds of the partials.
     partials: Mutex<MarkedFrom>,
+    /// The same for the outputs of a repack. Queries never wait for this lock.
+    output_partials: Mutex<MarkedFrom>,
     /// Documents that the build has processed.
     documents: AtomicU64,
-    /// Slots that the build has finished.
-    slots_done: AtomicU16,
-    /// Whether the build has finished all slots, so that only the change of the view's state is left.
+    /// Whether the build has finished all segments, so that only the change of the view's state is left.
     is_built: AtomicBool,
     conversion: Mutex<conversion::ConversionCursor>,
 }
@@ -70,9 +74,9 @@ impl ViewRuntimes {
 }
 
 /// A view version resolved for reading.
+#[derive(Clone)]
 struct ResolvedView {
-    state: DatabaseState,
-    extent: Extent,
+    state: StoredDatabase,
     record: ViewRecord,
     /// The version to read: the record's own, or its predecessor.
     id: ViewId,
@@ -81,31 +85,11 @@ struct ResolvedView {
     declared: Option<Arc<pliantdb_query::Schema>>,
 }
 
-/// Where a view version stores its entries and related records.
-#[derive(Clone, Copy)]
-enum EntryLocation {
-    /// In the local slot, as lazy views do.
-    Local(Slot),
-    /// In the slots of their documents.
-    Slots(Extent),
-}
-
-impl EntryLocation {
-    fn slots(self) -> impl Iterator<Item = Slot> {
-        let (local, slots) = match self {
-            Self::Local(slot) => (Some(slot), None),
-            Self::Slots(slots) => (None, Some(slots)),
-        };
-        local.into_iter().chain(slots.into_iter().flat_map(Extent::slots))
-    }
-}
-
 impl ResolvedView {
     /// The current version of a view.
-    fn current(scope: Scope, state: &DatabaseState, record: &ViewRecord, schematic: &Arc<Schematic>) -> Self {
+    fn current(state: &StoredDatabase, record: &ViewRecord, schematic: &Arc<Schematic>) -> Self {
         Self {
             state: state.clone(),
-            extent: scope.extent(state.entry),
             record: record.clone(),
             id: record.id,
             schematic: Arc::clone(schematic),
@@ -131,28 +115,30 @@ impl ResolvedView {
 
     /// Where the view writes its entries.
     fn location(&self) -> EntryLocation {
-        if self.is_lazy() {
-            EntryLocation::Local(self.extent.local_slot())
-        } else {
-            EntryLocation::Slots(self.extent)
+        self.record.definition.policy.into()
+    }
+
+    /// The same version in a later snapshot. A repack may have moved its entries since it was resolved.
+    fn at(mut self, snapshot: &impl Snapshot) -> Result<Self, Error> {
+        if let Cow::Owned(state) = store_result(self.state.at(snapshot))? {
+            self.state = state;
         }
+        Ok(self)
     }
 
     /// Where the version being read has its entries. A previous version may have another policy, and a lazy view built
-    /// by a release without the local slot is stored in its documents' slots.
+    /// by a release without local segments is stored with its documents.
     fn location_in(&self, snapshot: &impl Snapshot) -> Result<EntryLocation, StoreError> {
         let is_current = self.id == self.record.id;
         if is_current && !self.is_lazy() {
             return Ok(self.location());
         }
-        let key = keys::lazy_view(self.extent, self.id);
         Ok(
-            match snapshot.get(&key, records::decode_lazy_view)?.transpose()? {
-                Some(LazyView::Local(_)) => EntryLocation::Local(self.extent.local_slot()),
-                Some(LazyView::InSlots) => EntryLocation::Slots(self.extent),
-                // The view is being built, or was never lazy.
+            match location::position(snapshot, &self.state.segments, self.id)? {
+                Some(LazyView::Local(_)) => EntryLocation::Local,
+                // The view is being built.
                 None if is_current => self.location(),
-                None => EntryLocation::Slots(self.extent),
+                Some(LazyView::InSlots) | None => EntryLocation::WithDocuments,
             },
         )
     }
@@ -192,7 +178,7 @@ impl<S: OrderedStore> Engine<S> {
                 collection: query.collection.clone(),
                 view: query.view.clone(),
             })?;
-        let mut resolved = ResolvedView::current(self.scope, &state, record, &schematic);
+        let mut resolved = ResolvedView::current(&state, record, &schematic);
         let is_lazy = record.definition.policy == ViewPolicy::Lazy;
         if let (ViewState::Building, Some(previous), Freshness::Stale) =
             (&record.state, record.previous, query.freshness)
@@ -269,10 +255,41 @@ impl<S: OrderedStore> Engine<S> {
         self.views.get(database, view).is_built.load(Ordering::Acquire)
     }
 
-    /// Takes a snapshot, with a timestamp up to which it has every commit.
-    fn resolved_snapshot(&self) -> Result<(S::Snapshot<'_>, Timestamp), Error> {
+    /// The current segments of a database, unless it was deleted.
+    pub(crate) fn segment_map(&self, database: DatabaseId) -> Option<SegmentMap> {
+        let catalog = self.catalog.read();
+        let found = catalog.all_stored().find(|(_, state)| state.entry.id == database);
+        found.map(|(_, state)| state.segments.clone())
+    }
+
+    /// Runs `work`, which writes local data. Repeats it with the new segments if a repack begins or ends meanwhile.
+    fn across_repacks<T>(
+        &self,
+        view: &ResolvedView,
+        work: impl Fn(&ResolvedView) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let mut view = Cow::Borrowed(view);
+        loop {
+            match work(&view) {
+                Err(Error::Busy) if view.state.segments.is_retired() => self.check_open()?,
+                done => return done,
+            }
+            // The writer updates the catalog right after the store.
+            std::thread::yield_now();
+            view.to_mut().state.segments = self
+                .segment_map(view.state.entry.id)
+                .ok_or(StorageError::ViewGone)?;
+        }
+    }
+
+    /// Takes a snapshot, with a timestamp up to which it has every commit. Fails with [`Error::Busy`] if its segments are
+    /// not those of `view`.
+    fn resolved_snapshot(&self, view: &ResolvedView) -> Result<(S::Snapshot<'_>, Timestamp), Error> {
         // A shard can still receive commits that are earlier than its last entry.
         let (resolved, snapshot) = (self.progress.applied(), self.store.snapshot());
+        if store_result(view.state.at(&snapshot))?.segments != view.state.segments {
+            return Err(Error::Busy);
+        }
         let applied = store_result(self.scope.applied_at(&snapshot))?;
         Ok((
             snapshot,
@@ -291,12 +308,12 @@ impl<S: OrderedStore> Engine<S> {
     }
 
     /// The unfinished views of a database's declared schema.
-    fn declared_builds(&self, state: &DatabaseState) -> Vec<ResolvedView> {
+    fn declared_builds(&self, state: &StoredDatabase) -> Vec<ResolvedView> {
         let resolve = |record| {
             let declared = Some(self.declared_at(state).ok()??);
             Some(ResolvedView {
                 declared,
-                ..ResolvedView::current(self.scope, state, record, &Arc::default())
+                ..ResolvedView::current(state, record, &Arc::default())
             })
         };
         state.makeup.declared_builds().filter_map(resolve).collect()
@@ -312,45 +329,17 @@ impl<S: OrderedStore> Engine<S> {
         }
         let runtime = self.views.get(state.entry.id, record.id);
         let up_to = *runtime.up_to.try_lock()?;
-        (up_to >= Some(self.progress.applied()))
-            .then(|| ResolvedView::current(self.scope, &state, record, &schematic))
+        (up_to >= Some(self.progress.applied())).then(|| ResolvedView::current(&state, record, &schematic))
     }
 
     /// The views of a database whose map function this process has.
-    fn known_views(&self, state: &DatabaseState) -> Vec<ResolvedView> {
+    fn known_views(&self, state: &StoredDatabase) -> Vec<ResolvedView> {
         let schematic = self.schemas.current(state.entry.id, &state.makeup);
         let records = state.makeup.views.iter();
         records
             .filter(|record| find(&schematic, record).is_some())
-            .map(|record| ResolvedView::current(self.scope, state, record, &schematic))
+            .map(|record| ResolvedView::current(state, record, &schematic))
             .collect()
-    }
-
-    pub(crate) fn view_status(
-        &self,
-        name: &DatabaseName,
-        collection: &CollectionName,
-        view: &ViewName,
-    ) -> Result<ViewStatus, Error> {
-        let state = self.state(name)?;
-        let record = state
-            .makeup
-            .view(collection, view)
-            .ok_or_else(|| Error::UnknownView {
-                collection: collection.clone(),
-                view: view.clone(),
-            })?;
-        let runtime = self.views.get(state.entry.id, record.id);
-        Ok(match &record.state {
-            ViewState::Ready => ViewStatus::Ready,
-            ViewState::Failed(reason) => ViewStatus::Failed(reason.clone()),
-            ViewState::Building => ViewStatus::Building {
-                documents: runtime.documents.load(Ordering::Relaxed),
-                slots_done: runtime.slots_done.load(Ordering::Relaxed),
-                slots: self.scope.extent(state.entry).slot_count(),
-                serves_previous: record.previous.is_some(),
-            },
-        })
     }
 }
 

@@ -10,11 +10,10 @@ use pliantdb_core::{
 };
 
 use super::partials::{MarkedFrom, Reducer};
-use super::{ResolvedView, query, store_result};
-use crate::layout::catalog::{DatabaseState, ViewRecord, ViewState};
-use crate::layout::keys;
-use crate::layout::records::{self, LazyView};
-use crate::machine::{Pending, Scope, views};
+use super::{ResolvedView, location, query, store_result};
+use crate::layout::catalog::{StoredDatabase, ViewRecord, ViewState};
+use crate::layout::records::LazyView;
+use crate::machine::Pending;
 use crate::reads::feed::Changes;
 use crate::store::{Overlaid, Overlay, Snapshot, SnapshotReader};
 
@@ -25,8 +24,7 @@ const MAX_BYTES: usize = 64 << 20;
 
 /// The views of a database as of a snapshot.
 pub(crate) struct ViewsAt {
-    scope: Scope,
-    state: DatabaseState,
+    state: StoredDatabase,
     schematic: Arc<Schematic>,
     /// The timestamp of the last command in the snapshot.
     applied: Timestamp,
@@ -35,14 +33,8 @@ pub(crate) struct ViewsAt {
 }
 
 impl ViewsAt {
-    pub(crate) fn new(
-        scope: Scope,
-        state: DatabaseState,
-        schematic: Arc<Schematic>,
-        applied: Timestamp,
-    ) -> Self {
+    pub(crate) fn new(state: StoredDatabase, schematic: Arc<Schematic>, applied: Timestamp) -> Self {
         Self {
-            scope,
             state,
             schematic,
             applied,
@@ -120,7 +112,7 @@ impl ViewsAt {
 
     fn view(&self, query: &Query) -> Result<ResolvedView, Error> {
         let record = self.record(&query.collection, &query.view)?;
-        let mut view = ResolvedView::current(self.scope, &self.state, record, &self.schematic);
+        let mut view = ResolvedView::current(&self.state, record, &self.schematic);
         match (&record.state, record.previous) {
             (ViewState::Ready, _) => {}
             (ViewState::Failed(reason), _) => return Err(view.failed(reason)),
@@ -144,15 +136,9 @@ impl ViewsAt {
         if let Some(overlay) = overlays.get(&view.id) {
             return Ok(Arc::clone(overlay));
         }
-        let key = keys::lazy_view(view.extent, view.id);
-        let read = store_result(
-            snapshot
-                .get(&key, records::decode_lazy_view)
-                .and_then(Option::transpose),
-        )?;
-        let since = match read {
+        let since = match store_result(location::position(snapshot, &view.state.segments, view.id))? {
             Some(LazyView::Local(up_to)) => up_to,
-            // The local slot has no valid entries yet.
+            // The local segments have no valid entries yet.
             Some(LazyView::InSlots) | None => Timestamp::ZERO,
         };
         if since.bits().saturating_add(1) < self.state.makeup.changes_from.bits() {
@@ -167,7 +153,7 @@ impl ViewsAt {
                  entries behind; query the view, then take another snapshot"
             ))
         };
-        let mut changes = store_result(Changes::after(snapshot, view.extent, since))?;
+        let mut changes = store_result(Changes::after(snapshot, &view.state.segments, since))?;
         let mut changed = BTreeSet::new();
         while let Some(transaction) = store_result(changes.next())? {
             let of_collection = transaction
@@ -182,17 +168,7 @@ impl ViewsAt {
         let reader = SnapshotReader(snapshot);
         let mut pending = Pending::new(&reader);
         for id in changed {
-            let entries = view.map(snapshot, &id)?;
-            let (extent, record, now) = (view.extent, &view.record, Some(self.applied));
-            views::replace(
-                &mut pending,
-                (&view.state, extent),
-                record,
-                &id,
-                true,
-                &entries,
-                now,
-            )?;
+            view.update(snapshot, &mut pending, &id, self.applied)?;
             if pending.size() > MAX_BYTES {
                 return Err(too_many());
             }
@@ -210,7 +186,7 @@ impl ViewsAt {
             ViewState::Building => ViewStatus::Building {
                 documents: 0,
                 slots_done: 0,
-                slots: self.scope.extent(self.state.entry).slot_count(),
+                slots: self.state.segments.extent().slot_count(),
                 serves_previous: record.previous.is_some(),
             },
         })

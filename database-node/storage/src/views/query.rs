@@ -4,17 +4,17 @@ use std::collections::BTreeSet;
 
 use pliantdb_core::{
     DatabaseName, Document, DocumentId, Error, Freshness, Group, KeySelection, Order, Query, RowCursor, Rows,
-    Slot, ViewPolicy,
+    ViewPolicy,
 };
 
 use super::entries::Entries;
-use super::partials::{MarkedFrom, Reducer, SlotPartials};
+use super::partials::{MarkedFrom, Reducer, SegmentPartials};
 use super::{EntryLocation, ResolvedView, parse_id, store_result};
 use crate::engine::Engine;
 use crate::layout::keys;
 use crate::layout::records::{self, corrupt};
+use crate::layout::segment::Segment;
 use crate::machine::Scope;
-use crate::sharding::partitioner::Partitioner;
 use crate::store::{KeyRange, OrderedStore, Snapshot, StoreError};
 
 /// A response takes no more rows once it reaches this size.
@@ -45,7 +45,7 @@ impl<S: OrderedStore> Engine<S> {
             if store_result(version_exists(self.scope, &snapshot, &view))? {
                 return rows(
                     &snapshot,
-                    &view,
+                    &view.at(&snapshot)?,
                     query,
                     with_documents,
                     MAX_RESPONSE_BYTES,
@@ -71,7 +71,15 @@ impl<S: OrderedStore> Engine<S> {
         if !version_exists(self.scope, &snapshot, &view).ok()? {
             return None;
         }
-        let rows = rows(&snapshot, &view, query, false, INLINE_MAX_BYTES, |_| {}).ok()?;
+        let rows = rows(
+            &snapshot,
+            &view.at(&snapshot).ok()?,
+            query,
+            false,
+            INLINE_MAX_BYTES,
+            |_| {},
+        )
+        .ok()?;
         // The size limit cut the result short, so it is not a full page.
         let is_truncated = rows.next.is_some() && query.limit.is_none_or(|limit| rows.len() < limit);
         (!is_truncated && self.check_open().is_ok()).then_some(rows)
@@ -106,7 +114,7 @@ impl<S: OrderedStore> Engine<S> {
             let marked_from = self.marked_from(&view);
             let snapshot = self.store.snapshot();
             if store_result(version_exists(self.scope, &snapshot, &view))? {
-                return Ok((view, marked_from, snapshot));
+                return Ok((view.at(&snapshot)?, marked_from, snapshot));
             }
             self.check_open()?;
         }
@@ -122,15 +130,15 @@ pub(super) fn reduce_at(
 ) -> Result<Group, Error> {
     let mut values = Vec::new();
     let location = store_result(entry_location(snapshot, view, query))?;
-    let slots = store_result(open_slots(snapshot, view, location, marked_from))?;
+    let segments = store_result(open_segments(snapshot, view, location, marked_from))?;
     for (start, end) in ranges(query) {
-        for slot in &slots {
-            store_result(slot.values(&start, end.as_deref(), &mut values))?;
+        for segment in &segments {
+            store_result(segment.values(&start, end.as_deref(), &mut values))?;
         }
     }
     let reducer = Reducer::new(view)?;
     // The reduction of no values need not be neutral, so a shard without entries returns no JSON at all.
-    let value = if values.is_empty() && !view.extent.is_whole() {
+    let value = if values.is_empty() && !view.state.segments.extent().is_whole() {
         Vec::new()
     } else {
         reducer.reduce(values)?
@@ -150,7 +158,7 @@ pub(super) fn reduce_grouped_at(
 ) -> Result<Vec<Group>, Error> {
     let reducer = Reducer::new(view)?;
     let location = store_result(entry_location(snapshot, view, query))?;
-    let slots = store_result(open_slots(snapshot, view, location, marked_from))?;
+    let segments = store_result(open_segments(snapshot, view, location, marked_from))?;
     let mut groups = Vec::new();
     for (start, end) in ranges(query) {
         let mut position = Some(start);
@@ -158,7 +166,7 @@ pub(super) fn reduce_grouped_at(
             let mut entries = store_result(Entries::scan(
                 snapshot,
                 view,
-                location.slots(),
+                location.active(&view.state.segments),
                 &start,
                 end.as_deref(),
                 Order::Ascending,
@@ -187,8 +195,8 @@ pub(super) fn reduce_grouped_at(
                         Some(end.as_deref().map_or(after_key, |end| end.min(after_key)))
                     });
                     let from = start.as_slice().max(key.as_slice());
-                    for slot in &slots {
-                        store_result(slot.values(from, until, values))?;
+                    for segment in &segments {
+                        store_result(segment.values(from, until, values))?;
                     }
                     position = after_key.filter(|after_key| end.as_ref().is_none_or(|end| after_key < end));
                     break;
@@ -223,16 +231,16 @@ pub(super) fn check_reducible(view: &ResolvedView, query: &Query) -> Result<(), 
     }
 }
 
-/// Opens a view's partials in each slot. `marked_from` must be older than the snapshot.
-fn open_slots<'s, S: Snapshot>(
+/// Opens a view's partials in each segment. `marked_from` must be older than the snapshot.
+fn open_segments<'s, S: Snapshot>(
     snapshot: &'s S,
     view: &ResolvedView,
     location: EntryLocation,
     marked_from: &MarkedFrom,
-) -> Result<Vec<SlotPartials<'s, S>>, StoreError> {
+) -> Result<Vec<SegmentPartials<'s, S>>, StoreError> {
     location
-        .slots()
-        .map(|slot| SlotPartials::open(snapshot, view, slot, marked_from.get(&slot).copied()))
+        .active(&view.state.segments)
+        .map(|segment| SegmentPartials::open(snapshot, view, segment, marked_from.get(&segment).copied()))
         .collect()
 }
 
@@ -279,18 +287,18 @@ pub(super) fn rows(
             }
             (None, _) => {}
         }
-        let slot = match &query.keys {
+        let segment = match &query.keys {
             KeySelection::These(_) if view.record.definition.policy == ViewPolicy::Unique => {
-                store_result(slot_of_owner(snapshot, view, &start))?
+                store_result(segment_of_owner(snapshot, view, &start))?
             }
             _ => None,
         };
-        let scan = |slots: &mut dyn Iterator<Item = Slot>| {
-            Entries::scan(snapshot, view, slots, &start, end.as_deref(), query.order)
+        let scan = |segments: &mut dyn Iterator<Item = Segment>| {
+            Entries::scan(snapshot, view, segments, &start, end.as_deref(), query.order)
         };
-        let mut entries = store_result(match slot {
-            Some(slot) => scan(&mut slot.into_iter()),
-            None => scan(&mut location.slots()),
+        let mut entries = store_result(match segment {
+            Some(segment) => scan(&mut segment.into_iter()),
+            None => scan(&mut location.active(&view.state.segments)),
         })?;
         while let Some((entry, value)) = store_result(entries.entry())? {
             if bytes >= max_bytes || query.limit.is_some_and(|limit| rows.len() >= limit) {
@@ -343,14 +351,14 @@ fn emits(view: &ResolvedView, document: &Document, key: &[u8]) -> Result<bool, E
     Ok(view.entries_of(document)?.iter().any(|entry| entry.key == key))
 }
 
-/// Finds the slot of a unique key's entry. `Some(None)` means that it has no entry, and `None` that this is unknown.
-fn slot_of_owner(
+/// Finds the segment of a unique key's entry. `Some(None)` means that it has no entry, and `None` that this is unknown.
+fn segment_of_owner(
     snapshot: &impl Snapshot,
     view: &ResolvedView,
     key: &[u8],
-) -> Result<Option<Option<Slot>>, StoreError> {
+) -> Result<Option<Option<Segment>>, StoreError> {
     if view.id != view.record.id
-        || !view.extent.is_whole()
+        || !view.state.segments.extent().is_whole()
         || pliantdb_core::key::encoded_length(key) != Some(key.len())
     {
         return Ok(None);
@@ -358,7 +366,7 @@ fn slot_of_owner(
     let key = keys::owner(&view.state, view.id, key);
     let owner = snapshot.get(&key, records::decode_owner)?.transpose()?;
     Ok(Some(owner.map(|id| {
-        view.state.slot_of(&view.record.definition.collection, &id)
+        view.state.segment_of(&view.record.definition.collection, &id)
     })))
 }
 

@@ -1,6 +1,7 @@
 //! Integrity checks of a data directory.
 
 use std::fs;
+use std::ops::ControlFlow;
 use std::path::Path;
 
 use pliantdb_core::{Collection, Connection, DocumentId, Emit, Map, SlotCount, View};
@@ -12,6 +13,38 @@ use serde::{Deserialize, Serialize};
 
 use crate::encryption::{content, master_key, open, put};
 use crate::store::{largest, rocks};
+
+/// That of the default database's first packed segment.
+const DESCRIPTOR: &[u8] = b"\0\0\0\x01\x20\0\0";
+
+/// Sets or deletes a record of a closed directory, and returns its old value.
+fn replace(path: &Path, key: &[u8], value: Option<&[u8]>) -> Option<Vec<u8>> {
+    let (store, mut batch) = (rocks(&path.join("state")), Batch::default());
+    let old = store.get(key, <[u8]>::to_vec).unwrap();
+    match value {
+        Some(value) => batch.put(key, value),
+        None => batch.delete(key),
+    }
+    store.write(&batch, Durability::Synced).unwrap();
+    old
+}
+
+/// Creates a directory whose default database is empty, and has original segments.
+pub(crate) fn create_unpacked(path: &Path) {
+    open(path, None).unwrap().close().unwrap();
+    replace(path, DESCRIPTOR, None).unwrap();
+}
+
+/// Expects a fault while a record is replaced.
+fn assert_fault(path: &Path, key: &[u8], value: Option<&[u8]>, expected: &str) {
+    let old = replace(path, key, value);
+    let faults = check(path, None).unwrap().faults;
+    assert!(
+        faults.iter().any(|fault| fault.to_string().contains(expected)),
+        "{expected}: {faults:?}"
+    );
+    replace(path, key, old.as_deref());
+}
 
 /// Creates a cleanly closed directory with `documents` documents and an empty WAL.
 fn directory(path: &Path, documents: usize) {
@@ -106,6 +139,7 @@ fn missing_acknowledged_writes_fail_the_check() {
 #[test]
 fn reports_invalid_records() {
     let root = tempfile::tempdir().unwrap();
+    create_unpacked(root.path());
     directory(root.path(), 1);
     let store = rocks(&root.path().join("state"));
     let mut batch = Batch::default();
@@ -156,6 +190,71 @@ fn reports_invalid_records() {
         missing.is_empty() && faults.len() == 13,
         "{missing:?} of {faults:#?}"
     );
+}
+
+#[test]
+fn reports_invalid_descriptors_and_records_outside_the_segments() {
+    let root = tempfile::tempdir().unwrap();
+    directory(root.path(), 1);
+    assert_fault(root.path(), DESCRIPTOR, None, "no descriptor");
+    assert_fault(
+        root.path(),
+        DESCRIPTOR,
+        Some(b"\x01\x01\x10\0"),
+        "does not fit segment 8192",
+    );
+    let (key, document) = (
+        b"\0\0\0\x01\0\x06\x01orders\0order-1",
+        b"\x01\0\0\0\0\0\0\0\x01{}",
+    );
+    assert_fault(
+        root.path(),
+        key,
+        Some(document),
+        "segment 6, which the database does not have",
+    );
+}
+
+#[test]
+fn accepts_a_repack_in_progress_and_compares_its_copies() {
+    let root = tempfile::tempdir().unwrap();
+    create_unpacked(root.path());
+    let storage = open(root.path(), None).unwrap();
+    for id in 10..30 {
+        put(&storage, &id.to_string(), &format!("\"{}\"", "x".repeat(30_000)));
+    }
+    let database = storage
+        .get(&pliantdb_core::DatabaseName::default_database())
+        .unwrap();
+    let paused = database.repack_with(|bytes| {
+        if bytes == 0 {
+            ControlFlow::Continue(())
+        } else {
+            ControlFlow::Break(())
+        }
+    });
+    assert!(paused.is_err());
+    storage.close().unwrap();
+    drop((database, storage));
+    let report = check(root.path(), None).unwrap();
+    assert_eq!((documents(&report), report.faults), (20, Vec::new()));
+    let (copy, other) = (
+        |id: &[u8]| [&DESCRIPTOR[..6], b"\x01people\0", id].concat(),
+        b"\x01\0\0\0\0\0\0\0\x01{}",
+    );
+    assert_fault(
+        root.path(),
+        &copy(b"10"),
+        None,
+        "missing or different in segment 8192",
+    );
+    assert_fault(
+        root.path(),
+        &copy(b"10"),
+        Some(other),
+        "missing or different in slot",
+    );
+    assert_fault(root.path(), &copy(b"28"), Some(other), "has not reached it");
 }
 
 #[test]

@@ -37,8 +37,9 @@ impl Reduce for ByCorners {
     }
 }
 
-/// Creates a directory with documents and an up-to-date view.
+/// Creates a directory with original segments, documents and an up-to-date view.
 fn create_directory(path: &Path) {
+    crate::check::create_unpacked(path);
     let database = Database::open::<Shape>(path).unwrap();
     for id in 0..DOCUMENTS {
         let corners = (id % 7) as u32;
@@ -132,6 +133,26 @@ fn legacy_layout_is_readable_and_migrates_on_query() {
     assert!(report.is_sound(), "{:?}", report.faults);
     let database = Database::open::<Shape>(root.path()).unwrap();
     assert_eq!(ids(&database, Freshness::Stale), expected(now()));
+}
+
+#[test]
+fn repack_keeps_the_view_correct_in_every_layout() {
+    for is_in_slots in [false, true] {
+        let root = tempfile::tempdir().unwrap();
+        create_directory(root.path());
+        if is_in_slots {
+            convert_to_legacy_layout(root.path(), true);
+        }
+        let database = Database::open::<Shape>(root.path()).unwrap();
+        database.collection::<Shape>().delete_by_id(&0).unwrap();
+        database.repack().unwrap();
+        assert_eq!(ids(&database, Freshness::Current), expected(1..DOCUMENTS));
+        assert_eq!(database.view::<ByCorners>().reduce(), Ok((1..DOCUMENTS).sum()));
+        database.storage().unwrap().close().unwrap();
+        drop(database);
+        assert_eq!(entries(root.path()).1, 0);
+        assert_eq!(check(root.path(), None).unwrap().faults, []);
+    }
 }
 
 /// The legacy entries stay authoritative until the migration completes.

@@ -5,14 +5,19 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use pliantdb_core::sync::RwLock;
-use pliantdb_core::{Slot, ViewId};
+use pliantdb_core::{Timestamp, ViewId};
 
+use super::records::Head;
 use crate::engine::proposer::LocalWriter;
 use crate::error::StorageError;
-use crate::layout::catalog::{DatabaseMetadata, SharedCatalog, ViewRecord};
-use crate::layout::keys;
+use crate::layout::catalog::{DatabaseMetadata, SharedCatalog, StoredDatabase, ViewRecord};
+use crate::layout::records::{self, LazyView};
+use crate::layout::segment_map::SegmentMap;
+use crate::reads::feed::Changes;
+use crate::sharding::cross_shard::Locks;
 use crate::sharding::extent::Extent;
-use crate::store::{Batch, Durability, OrderedStore};
+use crate::store::{Batch, Durability, OrderedStore, Snapshot, StoreError};
+use crate::views::location::{self, EntryLocation::Local};
 
 /// Writes local data for as long as the replica exists.
 #[derive(Debug)]
@@ -37,7 +42,7 @@ impl<S> LocalData<S> {
     }
 
     /// Runs `run` with local writes blocked. Removing a view needs this, because a later write to it would never be
-    /// cleaned up.
+    /// cleaned up. So does every entry of a repack.
     pub(super) fn pause<T>(&self, run: impl FnOnce() -> T) -> T {
         let _paused = self.is_closed.write();
         run()
@@ -45,7 +50,7 @@ impl<S> LocalData<S> {
 }
 
 impl<S: OrderedStore> LocalWriter for LocalData<S> {
-    fn write_local(&self, batch: Batch) -> Result<(), StorageError> {
+    fn write_local(&self, batch: Batch, generation: u64) -> Result<(), StorageError> {
         // Hold the lock until the write is done. A write after `close` could land in another replica's keys.
         let is_closed = self.is_closed.read();
         if *is_closed {
@@ -54,40 +59,91 @@ impl<S: OrderedStore> LocalWriter for LocalData<S> {
         let Some(first) = batch.change(0) else {
             return Ok(());
         };
-        let catalog = self.catalog.read();
-        if !keys::view_of(first.key()).is_some_and(|(database, view)| catalog.has_view(database, view)) {
-            return Err(StorageError::ViewGone);
-        }
-        drop(catalog);
+        self.catalog.read().check_local_write(first.key(), generation)?;
         let written = self.store.write(&batch, Durability::Buffered);
         written.map(|_| ()).map_err(StorageError::Commit)
     }
 }
 
-/// Deletes a shard's node-local data that is stored outside its slots.
+/// Deletes a shard's node-local data that is stored outside its segments.
 pub(in crate::sharding) fn delete_local_data(batch: &mut Batch, extent: Extent) {
-    // A group without slots has none, and its local slot may be another group's.
-    if extent.slot_count() == 0 {
-        return;
+    for range in location::possible_local_ranges(extent) {
+        batch.delete_range(range);
     }
-    batch.delete_range(keys::slot_range(extent.database.id, extent.local_slot()));
-    if extent.local_slot() == Slot::LOCAL {
-        batch.delete_range(keys::lazy_views(extent.database.id));
+}
+
+/// Adjusts the lazy views of a closed replica to a handover. Those of packed segments stay in place, for their new shard.
+pub(in crate::sharding) fn hand_over(
+    snapshot: &impl Snapshot,
+    before: &Head,
+    after: &Head,
+    batch: &mut Batch,
+) -> Result<(), StorageError> {
+    let state = StoredDatabase::new(
+        SegmentMap::read(snapshot, before.shard.extent()?)?,
+        before.metadata.clone(),
+    );
+    let (old, new) = (
+        &state.segments,
+        SegmentMap::read(snapshot, after.shard.extent()?)?,
+    );
+    let locks = Locks::load(snapshot, &state)?;
+    let prepares = locks.transactions().map(|(_, prepared_at)| prepared_at);
+    advance_positions(
+        snapshot,
+        &state,
+        prepares.fold(after.position.timestamp, Timestamp::min),
+        batch,
+    )?;
+    delete_removed_views(batch, old, &before.metadata, &after.metadata);
+    // The original segments share their entries, which cannot be divided or extended.
+    let shared = location::originals(old)
+        .next()
+        .filter(|_| location::originals(old).ne(location::originals(&new)));
+    // An adoption aborts the recipient's repack.
+    for segment in shared.iter().chain(old.filling()) {
+        for range in location::local_ranges(old.database(), Local.of(old, *segment)) {
+            batch.delete_range(range);
+        }
     }
+    Ok(())
+}
+
+/// Moves each position up to the next change, or to `resolved`. Otherwise the old position of an idle shard would make a merged
+/// shard repeat the other one's changes, or rebuild the view if those are trimmed.
+fn advance_positions(
+    snapshot: &impl Snapshot,
+    state: &StoredDatabase,
+    resolved: Timestamp,
+    batch: &mut Batch,
+) -> Result<(), StoreError> {
+    for view in state.makeup.rust_views() {
+        if let Some(LazyView::Local(up_to)) = location::position(snapshot, &state.segments, view.id)?
+            && state.makeup.changes_from.bits() <= up_to.bits().saturating_add(1)
+        {
+            let next = Changes::after(snapshot, &state.segments, up_to)?.next()?;
+            let unchanged = next.map_or(resolved, |next| {
+                resolved.min(Timestamp::from_bits(next.timestamp.bits() - 1))
+            });
+            let position = records::encode_lazy_view(up_to.max(unchanged))?;
+            location::position_keys(&state.segments, view.id).for_each(|key| batch.put(key, &position));
+        }
+    }
+    Ok(())
 }
 
 /// Deletes the local data of the view versions that are in `before` but not in `after`.
 pub(super) fn delete_removed_views(
     batch: &mut Batch,
-    extent: Extent,
+    map: &SegmentMap,
     before: &DatabaseMetadata,
     after: &DatabaseMetadata,
 ) {
     for removed in versions(before).difference(&versions(after)) {
-        for range in keys::view_ranges(extent.database.id, extent.local_slot(), *removed) {
-            batch.delete_range(range);
-        }
-        batch.delete(keys::lazy_view(extent, *removed));
+        Local
+            .ranges(map, *removed)
+            .for_each(|range| batch.delete_range(range));
+        location::position_keys(map, *removed).for_each(|key| batch.delete(key));
     }
 }
 

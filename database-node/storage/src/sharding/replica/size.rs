@@ -1,4 +1,5 @@
-//! Measures the logical size of a shard: the bytes that a snapshot of it transfers, without the archive's backlog.
+//! Measures the logical size of a shard: the bytes that a snapshot of it transfers, without the archive's backlog and the
+//! outputs of a running repack.
 //!
 //! Documents have exact counters. The store's own figures for the other records are compressed and include garbage, so a sample
 //! of each range calibrates them.
@@ -8,7 +9,9 @@ use pliantdb_core::GroupId;
 use super::receiver::remove_tables;
 use super::{Chunk, GroupSnapshot, Shard, chunk};
 use crate::error::StorageError;
+use crate::layout::segment::Descriptor;
 use crate::layout::{counts, keys};
+use crate::sharding::extent::Extent;
 use crate::store::{Batch, Cursor, KeyRange, OrderedStore, Snapshot, StoreError};
 
 /// The disk space that a sample covers. The store measures in blocks of 16 KiB.
@@ -18,7 +21,38 @@ const REHEARSAL: u64 = u64::MAX;
 
 /// Estimates a shard's size, in a time that does not depend on it.
 pub fn estimate_size(store: &impl OrderedStore, shard: &Shard) -> Result<u64, StorageError> {
-    let (snapshot, mut rest, mut bytes) = (store.snapshot(), shard.extent()?.keys(), 0);
+    let snapshot = store.snapshot();
+    let ranges = active_ranges(&snapshot, shard.extent()?)?.into_iter();
+    ranges.map(|range| estimate_range(store, &snapshot, range)).sum()
+}
+
+/// The keys of the active segments, without their descriptors. Unlike a segment map, it accepts an outdated extent.
+fn active_ranges(snapshot: &impl Snapshot, extent: Extent) -> Result<Vec<KeyRange>, StoreError> {
+    let mut rest = extent.packed_keys();
+    let mut ranges: Vec<_> = extent.keys().filter(|range| *range != rest).collect();
+    while !rest.is_empty() {
+        let cursor = snapshot.scan_bulk(rest.clone())?;
+        let Some((key, value)) = cursor.entry() else { break };
+        let Some(id) = keys::segment_in(extent.database.id, key) else {
+            break;
+        };
+        rest.start = keys::id_prefix(extent.database.id, id + 1).to_vec();
+        if keys::is_descriptor(key) && Descriptor::decode(value)?.filling.is_none() {
+            ranges.push(KeyRange {
+                start: [key, &[0]].concat(),
+                end: Some(rest.start.clone()),
+            });
+        }
+    }
+    Ok(ranges)
+}
+
+fn estimate_range(
+    store: &impl OrderedStore,
+    snapshot: &impl Snapshot,
+    mut rest: KeyRange,
+) -> Result<u64, StorageError> {
+    let mut bytes = 0;
     loop {
         let cursor = snapshot.scan_bulk(rest.clone())?;
         let Some((key, _)) = cursor.entry() else {
@@ -28,10 +62,10 @@ pub fn estimate_size(store: &impl OrderedStore, shard: &Shard) -> Result<u64, St
             start: key.to_vec(),
             ..KeyRange::prefixed(keys::family(key))
         };
-        let tally = keys::collection_of(key).map(|prefix| counts::read(&snapshot, prefix));
+        let tally = keys::collection_of(key).map(|prefix| counts::read(snapshot, prefix));
         bytes += match tally.transpose()?.flatten() {
             Some(tally) => tally.bytes.unsigned_abs(),
-            None if keys::is_shard_data(key) => sample(store, &snapshot, &range)?,
+            None if keys::is_shard_data(key) => sample(store, snapshot, &range)?,
             None => 0,
         };
         let Some(end) = range.end else { return Ok(bytes) };
@@ -101,7 +135,10 @@ fn write_sample<S: OrderedStore>(
 /// A scan that proceeds in steps and holds no snapshot between them. Concurrent writes make the result approximate.
 #[derive(Debug)]
 pub struct SizeScan {
-    remaining: KeyRange,
+    extent: Extent,
+    /// The ranges when the scan started. It starts again if a repack replaces them.
+    ranges: Vec<KeyRange>,
+    remaining: Vec<KeyRange>,
     bytes: u64,
 }
 
@@ -112,7 +149,9 @@ impl SizeScan {
     /// [`StorageError::InvalidShard`].
     pub fn new(shard: &Shard) -> Result<Self, StorageError> {
         Ok(Self {
-            remaining: shard.extent()?.keys(),
+            extent: shard.extent()?,
+            ranges: Vec::new(),
+            remaining: Vec::new(),
             bytes: 0,
         })
     }
@@ -123,19 +162,26 @@ impl SizeScan {
     /// [`StorageError::Store`].
     pub fn step(&mut self, store: &impl OrderedStore, limit: usize) -> Result<Option<u64>, StorageError> {
         let snapshot = store.snapshot();
-        let mut cursor = snapshot.scan_bulk(self.remaining.clone())?;
+        let ranges = active_ranges(&snapshot, self.extent)?;
+        if ranges != self.ranges {
+            (self.remaining, self.ranges, self.bytes) = (ranges.clone(), ranges, 0);
+        }
         let mut read = 0;
-        while let Some((key, value)) = cursor.entry() {
-            if read > limit {
-                self.remaining.start = key.to_vec();
-                return Ok(None);
+        while let Some(range) = self.remaining.last_mut() {
+            let mut cursor = snapshot.scan_bulk(range.clone())?;
+            while let Some((key, value)) = cursor.entry() {
+                if read > limit {
+                    range.start = key.to_vec();
+                    return Ok(None);
+                }
+                let size = key.len() + value.len();
+                read += size;
+                if keys::is_shard_data(key) {
+                    self.bytes += size as u64;
+                }
+                cursor.advance()?;
             }
-            let size = key.len() + value.len();
-            read += size;
-            if keys::is_shard_data(key) {
-                self.bytes += size as u64;
-            }
-            cursor.advance()?;
+            self.remaining.pop();
         }
         Ok(Some(self.bytes))
     }
