@@ -109,7 +109,7 @@ impl SingleReplica {
         state.apply_entries(APPLY_VERSION, &[entry]).unwrap();
     }
 
-    fn repack(&self, boundaries: &[u16], mut before_each: impl FnMut(u64)) {
+    pub(super) fn repack(&self, boundaries: &[u16], mut before_each: impl FnMut(u64)) {
         for number in 0..500 {
             let Some(operation) = self.next_operation(boundaries) else {
                 return;
