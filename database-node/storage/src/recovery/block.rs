@@ -6,7 +6,7 @@
 //! compressed   repeated: plain length u32 | compressed length u32 | LZ4 block
 //! ```
 //! Numbers are little-endian, and a byte string starts with its length in LEB128. Keys lack the database id and the segment. None of
-//! the encodings has a header, so each can be concatenated.
+//! the encodings has a header, so each can be concatenated. An LZ4 block has only whole changes.
 
 use std::iter;
 use std::ops::Range;
@@ -56,28 +56,53 @@ pub(crate) fn push_frame(compressed: &mut Vec<u8>, plain: &[u8]) -> Result<(), S
 }
 
 pub fn decompress(compressed: &[u8]) -> Result<Vec<u8>, StoreError> {
+    let (mut plain, mut start) = (vec![0; bounded_size(compressed)?], 0);
+    for frame in frames(compressed) {
+        let (length, body) = frame?;
+        decompress_frame(body, plain.get_mut(start..start + length).unwrap_or_default())?;
+        start += length;
+    }
+    Ok(plain)
+}
+
+/// [`decompress`] and [`to_batch`], without a buffer for the whole block.
+pub(crate) fn decompress_to_batch(
+    compressed: &[u8],
+    database: DatabaseId,
+    segment: Segment,
+) -> Result<Batch, StoreError> {
+    let (mut batch, mut plain) = (batch_for(bounded_size(compressed)?), Vec::new());
+    for frame in frames(compressed) {
+        let (length, body) = frame?;
+        plain.resize(length, 0);
+        decompress_frame(body, &mut plain)?;
+        add_to_batch(&mut batch, &plain, database, segment)?;
+    }
+    Ok(batch)
+}
+
+fn decompress_frame(body: &[u8], plain: &mut [u8]) -> Result<(), StoreError> {
+    let length = plain.len();
+    if lz4::block::decompress_to_buffer(body, Some(length as i32), plain).ok() != Some(length) {
+        return Err(corrupt("compressed block", "it is not valid LZ4"));
+    }
+    Ok(())
+}
+
+fn bounded_size(compressed: &[u8]) -> Result<usize, StoreError> {
     let size = plain_size(compressed)?;
     if size > MAX_PLAIN_BYTES {
         let reason = format!("it has {size} bytes, but the limit is {MAX_PLAIN_BYTES}");
         return Err(corrupt("compressed block", reason));
     }
-    let (mut plain, mut start) = (vec![0; size], 0);
-    for frame in frames(compressed) {
-        let (length, body) = frame?;
-        let buffer = plain.get_mut(start..start + length).unwrap_or_default();
-        if lz4::block::decompress_to_buffer(body, Some(length as i32), buffer).ok() != Some(length) {
-            return Err(corrupt("compressed block", "it is not valid LZ4"));
-        }
-        start += length;
-    }
-    Ok(plain)
+    Ok(size)
 }
 
 pub fn plain_size(compressed: &[u8]) -> Result<usize, StoreError> {
     frames(compressed).try_fold(0_usize, |size, frame| Ok(size.saturating_add(frame?.0)))
 }
 
-fn frames(compressed: &[u8]) -> impl Iterator<Item = Result<(usize, &[u8]), StoreError>> {
+pub(super) fn frames(compressed: &[u8]) -> impl Iterator<Item = Result<(usize, &[u8]), StoreError>> {
     Decoder(compressed).repeat("compressed block", |decoder| {
         let [plain, length] = [decoder.array()?, decoder.array()?].map(u32::from_le_bytes);
         Some((plain as usize, decoder.take(length as usize)?))
@@ -109,8 +134,23 @@ pub fn changes(block: &[u8]) -> impl Iterator<Item = Result<Change<'_>, StoreErr
 
 /// Places a block in a segment. Fails if it changes anything but the data that backups contain.
 pub(crate) fn to_batch(block: &[u8], database: DatabaseId, segment: Segment) -> Result<Batch, StoreError> {
-    let (prefix, mut batch) = (keys::segment_prefix(database, segment), Batch::default());
-    batch.reserve(0, block.len() + block.len() / 8);
+    let mut batch = batch_for(block.len());
+    add_to_batch(&mut batch, block, database, segment).map(|()| batch)
+}
+
+fn batch_for(plain_bytes: usize) -> Batch {
+    let mut batch = Batch::default();
+    batch.reserve(0, plain_bytes + plain_bytes / 8);
+    batch
+}
+
+fn add_to_batch(
+    batch: &mut Batch,
+    block: &[u8],
+    database: DatabaseId,
+    segment: Segment,
+) -> Result<(), StoreError> {
+    let prefix = keys::segment_prefix(database, segment);
     let mut key = prefix.to_vec();
     for change in changes(block) {
         let change = change?;
@@ -137,7 +177,7 @@ pub(crate) fn to_batch(block: &[u8], database: DatabaseId, segment: Segment) -> 
             }
         }
     }
-    Ok(batch)
+    Ok(())
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -340,92 +380,5 @@ impl<'a> Decoder<'a> {
             }
             Some(item.ok_or_else(|| corrupt(kind, "it is truncated, or a later release wrote it")))
         })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use proptest::collection::vec;
-    use proptest::prelude::*;
-
-    use super::*;
-
-    #[test]
-    fn encodings_are_stable() {
-        let all = [
-            Change::Put(b"\x09k", b"v"),
-            Change::Delete(b"\x09l"),
-            Change::DeleteRange(b"\x02", Some(b"\x02z")),
-        ];
-        let (mut block, mut list) = (Vec::new(), Vec::new());
-        for change in all {
-            push(&mut block, change);
-        }
-        assert_eq!(block, b"\x01\x02\x09k\x01v\x02\x02\x09l\x03\x01\x02\x02\x02z");
-        assert_eq!(changes(&block).map(Result::unwrap).collect::<Vec<_>>(), all);
-        let write = Write {
-            slot: 3.into(),
-            at: Timestamp::from_bits(0x0102),
-            kind: WriteKind::Block,
-            bytes: &[7; 300],
-        };
-        write.push(&mut list);
-        assert_eq!(list[..14], *b"\x01\x03\0\x02\x01\0\0\0\0\0\0\xac\x02\x07");
-        assert_eq!(writes(&list).collect::<Vec<_>>(), [Ok(write)]);
-        for (kind, start) in [
-            (WriteKind::SubslotBlock, &b"\x04\x11\xa0"[..]),
-            (WriteKind::SharedBlock { end: 8.into() }, b"\x05\x08\0\x11\xa0"),
-        ] {
-            let (write, mut list) = (
-                Write {
-                    slot: Subslot::from_code(0xa011),
-                    kind,
-                    ..write
-                },
-                Vec::new(),
-            );
-            write.push(&mut list);
-            assert!(list.starts_with(start));
-            assert_eq!(writes(&list).collect::<Vec<_>>(), [Ok(write)]);
-        }
-        assert_eq!(compress(b"ab").unwrap(), b"\x02\0\0\0\x03\0\0\0\x20ab");
-    }
-
-    #[test]
-    fn a_block_changes_only_backed_up_data() {
-        for change in [
-            Change::Put(b"", b""),
-            Change::Put(b"\x0cintent", b""),
-            Change::Delete(b"\0"),
-            Change::Delete(b"\x11"),
-            Change::DeleteRange(b"\x09", None),
-            Change::DeleteRange(b"\x09", Some(b"\x12")),
-            Change::DeleteRange(b"\x01a", Some(b"\x01b")),
-        ] {
-            let mut block = Vec::new();
-            push(&mut block, change);
-            assert!(
-                to_batch(&block, DatabaseId::FIRST, Segment::original(0)).is_err(),
-                "{change:?}"
-            );
-        }
-    }
-
-    proptest! {
-        #[test]
-        fn compressed_blocks_concatenate(parts in vec(vec(0..3u8, 0..300), 0..4)) {
-            let joined: Vec<u8> = parts.iter().flat_map(|part| compress(part).unwrap()).collect();
-            prop_assert_eq!(decompress(&joined).unwrap(), parts.concat());
-            if let Some((_, truncated)) = joined.split_last() {
-                prop_assert!(decompress(truncated).is_err());
-            }
-        }
-
-        #[test]
-        fn decoding_stops_at_the_first_error(bytes in vec(prop_oneof![0..6u8, any::<u8>()], 0..40)) {
-            prop_assert!(changes(&bytes).skip_while(Result::is_ok).count() <= 1);
-            prop_assert!(writes(&bytes).skip_while(Result::is_ok).count() <= 1);
-            prop_assert!(frames(&bytes).skip_while(Result::is_ok).count() <= 1);
-        }
     }
 }

@@ -17,6 +17,7 @@ pub(crate) mod parallel;
 pub mod protocol;
 mod restore;
 pub mod sealing;
+pub mod shared_bytes;
 #[cfg(test)]
 pub(crate) mod testing;
 #[cfg(test)]

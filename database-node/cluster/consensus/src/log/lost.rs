@@ -163,7 +163,7 @@ mod tests {
         WireEntry {
             term: 1,
             is_membership: false,
-            payload,
+            payload: payload.into(),
         }
         .into_raft(index)
     }

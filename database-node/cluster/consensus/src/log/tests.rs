@@ -40,7 +40,7 @@ fn entry(index: u64, term: u64, bytes: usize) -> Entry {
     WireEntry {
         term,
         is_membership,
-        payload,
+        payload: payload.into(),
     }
     .into_raft(index)
 }
@@ -458,7 +458,7 @@ fn fuzz_records() {
         let entry = WireEntry {
             term: 3,
             is_membership,
-            payload,
+            payload: payload.into(),
         };
         seeds.push(records::encode(&entry).unwrap());
     }

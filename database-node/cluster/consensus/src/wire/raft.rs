@@ -1,6 +1,7 @@
 //! The wire form of Raft messages. The `raft` crate's protobuf types are built from these after validation, and are
 //! never parsed from the network.
 
+use bytes::Bytes;
 use pliantdb_core::GroupId;
 use raft::eraftpb::{self, EntryType, MessageType};
 use serde::{Deserialize, Serialize};
@@ -118,8 +119,8 @@ pub struct WireEntry {
     /// Whether it changes the members of the group.
     pub is_membership: bool,
     /// An encoded [`crate::group::payload::Payload`]; empty for the first entry of a leader.
-    #[serde(with = "serde_bytes")]
-    pub payload: Vec<u8>,
+    #[serde(with = "pliantdb_storage::recovery::shared_bytes")]
+    pub payload: Bytes,
 }
 
 impl WireEntry {
@@ -130,9 +131,9 @@ impl WireEntry {
             is_membership,
             payload: if is_membership {
                 // The `raft` crate needs `data` only for a check on the leader. The payload is in `context`.
-                entry.context.to_vec()
+                entry.context
             } else {
-                entry.data.to_vec()
+                entry.data
             },
         }
     }
@@ -145,9 +146,9 @@ impl WireEntry {
         };
         if self.is_membership {
             entry.set_entry_type(EntryType::EntryConfChangeV2);
-            entry.context = self.payload.into();
+            entry.context = self.payload;
         } else {
-            entry.data = self.payload.into();
+            entry.data = self.payload;
         }
         entry
     }

@@ -35,10 +35,10 @@ fn entries() -> Vec<WireEntry> {
             voters: members().voters,
         },
     };
-    let entry = |term, is_membership, payload| WireEntry {
+    let entry = |term, is_membership, payload: Vec<u8>| WireEntry {
         term,
         is_membership,
-        payload,
+        payload: payload.into(),
     };
     vec![
         entry(2, false, Vec::new()),
@@ -406,7 +406,7 @@ fn append(previous: EntryId, terms: &[u64], commit: u64) -> RaftMessage {
     let entry = |term| WireEntry {
         term,
         is_membership: false,
-        payload: vec![0; 10],
+        payload: vec![0; 10].into(),
     };
     message(Body::Append {
         previous,

@@ -158,7 +158,7 @@ pub fn append(from: u32, to: u32, bytes: usize) -> Message {
     let entry = WireEntry {
         term: 1,
         is_membership: false,
-        payload: vec![7; bytes],
+        payload: vec![7; bytes].into(),
     };
     Message::Raft(RaftMessage {
         group: GroupId::new(1),

@@ -99,8 +99,7 @@ impl<S: OrderedStore> Applier<'_, S> {
                 "block {number} of slot {slot} is invalid: {reason}; verify the backup"
             ))
         };
-        let plain = block::decompress(compressed);
-        let batch = match plain.and_then(|plain| block::to_batch(&plain, database, segment)) {
+        let batch = match block::decompress_to_batch(compressed, database, segment) {
             Ok(batch) => batch,
             Err(error) => return Ok(invalid(&error.to_string())),
         };

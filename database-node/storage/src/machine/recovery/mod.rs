@@ -13,6 +13,7 @@ pub(crate) mod progress;
 
 use std::ops::Range;
 
+use bytes::Bytes;
 use pliantdb_core::{DatabaseName, Subslot, Timestamp};
 use serde::{Deserialize, Serialize};
 
@@ -59,8 +60,8 @@ pub enum RecoveryOperation {
         slot: Subslot,
         number: u64,
         is_base: bool,
-        #[serde(with = "serde_bytes")]
-        block: Vec<u8>,
+        #[serde(with = "crate::recovery::shared_bytes")]
+        block: Bytes,
     },
     FinishRestore {
         slots: Range<Subslot>,

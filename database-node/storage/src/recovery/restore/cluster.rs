@@ -173,7 +173,9 @@ impl Loader<'_> {
             });
             let mut joined = parts.next().transpose()?.unwrap_or_default();
             for part in parts {
-                joined.extend_from_slice(&part?);
+                let part = part?;
+                joined.reserve_exact(part.len());
+                joined.extend_from_slice(&part);
             }
             Ok(joined)
         })?;

@@ -172,9 +172,8 @@ impl<'a> Reader<'a> {
     ) -> Result<Batch, RecoveryError> {
         let object = stored.content.in_folder(&base.folder);
         let compressed = self.compressed(&object, base.key.as_ref())?;
-        self.decode(&object, compressed, |plain| {
-            block::to_batch(plain, base.database.entry.id, segment)
-        })
+        block::decompress_to_batch(&compressed, base.database.entry.id, segment)
+            .map_err(|error| self.unreadable(&object, &error))
     }
 
     /// Passes the archived writes to `load`, as a segment, the load's number and an uncompressed block. The segments run in

@@ -1,6 +1,7 @@
 //! Backups and restores against an in-memory cluster.
 
 mod backups;
+mod blocks;
 mod cluster_restores;
 mod directory_restores;
 

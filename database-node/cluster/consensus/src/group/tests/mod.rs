@@ -489,7 +489,7 @@ fn overwriting_entries_stay_cached_until_persisted() {
         let entry = WireEntry {
             term,
             is_membership: false,
-            payload: vec![7; 1_000],
+            payload: vec![7; 1_000].into(),
         };
         RaftMessage {
             group: GROUP,

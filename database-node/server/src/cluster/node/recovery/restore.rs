@@ -205,7 +205,7 @@ impl ClusterNode {
                 slot,
                 number,
                 is_base,
-                block,
+                block: block.into(),
             },
         )
         .await?;

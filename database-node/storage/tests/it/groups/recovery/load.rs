@@ -84,7 +84,7 @@ fn an_invalid_block_is_refused_and_changes_nothing() {
         panic!("the restore starts without a block");
     };
     let before = node.records_in(&[1, 8, 17]);
-    for block in [repeated[..100].to_vec(), repeated] {
+    for block in [repeated.slice(..100), repeated] {
         let outcome = node.attempt(RecoveryOperation::Load {
             slot: 0.into(),
             number: 1,

@@ -141,7 +141,7 @@ impl Base {
                 slot: self.layout.boundaries[segment],
                 number,
                 is_base,
-                block,
+                block: block.into(),
             });
         };
         for (segment, of_segment) in self.slots.iter().enumerate() {

@@ -224,7 +224,7 @@ fn a_packed_segment_takes_base_blocks_in_any_order_but_checks_their_keys() {
             slot: subslot(0),
             number,
             is_base,
-            block: block::compress(&plain).unwrap(),
+            block: block::compress(&plain).unwrap().into(),
         }
     };
     let mut node = packed(2);
