@@ -146,7 +146,7 @@ pub(crate) fn rotate_master_key(args: &RotateArgs, out: Output) -> Result<(), Fa
     )
 }
 
-fn open(args: &DataArgs, must_exist: bool) -> anyhow::Result<Storage> {
+pub(crate) fn open(args: &DataArgs, must_exist: bool) -> anyhow::Result<Storage> {
     if must_exist {
         ensure_exists(args)?;
     }

@@ -19,6 +19,7 @@ pub mod manual;
 mod output;
 mod parse_error;
 mod password;
+mod repack;
 mod schema;
 mod shell;
 mod target;
@@ -67,6 +68,9 @@ pub enum Command {
     /// Check the integrity of a stopped node's data directory and report every fault
     #[command(after_help = "Exits with code 1 if it finds a fault.")]
     CheckData(directory::DataArgs),
+    /// Rewrite a standalone node's databases as one segment each, which speeds up index lookups and listings
+    #[command(after_help = repack::HELP)]
+    Repack(repack::RepackArgs),
     /// Re-encrypt a data directory's key with a new master key, without rewriting the data
     RotateMasterKey(directory::RotateArgs),
     /// Manage users
@@ -98,6 +102,7 @@ impl Command {
             Self::Dump(args) => Ok(directory::dump(&args)?),
             Self::Load(args) => directory::load(&args, out),
             Self::CheckData(args) => directory::check_data(&args, out),
+            Self::Repack(args) => repack::run(args, out),
             Self::RotateMasterKey(args) => directory::rotate_master_key(&args, out),
             Self::User(command) => accounts::user(&command, out),
             Self::Role(command) => accounts::role(&command, out),

@@ -412,6 +412,7 @@ mod tests {
         let leaders = [Some("node-3"), Some("node-2"), Some("node-3"), None];
         let shards = (0..).zip(leaders).map(|(first_slot, leader)| ShardLeader {
             first_slot,
+            start: None,
             leader: leader.map(str::to_owned),
         });
         let (slots, shards) = (SlotCount::try_from(4).unwrap(), shards.collect());

@@ -96,8 +96,13 @@ pub(crate) enum AdminResponse {
 impl AdminArgs {
     /// Builds the client and reads the credentials, without sending a request.
     pub(super) fn connect(&self) -> Result<AdminClient, Failure> {
+        self.connect_under(admin::PATH)
+    }
+
+    /// Like [`Self::connect`], for the routes with another prefix.
+    pub(crate) fn connect_under(&self, root: &'static str) -> Result<AdminClient, Failure> {
         let base_url = base_url(&self.admin, "--admin (PLIANT_ADMIN)")?;
-        self.access.load()?.client(base_url, admin::PATH)
+        self.access.load()?.client(base_url, root)
     }
 }
 

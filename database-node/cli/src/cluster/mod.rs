@@ -3,7 +3,7 @@
 pub(crate) mod connection;
 mod join;
 mod placement;
-mod poller;
+pub(crate) mod poller;
 mod rebalance;
 mod shards;
 mod status;

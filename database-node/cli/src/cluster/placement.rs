@@ -45,12 +45,12 @@ pub(crate) enum PlacementCommand {
         #[arg(long)]
         create: bool,
 
-        /// The minimum number of shards, from 1 to 64. A new database starts with that many, which needs quorum mode
+        /// The minimum number of shards, from 1 to 256. A new database starts with that many, which needs quorum mode
         /// [default: 1, or the current minimum]
         #[arg(long, value_name = "COUNT")]
         shards: Option<u16>,
 
-        /// With --create: the number of slots, from the number of shards to 256 [default: 16, or 64 for more than 16 shards]
+        /// With --create: the number of slots, from 1 to 256; it does not limit the shards [default: 16, or 64 for more than 16 shards]
         #[arg(long, value_name = "COUNT", requires = "create")]
         slots: Option<u16>,
 

@@ -15,7 +15,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long the polled node may be unreachable before the wait fails.
 const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(super) struct Poller<'a> {
+pub(crate) struct Poller<'a> {
     admin: &'a AdminClient,
     deadline: Option<Instant>,
     interval: Duration,
@@ -26,7 +26,7 @@ pub(super) struct Poller<'a> {
 }
 
 impl<'a> Poller<'a> {
-    pub(super) fn new(admin: &'a AdminClient, timeout: Option<Duration>, out: Output) -> Self {
+    pub(crate) fn new(admin: &'a AdminClient, timeout: Option<Duration>, out: Output) -> Self {
         let bar = out.shows_progress().then(|| {
             let bar = ProgressBar::new_spinner();
             if let Ok(style) = ProgressStyle::with_template("{spinner} {elapsed} {msg}") {
@@ -45,7 +45,7 @@ impl<'a> Poller<'a> {
     }
 
     /// Sets the time between two requests.
-    pub(super) fn with_interval(mut self, interval: Duration) -> Self {
+    pub(crate) fn with_interval(mut self, interval: Duration) -> Self {
         self.interval = interval;
         self
     }
@@ -59,7 +59,7 @@ impl<'a> Poller<'a> {
     }
 
     /// Like [`Self::until`], for any kind of status.
-    pub(super) fn poll<S, T>(
+    pub(crate) fn poll<S, T>(
         &mut self,
         fetch: impl Fn(&AdminClient) -> Result<S, Failure>,
         describe: impl Fn(&S) -> String,

@@ -282,6 +282,7 @@ fn move_row(change: &Move) -> Result<Row, Failure> {
     let kind = match change.kind {
         MoveKind::Split => "split",
         MoveKind::Merge => "merge",
+        MoveKind::MoveReplica if change.is_repack() => "repack",
         MoveKind::MoveReplica => "replica",
         MoveKind::AddReplica => "add replica",
         MoveKind::RemoveReplica => "remove replica",
@@ -293,7 +294,11 @@ fn move_row(change: &Move) -> Result<Row, Failure> {
         change.from.clone().unwrap_or_default(),
         change.to.clone().unwrap_or_default(),
         display::bytes(change.bytes),
-        format!("{:?}", change.reason),
+        if change.is_repack() {
+            String::new()
+        } else {
+            format!("{:?}", change.reason)
+        },
         match change.state {
             MoveState::Pending if change.bytes_moved > 0 => {
                 format!("Pending, suspended at {}", display::bytes(change.bytes_moved))

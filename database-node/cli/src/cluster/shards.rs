@@ -1,11 +1,13 @@
 //! `pliant-node cluster shards`.
 
+use pliantdb_core::admin::boundaries::{Boundary, ShardList, SplitAt, SplitStatus};
 use pliantdb_core::admin::display;
-use pliantdb_core::admin::shards::{ShardLimits, Shards, Split};
+use pliantdb_core::admin::shards::ShardLimits;
 use serde_json::json;
 
 use super::connection::{AdminArgs, AdminClient, parse_json};
-use super::path_segment;
+use super::poller::Poller;
+use super::{WaitArgs, path_segment};
 use crate::failure::Failure;
 use crate::output::{Output, Row};
 
@@ -28,15 +30,19 @@ enum ShardsCommand {
     /// Split a shard now, and show the database's shards afterwards
     #[command(
         after_help = "The split needs quorum mode, but no permit. It raises the database's minimum number of shards, so \
-             that no merge undoes it. It is cancelled after 30 s if a replica is unreachable or lagging."
+             that no merge undoes it. It usually repacks the shard first, which rewrites its data on every replica and needs \
+             free space for a second copy. It is cancelled if a replica is unreachable or lagging for 30 s, or runs low on space."
     )]
     Split {
         /// The database
         database: String,
 
-        /// The first slot of the new shard [default: the middle of the shard with the most slots]
+        /// Where the new shard starts: a slot, or a fraction such as 3.25 [default: the middle of the widest shard]
         #[arg(long, value_name = "SLOT")]
-        at: Option<u16>,
+        at: Option<Boundary>,
+
+        #[command(flatten)]
+        wait: WaitArgs,
 
         #[command(flatten)]
         admin: AdminArgs,
@@ -46,7 +52,7 @@ enum ShardsCommand {
         /// The database
         database: String,
 
-        /// The new minimum, from 1 to 64. The next plan splits a database that has fewer shards
+        /// The new minimum, from 1 to 256. The next plan splits a database that has fewer shards
         count: Option<u16>,
 
         #[command(flatten)]
@@ -58,7 +64,7 @@ enum ShardsCommand {
         /// The database
         database: String,
 
-        /// The new maximum, from 1 to 64; 1 keeps the database whole. The next plans merge a database that has more shards
+        /// The new maximum, from 1 to 256; 1 keeps the database whole. The next plans merge a database that has more shards
         count: Option<u16>,
 
         /// Remove the limit
@@ -73,13 +79,12 @@ enum ShardsCommand {
 pub(super) fn run(args: &ShardsArgs, out: Output) -> Result<(), Failure> {
     match &args.command {
         None => show(fetch(&args.admin.connect()?, args.database.as_deref())?, out),
-        Some(ShardsCommand::Split { database, at, admin }) => {
-            let path = format!("/databases/{}/shards/split", path_segment(database));
-            let response = admin
-                .connect()?
-                .send("POST", &path, Some(json!(Split { at: *at })))?;
-            show(parse_json(&response)?, out)
-        }
+        Some(ShardsCommand::Split {
+            database,
+            at,
+            wait,
+            admin,
+        }) => split(&admin.connect()?, database, *at, wait, out),
         Some(ShardsCommand::Minimum {
             database,
             count,
@@ -128,6 +133,37 @@ pub(super) fn run(args: &ShardsArgs, out: Output) -> Result<(), Failure> {
     }
 }
 
+fn split(
+    admin: &AdminClient,
+    database: &str,
+    at: Option<Boundary>,
+    wait: &WaitArgs,
+    out: Output,
+) -> Result<(), Failure> {
+    let path = format!("/databases/{}/shards/split", path_segment(database));
+    // Older nodes ignore the parameter, and respond when the split has finished.
+    let response = admin.send("POST", &format!("{path}?wait=false"), Some(json!(SplitAt { at })))?;
+    let at = match parse_json(&response)? {
+        SplitStatus::Finished(list) => return show(list, out),
+        SplitStatus::Running(progress) if wait.no_wait => {
+            return out.result(&progress.to_string(), &progress);
+        }
+        SplitStatus::Running(progress) => progress.at,
+    };
+    let list = Poller::new(admin, wait.timeout, out).poll(
+        |admin| parse_json::<SplitStatus>(&admin.send("GET", &format!("{path}?at={at}"), None)?),
+        |status| match status {
+            SplitStatus::Running(progress) => progress.to_string(),
+            SplitStatus::Finished(_) => String::new(),
+        },
+        |status| match status {
+            SplitStatus::Running(_) => Ok(None),
+            SplitStatus::Finished(list) => Ok(Some(list.clone())),
+        },
+    )?;
+    show(list, out)
+}
+
 /// Reads the limits if `change` is empty.
 fn limits(admin: &AdminArgs, database: &str, change: ShardLimits) -> Result<ShardLimits, Failure> {
     let path = format!("/databases/{}/shards", path_segment(database));
@@ -136,7 +172,7 @@ fn limits(admin: &AdminArgs, database: &str, change: ShardLimits) -> Result<Shar
     parse_json(&admin.connect()?.send(method, &path, body)?)
 }
 
-fn show(Shards { supervised, shards }: Shards, out: Output) -> Result<(), Failure> {
+fn show(ShardList { supervised, shards }: ShardList, out: Output) -> Result<(), Failure> {
     if !supervised {
         out.note("The meta leader did not respond, so leaders, sizes and loads are unknown");
     }
@@ -146,7 +182,7 @@ fn show(Shards { supervised, shards }: Shards, out: Output) -> Result<(), Failur
     out.rows(display::SHARD_HEADINGS, rows.collect::<Result<Vec<_>, _>>()?)
 }
 
-pub(super) fn fetch(admin: &AdminClient, database: Option<&str>) -> Result<Shards, Failure> {
+pub(super) fn fetch(admin: &AdminClient, database: Option<&str>) -> Result<ShardList, Failure> {
     let query = database.map(|name| format!("?database={}", path_segment(name)));
     parse_json(&admin.send("GET", &format!("/shards{}", query.unwrap_or_default()), None)?)
 }

@@ -1,9 +1,10 @@
 //! Text for shards and rebalancing progress, shared by `pliant-node` and `kubectl pliant`.
 
 use std::fmt::Write;
+use std::ops::Range;
 
+use super::boundaries::{Boundary, ShardReport};
 use super::rebalance::{AUTOMATIC_BANDWIDTH, AUTOMATIC_MOVES, Settings};
-use super::shards::ShardStatus;
 
 /// The width of the longest bar, in characters.
 const BAR_WIDTH: u64 = 30;
@@ -35,13 +36,14 @@ pub fn seconds(seconds: u64) -> String {
     }
 }
 
-/// Formats an inclusive range of slots, such as `4-7`.
+/// Formats whole slots as an inclusive range, such as `4-7`, and others as a half-open one, such as `3.25..3.5`.
 #[must_use]
-pub fn slots(first: u16, last: u16) -> String {
-    if first == last {
-        first.to_string()
-    } else {
-        format!("{first}-{last}")
+pub fn slots<T: Copy + Into<Boundary>>(range: &Range<T>) -> String {
+    let (start, end): (Boundary, Boundary) = (range.start.into(), range.end.into());
+    match (start.whole(), end.whole().and_then(|end| end.checked_sub(1))) {
+        (Some(first), Some(last)) if first == last => first.to_string(),
+        (Some(first), Some(last)) if first < last => format!("{first}-{last}"),
+        _ => format!("{start}..{end}"),
     }
 }
 
@@ -71,10 +73,15 @@ pub const SHARD_HEADINGS: [&str; 8] = [
 
 /// One row of the table of shards. A missing value is `-`.
 #[must_use]
-pub fn shard_row(shard: &ShardStatus) -> [String; 8] {
+pub fn shard_row(shard: &ShardReport) -> [String; 8] {
+    let state = match shard.bytes_repacked {
+        Some(_) => "repacking",
+        None if shard.settled => "settled",
+        None => "moving",
+    };
     let cells = [
         shard.database.to_string(),
-        slots(shard.first_slot, shard.last_slot),
+        slots(&shard.range()),
         shard.leader.clone().unwrap_or_default(),
         shard.voters.join(","),
         shard.learners.join(","),
@@ -83,7 +90,7 @@ pub fn shard_row(shard: &ShardStatus) -> [String; 8] {
             .writes_per_second
             .map(|rate| format!("{rate:.1}"))
             .unwrap_or_default(),
-        if shard.settled { "settled" } else { "moving" }.to_owned(),
+        state.to_owned(),
     ];
     cells.map(|cell| if cell.is_empty() { "-".to_owned() } else { cell })
 }
@@ -141,6 +148,13 @@ pub fn node_bars(nodes: &[(&str, u64, u64)]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_fractional_ranges_are_half_open() {
+        let ranges = [(4.0, 8.0), (4.0, 5.0), (3.25, 3.5), (0.0, 0.5)];
+        let shown = ranges.map(|(start, end)| slots(&(Boundary(start)..Boundary(end))));
+        assert_eq!(shown, ["4-7", "4", "3.25..3.5", "0..0.5"]);
+    }
 
     #[test]
     fn bars_show_data_that_stays_leaves_and_arrives() {

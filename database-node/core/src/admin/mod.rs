@@ -17,11 +17,15 @@
 //! [`rebalance`], [`placement`] and [`shards`] describe further routes.
 
 #[doc(hidden)]
+pub mod boundaries;
+#[doc(hidden)]
 pub mod display;
 #[doc(hidden)]
 pub mod health;
 pub mod placement;
 pub mod rebalance;
+#[doc(hidden)]
+pub mod repack;
 pub mod shards;
 
 use std::collections::BTreeMap;

@@ -8,7 +8,8 @@
 //! | `DELETE` | `…/rebalance/plans/{id}/permit` | | |
 //! | `POST` | `…/rebalance/plans/{id}/cancel` | | |
 
-use serde::{Deserialize, Serialize};
+use serde::ser::SerializeStruct;
+use serde::{Deserialize, Serialize, Serializer};
 
 use crate::DatabaseName;
 
@@ -201,14 +202,16 @@ pub struct PlannedNode {
     pub bytes_after: u64,
 }
 
-/// One change to the replicas, the leader or the slots of a shard.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+/// One change to the replicas, the leader or the slots of a shard, or a repack.
+///
+/// A repack rewrites each replica on its own node. It is a [`MoveKind::MoveReplica`] without `from` and `to`, because older
+/// programs reject unknown kinds. The JSON has the further field `step`: `Repack`, or else the same as `kind`.
+#[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Move {
     /// The database.
     pub database: DatabaseName,
-    /// The shard's slots when the move starts, such as `4-7`. `None` if it is the whole database.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// The shard's slots when the move starts, such as `4-7` or `3.25..3.5`. `None` if it is the whole database.
     pub slots: Option<String>,
     /// What changes.
     pub kind: MoveKind,
@@ -230,10 +233,50 @@ pub struct Move {
     pub expected_seconds: u64,
 }
 
+#[doc(hidden)]
+impl Move {
+    /// Whether it rewrites the shard's replicas in place.
+    #[must_use]
+    pub fn is_repack(&self) -> bool {
+        self.kind == MoveKind::MoveReplica && self.from.is_none() && self.to.is_none()
+    }
+
+    /// `Repack`, or else the name of its kind.
+    #[must_use]
+    pub fn step(&self) -> String {
+        if self.is_repack() {
+            "Repack".to_owned()
+        } else {
+            format!("{:?}", self.kind)
+        }
+    }
+}
+
+impl Serialize for Move {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut fields = serializer.serialize_struct("Move", 11 + usize::from(self.slots.is_some()))?;
+        fields.serialize_field("database", &self.database)?;
+        if self.slots.is_some() {
+            fields.serialize_field("slots", &self.slots)?;
+        }
+        fields.serialize_field("step", &self.step())?;
+        fields.serialize_field("kind", &self.kind)?;
+        fields.serialize_field("from", &self.from)?;
+        fields.serialize_field("to", &self.to)?;
+        fields.serialize_field("reason", &self.reason)?;
+        fields.serialize_field("state", &self.state)?;
+        fields.serialize_field("message", &self.message)?;
+        fields.serialize_field("bytes", &self.bytes)?;
+        fields.serialize_field("bytesMoved", &self.bytes_moved)?;
+        fields.serialize_field("expectedSeconds", &self.expected_seconds)?;
+        fields.end()
+    }
+}
+
 /// What a move changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MoveKind {
-    /// Copies a replica to one node, then removes it from another.
+    /// Copies a replica to one node, then removes it from another. Without nodes, it is a repack: see [`Move`].
     MoveReplica,
     /// Adds a replica.
     AddReplica,
@@ -312,4 +355,23 @@ pub struct NodeUsage {
     pub replicas: usize,
     /// The number of shards that it is assigned to lead.
     pub leaders: usize,
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_repack_has_a_kind_that_older_programs_know() {
+        let repack = json!({
+            "database": "shop", "slots": "3.25..4", "step": "Repack", "kind": "MoveReplica", "from": null, "to": null,
+            "reason": "ShardSize", "state": "Copying", "message": null, "bytes": 3, "bytesMoved": 2, "expectedSeconds": 1,
+        });
+        let mut parsed: Move = serde_json::from_value(repack.clone()).unwrap();
+        assert_eq!(json!(parsed), repack);
+        (parsed.from, parsed.to) = (Some("a".into()), Some("b".into()));
+        assert_eq!(json!(parsed)["step"], "MoveReplica");
+    }
 }

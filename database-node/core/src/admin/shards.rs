@@ -6,6 +6,9 @@
 //! | `GET` | `…/databases/{name}/shards` | | [`ShardLimits`] |
 //! | `PUT` | `…/databases/{name}/shards` | [`ShardLimits`] | [`ShardLimits`] |
 //! | `POST` | `…/databases/{name}/shards/split` | [`Split`] | [`Shards`] |
+//!
+//! A split may have to repack its shard first. With `?wait=false`, an unfinished split responds with status 202 and its `at`;
+//! `GET …/shards/split?at=SLOT` then responds alike until it has finished.
 
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -26,9 +29,9 @@ pub struct Shards {
 pub struct ShardStatus {
     /// The database.
     pub database: DatabaseName,
-    /// The shard's first slot.
+    /// The first slot that it has all or part of. The JSON also has its exact boundaries, as `start` and `end`.
     pub first_slot: u16,
-    /// Its last slot, inclusive.
+    /// The last such slot, inclusive.
     pub last_slot: u16,
     /// The node that leads it now; `None` if it has no reachable leader.
     pub leader: Option<String>,
@@ -51,7 +54,7 @@ pub struct ShardStatus {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MinimumShards {
-    /// From 1 to 64, and at most the number of slots. The next plan splits a database that has fewer shards.
+    /// From 1 to 256. The next plan splits a database that has fewer shards.
     pub minimum: u16,
 }
 
@@ -62,7 +65,7 @@ pub struct ShardLimits {
     /// See [`MinimumShards`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub minimum: Option<u16>,
-    /// From the minimum to 64; null removes the limit. The next plans merge a database that has more shards.
+    /// From the minimum to 256; null removes the limit. The next plans merge a database that has more shards.
     #[serde(
         default,
         skip_serializing_if = "Option::is_none",
@@ -82,7 +85,8 @@ fn deserialize_some<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Split {
-    /// The first slot of the new shard. Defaults to the middle of the shard with the most slots.
+    /// The first slot of the new shard. Defaults to the middle of the widest shard. The JSON may also be a fraction,
+    /// such as 3.25.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at: Option<u16>,
 }

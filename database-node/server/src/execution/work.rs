@@ -7,7 +7,7 @@ use pliantdb_cluster::NodeId;
 use pliantdb_cluster::routing::Access;
 use pliantdb_core::protocol::SchemaOffer;
 use pliantdb_core::{
-    Body, CollectionName, Consistency, Document, Error, Position, Request, RequestId, Response,
+    Body, CollectionName, Consistency, Document, Error, Position, Request, RequestId, Response, Subslot,
 };
 use pliantdb_query::admin::FindRequest;
 use pliantdb_query::{Call, Writes};
@@ -47,7 +47,7 @@ pub(crate) enum Work {
     Patch(Patch),
 
     /// Work for one shard, and the slots that the sender expects it to have.
-    Shard(Option<Range<u16>>, ShardWork),
+    Shard(Option<Range<Subslot>>, ShardWork),
     /// Sent only from apply version 4 on.
     Declared(DeclaredWork),
 }

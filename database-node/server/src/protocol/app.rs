@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use pliantdb_core::Error;
+use pliantdb_core::sync::Mutex;
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -21,6 +22,7 @@ use crate::execution::schemas::Schemas;
 use crate::limits::file_limit::Connections;
 use crate::limits::request_memory::{RequestMemory, Reserved};
 use crate::protocol::backup_export::Exports;
+use crate::protocol::repack_queue::RepackQueue;
 use crate::telemetry::metrics::Metrics;
 
 /// The state that all protocols share.
@@ -42,6 +44,7 @@ pub(crate) struct App {
     pub(crate) subscribers: Arc<Semaphore>,
     pub(crate) max_subscribers: usize,
     pub(crate) backup_exports: Exports,
+    pub(crate) repacks: Mutex<RepackQueue>,
     access: Access,
     dispatcher: Arc<Dispatcher>,
     /// Set when shutdown begins, so that clients move to other nodes.
@@ -140,6 +143,7 @@ impl App {
             subscribers: Arc::new(Semaphore::new(capacity.connections.subscribers)),
             max_subscribers: capacity.connections.subscribers,
             backup_exports: Exports::default(),
+            repacks: Mutex::default(),
             is_draining: AtomicBool::new(false),
             stopping,
             memory: RequestMemory::new(capacity.memory),

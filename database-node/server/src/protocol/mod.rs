@@ -5,5 +5,6 @@ pub(crate) mod backup_export;
 pub(crate) mod connections;
 pub(crate) mod http;
 pub(crate) mod quic;
+pub(crate) mod repack_queue;
 pub(crate) mod session;
 pub(crate) mod websocket;

@@ -128,7 +128,7 @@ pub async fn transact(
 
 /// Returns `first` and an ID derived from it. The map must have several shards.
 fn pair(map: &ShardLeaders, span: Span, first: String) -> [String; 2] {
-    let shard = |id: &str| map.shard_of(id.as_bytes()).map(|shard| shard.first_slot);
+    let shard = |id: &str| map.shard_of(id.as_bytes());
     let fits = |id: &String| (shard(id) == shard(&first)) == (span == Span::OneShard);
     let second = (0..u32::MAX).map(|suffix| format!("{first}-{suffix}")).find(fits);
     [first, second.unwrap_or_default()]

@@ -8,6 +8,7 @@ mod placement;
 mod rebalance;
 mod resharding;
 mod shards;
+mod split;
 mod status;
 
 use std::collections::BTreeMap;

@@ -3,7 +3,8 @@
 use pliantdb_cluster::NodeId;
 use pliantdb_cluster::meta::Layout;
 use pliantdb_core::DatabaseName;
-use pliantdb_core::admin::shards::{ShardStatus, Shards};
+use pliantdb_core::admin::boundaries::{ShardList, ShardReport};
+use pliantdb_core::admin::shards::ShardStatus;
 
 use super::changes::AdminResult;
 use super::{AdminError, Cluster};
@@ -40,7 +41,7 @@ impl Cluster {
     }
 
     /// The shards of one database or of all. Without a meta leader, it reports only their members.
-    pub(crate) async fn shards(&self, database: Option<&DatabaseName>) -> AdminResult<Shards> {
+    pub(crate) async fn shards(&self, database: Option<&DatabaseName>) -> AdminResult<ShardList> {
         let usage = self.member.shard_usage().await.ok();
         let meta = self.meta()?;
         let name = |node: &NodeId| {
@@ -50,7 +51,9 @@ impl Cluster {
         let selected = meta
             .shards()
             .filter(|(_, _, shard)| database.is_none_or(|name| shard.database == *name));
-        let shards = selected.map(|(group, record, shard)| {
+        let mut selected = Vec::from_iter(selected);
+        selected.sort_by_key(|&(_, _, shard)| (&shard.database, shard.range().start));
+        let shards = selected.into_iter().map(|(group, record, shard)| {
             let usage = usage
                 .as_ref()
                 .and_then(|usage| usage.get(&group))
@@ -60,10 +63,11 @@ impl Cluster {
                 .replicas
                 .keys()
                 .filter(|node| !record.voters.contains(node));
-            ShardStatus {
+            let slots = shard.range();
+            let status = ShardStatus {
                 database: shard.database.clone(),
-                first_slot: shard.first_slot,
-                last_slot: shard.end_slot.saturating_sub(1),
+                first_slot: slots.start.slot(),
+                last_slot: slots.end.next_slot().saturating_sub(1),
                 leader: usage.leader.as_ref().map(name),
                 voters: record.voters.iter().map(name).collect(),
                 learners: learners.map(name).collect(),
@@ -71,14 +75,18 @@ impl Cluster {
                 forced: record.incarnation.predecessor_count(),
                 bytes: usage.bytes,
                 writes_per_second: usage.writes_per_second,
+            };
+            ShardReport {
+                status,
+                start: Some(slots.start.into()),
+                end: Some(slots.end.into()),
+                segments: usage.segments,
+                bytes_repacked: usage.repacked_bytes,
             }
         });
-        let mut shards: Vec<ShardStatus> = shards.collect();
-        shards
-            .sort_by(|one, other| (&one.database, one.first_slot).cmp(&(&other.database, other.first_slot)));
-        Ok(Shards {
+        Ok(ShardList {
             supervised: usage.is_some(),
-            shards,
+            shards: shards.collect(),
         })
     }
 }

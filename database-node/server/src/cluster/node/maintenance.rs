@@ -101,7 +101,11 @@ fn run(cluster: &Weak<ClusterNode>, retention: Duration) {
                     tracing::debug!(group = %group.id, %error, "Database maintenance failed; retrying later");
                 }
             }
-            if is_due {
+            // The outputs of a repack should have their partial reduce results before it commits.
+            let is_repacking = database
+                .shard()
+                .is_some_and(|shard| shard.monitor().status().segments.repack.is_some());
+            if is_due || is_repacking {
                 database.refresh();
                 if let Err(error) = database.complete_counts(&paced) {
                     tracing::debug!(group = %group.id, %error, "Counting documents failed; retrying later");

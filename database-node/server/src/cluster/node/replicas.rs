@@ -8,7 +8,7 @@ use bytes::Bytes;
 use pliantdb_cluster::applier::StateObserver;
 use pliantdb_cluster::routing::Failure;
 use pliantdb_cluster_member::Services;
-use pliantdb_core::{Error, GroupId, Message, Operation};
+use pliantdb_core::{Error, GroupId, Message, Operation, Subslot};
 use pliantdb_storage::group::GroupState;
 use pliantdb_storage::store::StoreError;
 use pliantdb_storage::{Apis, Database, Done, Proposer, StateStore, StorageError};
@@ -135,6 +135,14 @@ impl Proposer for RoutedProposer {
         self.link
             .get()
             .map_or(Ok(()), |node| node.member().check_disk_space(bytes))
+    }
+
+    fn shard_starts(&self) -> Option<Vec<Subslot>> {
+        let catalog = self.link.get()?.catalog().ok()?;
+        let map = catalog
+            .map_of(self.group)
+            .filter(|_| catalog.meta.supports_segments())?;
+        Some(map.ranges().into_iter().map(|(slots, _)| slots.start).collect())
     }
 
     /// The local database has already delivered the message to its own subscribers.

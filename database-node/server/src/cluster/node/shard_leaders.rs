@@ -18,12 +18,10 @@ impl ClusterNode {
             return Ok(None);
         }
         let catalog = self.catalog()?;
-        let shards = map.groups().filter_map(|group| {
+        let shards = map.ranges().into_iter().map(|(slots, group)| {
             let leader = self.likely_leader(&catalog, group);
-            Some(ShardLeader {
-                first_slot: catalog.shard(group)?.first_slot,
-                leader: leader.and_then(|leader| Some(catalog.meta.nodes().get(&leader)?.name.clone())),
-            })
+            let name = leader.and_then(|leader| Some(catalog.meta.nodes().get(&leader)?.name.clone()));
+            ShardLeader::new(slots.start, name)
         });
         Ok(Some(ShardLeaders {
             slots: map.entry.slots,

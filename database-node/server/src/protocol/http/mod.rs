@@ -92,6 +92,7 @@ pub(crate) fn admin(app: Arc<App>) -> Router {
         .merge(shards::router())
         .merge(backups::router())
         .merge(recovery::router())
+        .merge(admin::repack::router())
         // For the operator, which trusts only this listener's certificate.
         .merge(accounts::routes().into_router())
         .merge(declared::admin_router())

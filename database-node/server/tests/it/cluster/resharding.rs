@@ -218,7 +218,7 @@ impl Cluster {
         self.reshard(
             ReshardCommand::Split {
                 database: "bank".parse().unwrap(),
-                at,
+                at: at.into(),
             },
             shards,
         )

@@ -28,10 +28,10 @@ fn standalone_server_validates_the_layout_and_refuses_several_shards() {
     let node = Node::start(data.path());
     for (body, field, value) in [
         (json!({"shards": 0}), "shards", "0"),
-        (json!({"shards": 65}), "shards", "65"),
+        (json!({"shards": 257}), "shards", "257"),
         (json!({"shards": -1}), "shards", "-1"),
         (json!({"shards": "2"}), "shards", "\"2\""),
-        (json!({"shards": 4, "slots": 3}), "slots", "3"),
+        (json!({"shards": 4, "slots": 0}), "slots", "0"),
         (json!({"slots": 257}), "slots", "257"),
     ] {
         node.put("/v1/shop", &body.to_string()).invalid(field, value);
@@ -68,6 +68,7 @@ fn held_back_cluster_creates_only_default_layouts() {
         &["rebalance", "configure", "--shard-size", "1Mi"][..],
         &["shards", "minimum", "shop", "2"],
         &["shards", "split", "shop"],
+        &["shards", "split", "shop", "--at", "3.25"],
     ] {
         assert!(refused(&a, command, 1).contains("PLIANT_MAX_APPLY_VERSION"));
     }
@@ -128,10 +129,38 @@ fn manual_split_returns_the_new_shards_and_raises_the_minimum() {
     assert_eq!(first_slots(&b, "default"), [0, 4, 8, 10]);
     assert_eq!(json(&b, &["shards", "minimum", "default"])["minimum"], 4);
     for at in ["0", "8", "16"] {
-        assert!(refused(&b, &["shards", "split", "default", "--at", at], 1).contains("from 1 to 15"));
+        assert!(
+            refused(&b, &["shards", "split", "default", "--at", at], 1).contains("from 0.0625 to 15.9375")
+        );
     }
     send(&b, "POST", "/databases/nothing/shards/split", &json!({})).problem(404, "unknown-database");
-    send(&b, "PUT", "/databases/default/shards", &json!({"minimum": 17})).invalid("minimum", "17");
+    send(&b, "PUT", "/databases/default/shards", &json!({"minimum": 257})).invalid("minimum", "257");
+    send(&b, "POST", "/databases/default/shards/split", &json!({"at": 3.3})).invalid("at", "3.3");
+    assert!(refused(&b, &["shards", "split", "default", "--at", "NaN"], 3).contains("3.25"));
+}
+
+#[test]
+fn splits_within_a_slot_are_followed_through_any_node() {
+    const SPLIT: &str = "/databases/default/shards/split";
+    let cluster = TestCluster::new();
+    let [a, b, _c] = cluster.three();
+    text(&a, &["rebalance", "configure", "--approval", "manual"]);
+    text(&a, &["switch", "quorum"]);
+    assert_eq!(send(&a, "POST", SPLIT, &json!({"at": 3.5})).status, 200);
+    text(&a, &["shards", "split", "default", "--at", "3.25", "--no-wait"]);
+    until(&b, |_| {
+        let response = send(&b, "GET", &format!("{SPLIT}?at=3.25"), &Value::Null);
+        assert!(matches!(response.status, 200 | 202), "{}", response.body);
+        response.status == 200
+    });
+    let bounds = |shard: &Value| json!(["start", "end", "firstSlot", "lastSlot"].map(|field| &shard[field]));
+    assert_eq!(
+        Value::from_iter(shards(&b, "default").iter().map(bounds)),
+        json!([[0, 3.25, 0, 3], [3.25, 3.5, 3, 3], [3.5, 16, 3, 15]])
+    );
+    assert!(text(&b, &["shards"]).contains("default\t3.25..3.5\t"));
+    send(&b, "GET", &format!("{SPLIT}?at=5"), &Value::Null).problem(409, "refused");
+    send(&b, "GET", SPLIT, &Value::Null).invalid("at", "");
 }
 
 #[test]
@@ -177,10 +206,16 @@ fn plan_describes_splits_of_shards_that_do_not_exist_yet() {
             .is_some_and(|reason| reason.starts_with("3 splits to reach"))
     });
     let proposed = plan();
+    let repack = &proposed["moves"][0];
+    assert_eq!(
+        (&repack["step"], &repack["kind"]),
+        (&json!("Repack"), &json!("MoveReplica"))
+    );
     assert_eq!(
         (&proposed["phase"], &proposed["bytesTotal"]),
-        (&json!("Proposed"), &json!(0))
+        (&json!("Proposed"), &repack["bytes"])
     );
+    assert!(text(&a, &["rebalance", "show"]).contains("default\trepack"));
     let splits = proposed["moves"]
         .as_array()
         .unwrap()
@@ -203,7 +238,7 @@ fn placement_creates_shards_and_a_plan_names_each_shard_that_it_moves() {
     until(&a, |status| names(status).len() == 4 && is_settled(status));
     text(&a, &["rebalance", "configure", "--approval", "manual"]);
     text(&a, &["switch", "quorum"]);
-    assert!(refused(&a, &set(&["--shards", "4", "--slots", "2"]), 3).contains("choose 4 to 256"));
+    assert!(refused(&a, &set(&["--shards", "4", "--slots", "0"]), 3).contains("choose 1 to 256"));
 
     let created = json(&a, &set(&["--shards", "4", "--slots", "8"]));
     assert_eq!((&created["shards"], &created["slots"]), (&json!(4), &json!(8)));
@@ -213,7 +248,7 @@ fn placement_creates_shards_and_a_plan_names_each_shard_that_it_moves() {
         assert_eq!(json(&a, &set(unchanged))["shards"], 4);
     }
     assert!(refused(&a, &set(&["--slots", "16"]), 1).contains("slots is 16, but the database shop has 8"));
-    assert!(refused(&a, &set(&["--shards", "9"]), 3).contains("choose 1 to 8"));
+    assert!(refused(&a, &set(&["--shards", "257"]), 3).contains("choose 1 to 256"));
     for minimum in ["2", "4"] {
         let changed = json(&a, &set(&["--shards", minimum]));
         assert_eq!(
@@ -243,7 +278,8 @@ fn placement_creates_shards_and_a_plan_names_each_shard_that_it_moves() {
 
 #[test]
 fn watch_fails_when_an_oversized_shard_cannot_be_split() {
-    let cluster = TestCluster::new();
+    // From apply version 11, a single slot can be split.
+    let cluster = TestCluster::with_env(&[("PLIANT_MAX_APPLY_VERSION", "10")]);
     let [a, _b, _c] = cluster.three();
     text(&a, &["switch", "quorum"]);
     text(&a, &["rebalance", "configure", "--shard-size", "64Ki"]);

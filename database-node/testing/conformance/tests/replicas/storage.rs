@@ -74,15 +74,8 @@ impl Replicas {
         }
         let number = self.0.last_number.load(Ordering::Relaxed) + 1;
         let slots = SlotCount::default();
-        let shard = Shard {
-            database,
-            entry: DatabaseEntry {
-                id: DatabaseId::from(number),
-                slots,
-            },
-            first_slot: 0,
-            end_slot: slots.get(),
-        };
+        let id = DatabaseId::from(number);
+        let shard = Shard::new(database, DatabaseEntry { id, slots }, slots.subslots());
         let group = GroupId::new(number.into());
         let state = GroupState::create(&self.0.store, group, shard, Position::default())?;
         let database = self.register(state);

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use pliantdb_cluster::meta::{Layout, NodeState, Policy, RebalanceCommand, Rule};
 use pliantdb_cluster::{Meta, Mode, NodeId};
-use pliantdb_core::DatabaseName;
 use pliantdb_core::admin::placement::{Explanation, NodeExplanation, Placement, Topology};
+use pliantdb_core::{DatabaseName, Subslot};
 use tokio::sync::oneshot;
 
 use rule::Evaluation;
@@ -177,7 +177,9 @@ impl Cluster {
     }
 
     fn rule_inputs(&self, meta: &Meta) -> RuleInputs {
-        let first_shards = meta.shards().filter(|(_, _, shard)| shard.first_slot == 0);
+        let first_shards = meta
+            .shards()
+            .filter(|(_, _, shard)| shard.range().start == Subslot::ZERO);
         let databases = first_shards.map(|(_, _, shard)| &shard.database);
         let has_rule = |name: &&DatabaseName| {
             self.placement_rule.is_some() || meta.rebalancing().policies.contains_key(name)

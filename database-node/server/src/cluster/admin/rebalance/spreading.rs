@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use pliantdb_cluster::Meta;
+use pliantdb_core::Subslot;
 use pliantdb_core::admin::rebalance::{PlannerState, RebalanceStatus};
 
 /// The multiple of an even share that causes a warning. The planner itself tolerates 1.2.
@@ -32,7 +33,9 @@ pub(super) fn warnings(meta: &Meta, status: &RebalanceStatus) -> Vec<String> {
         }
         (None, _) => return Vec::new(),
     };
-    let first_shards = meta.shards().filter(|(_, _, shard)| shard.first_slot == 0);
+    let first_shards = meta
+        .shards()
+        .filter(|(_, _, shard)| shard.range().start == Subslot::ZERO);
     let spreads = first_shards.filter_map(|(_, _, shard)| {
         let policy = meta.policy(&shard.database);
         let mut spread = Spread {

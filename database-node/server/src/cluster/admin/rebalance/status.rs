@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use jiff::Timestamp;
-use pliantdb_cluster::meta::{Move, Permit, Plan, PlanEnd, RunningMove};
+use pliantdb_cluster::meta::{Move, Permit, Plan, PlanEnd, RunningMove, width};
 use pliantdb_cluster::node::RebalanceProgress;
 use pliantdb_cluster::{META, Meta, NodeId};
-use pliantdb_core::DatabaseName;
 use pliantdb_core::admin::display;
 use pliantdb_core::admin::rebalance::{self as admin, MoveKind, MoveReason, MoveState, Phase, PlannerState};
+use pliantdb_core::{DatabaseName, Subslot};
 
 /// The observations of a cluster that still writes apply version 1.
 pub(super) fn unavailable(meta: &Meta) -> RebalanceProgress {
@@ -113,13 +113,18 @@ impl Source<'_> {
             .ceil() as u64
     }
 
-    /// The current size of slots that may become a shard only after a split.
-    fn size_of(self, database: &DatabaseName, slots: &Range<u16>) -> Option<u64> {
-        let (group, _, shard) = self
-            .meta
-            .shards_of(database)
-            .find(|(.., shard)| shard.slots().contains(&slots.start))?;
-        Some(self.progress.sizes.get(&group)? * slots.len() as u64 / shard.slots().len() as u64)
+    /// The current size of slots that may become a shard only after splits or merges.
+    fn size_of(self, database: &DatabaseName, slots: &Range<Subslot>) -> Option<u64> {
+        let parts = self.meta.shards_of(database).map(|(group, _, shard)| {
+            let (own, count) = (shard.range(), shard.entry.slots);
+            let common = own.start.max(slots.start)..own.end.min(slots.end);
+            if common.is_empty() {
+                return Some(0);
+            }
+            let bytes = self.progress.sizes.get(&group)?;
+            Some(bytes * u64::from(width(&common, count)) / u64::from(width(&own, count)))
+        });
+        parts.sum()
     }
 
     fn describe_move(
@@ -140,12 +145,16 @@ impl Source<'_> {
         let planned = step.and_then(|(plan, index)| self.meta.step_shard(plan.id, index));
         let range = planned.and_then(|shard| shard.slots.as_ref());
         let slots = match planned {
-            Some(_) => range.map(|slots| display::slots(slots.start, slots.end - 1)),
+            Some(_) => range.map(display::slots),
             None => self.meta.slot_range(change.group),
         };
         let measured = match range {
-            _ if state != MoveState::Pending || change.copy_target().is_none() => None,
+            _ if state != MoveState::Pending || !change.copies_data() => None,
             Some(slots) => self.size_of(database, slots),
+            None if planned.is_some() => {
+                let layout = self.meta.layout(database);
+                layout.and_then(|layout| self.size_of(database, &layout.slots().subslots()))
+            }
             None => self.progress.sizes.get(&change.group).copied(),
         };
         let bytes = measured.unwrap_or(change.bytes);
@@ -174,7 +183,8 @@ impl Source<'_> {
         admin::Move {
             database: database.clone(),
             slots,
-            kind: change.kind,
+            // A repack has no nodes, which distinguishes it from a move.
+            kind: change.kind.move_kind().unwrap_or(MoveKind::MoveReplica),
             from: change.from.map(name),
             to: change.to.map(name),
             reason: change.reason,
@@ -233,7 +243,7 @@ impl Source<'_> {
                     failed.map(|change| display::shard(change.database.as_str(), change.slots.as_deref()));
                 let names: Vec<String> = names.collect();
                 let message = format!(
-                    "Moves, splits or merges of these databases failed and were rolled back: {}",
+                    "Moves, repacks, splits or merges of these databases failed and were rolled back: {}",
                     names.join(", ")
                 );
                 (Phase::Failed, Some(message))
@@ -320,23 +330,29 @@ fn reason(moves: &[admin::Move]) -> String {
     let parts = goals.into_iter().filter_map(|(reason, goal)| {
         let nouns = moves
             .iter()
-            .filter(|change| change.reason == reason)
+            .filter(|change| change.reason == reason && !change.is_repack())
             .map(|change| match change.kind {
                 MoveKind::Split => "split",
                 MoveKind::Merge => "merge",
                 _ => "move",
             });
-        let counts = ["split", "move", "merge"].into_iter().filter_map(|noun| {
-            match nouns.clone().filter(|other| *other == noun).count() {
-                0 => None,
-                1 => Some(format!("1 {noun}")),
-                count => Some(format!("{count} {noun}s")),
-            }
-        });
+        let counts = ["split", "move", "merge"]
+            .into_iter()
+            .filter_map(|noun| count(nouns.clone().filter(|other| *other == noun).count(), noun));
         let counts: Vec<String> = counts.collect();
         (!counts.is_empty()).then(|| format!("{} to {goal}", counts.join(" and ")))
     });
-    parts.collect::<Vec<_>>().join(", ")
+    let repacks = count(moves.iter().filter(|change| change.is_repack()).count(), "repack");
+    let repacks = repacks.map(|repacks| format!("{repacks} to store each shard as one segment"));
+    parts.chain(repacks).collect::<Vec<_>>().join(", ")
+}
+
+fn count(number: usize, noun: &str) -> Option<String> {
+    match number {
+        0 => None,
+        1 => Some(format!("1 {noun}")),
+        _ => Some(format!("{number} {noun}s")),
+    }
 }
 
 fn time(milliseconds: u64) -> String {
@@ -355,6 +371,7 @@ mod tests {
     #[test]
     fn reason_counts_splits_moves_and_merges_per_goal() {
         let steps = [
+            ("MoveReplica", "ShardSize"),
             ("Split", "ShardSize"),
             ("Split", "ByteBalance"),
             ("Split", "ByteBalance"),
@@ -364,13 +381,14 @@ mod tests {
         let moves = steps.map(|(kind, reason)| {
             let step = json!({
                 "database": "shop", "kind": kind, "reason": reason, "state": "Pending", "bytes": 0, "bytesMoved": 0,
-                "expectedSeconds": 0,
+                "expectedSeconds": 0, "to": (reason == "ByteBalance").then_some("a"),
             });
             serde_json::from_value(step).unwrap()
         });
         assert_eq!(
             reason(&moves),
-            "1 split to limit the size of shards, 1 merge to reduce the number of shards, 2 splits and 1 move to even out data"
+            "1 split to limit the size of shards, 1 merge to reduce the number of shards, 2 splits and 1 move to even out data, \
+             1 repack to store each shard as one segment"
         );
     }
 }

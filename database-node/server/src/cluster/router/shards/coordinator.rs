@@ -9,7 +9,7 @@ use pliantdb_cluster::coordinator::{OnLock, TransactionHost, coordinate};
 use pliantdb_cluster::meta::ShardMap;
 use pliantdb_cluster::routing::Failure;
 use pliantdb_core::sync::Mutex;
-use pliantdb_core::{Consistency, Error, GroupId, Operation, Outcome, Rejection, RequestId};
+use pliantdb_core::{Consistency, Error, GroupId, Operation, Outcome, Rejection, RequestId, Subslot};
 use pliantdb_storage::DatabaseState;
 use pliantdb_storage::shard::{
     DocumentKey, Partitioner, Plan, ShardOperation, ShardOutcome, StoredKeys, TransactionId, changes_schema,
@@ -112,12 +112,12 @@ impl Replica<'_> {
             .ok_or_else(moved)?;
         let replica = shard_of(database.blocking())?;
         let is_home = |state: &DatabaseState| {
-            operation_slot(state, operation).is_none_or(|slot| shard.slots().contains(&slot.get()))
+            operation_slot(state, operation).is_none_or(|slot| shard.range().contains(&slot))
         };
         let state = replica
             .state()
             .ok()
-            .filter(|state| is_home(state) && replica.slots() == shard.slots())
+            .filter(|state| is_home(state) && replica.slots() == shard.range())
             .ok_or_else(moved)?;
         if let Operation::BuildView {
             view, is_last: true, ..
@@ -173,7 +173,10 @@ impl TransactionHost for Coordinator<'_> {
         self.replica.plan(operation).await
     }
 
-    fn begin(&self, home: u16) -> Result<TransactionId, Failure> {
+    fn begin(&self, home: Subslot) -> Result<TransactionId, Failure> {
+        // Without segments, the plan's shards had whole slots, so the start of the slot is in the same shard.
+        let is_exact = self.replica.router.catalog()?.meta.supports_segments();
+        let home = if is_exact { home } else { home.floor() };
         let id = RequestId::new(self.replica.database()?.blocking().now_ms(), rand::random());
         let transaction = TransactionId { home, id };
         self.replica

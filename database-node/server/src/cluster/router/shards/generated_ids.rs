@@ -4,9 +4,10 @@ use std::collections::VecDeque;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::ops::Range;
 
-use pliantdb_core::{CollectionName, DocumentId};
+use pliantdb_core::{CollectionName, DocumentId, SlotCount, Subslot};
 use pliantdb_query::{Location, id_prefix};
-use pliantdb_storage::{DatabaseEntry, generate_document_id};
+use pliantdb_storage::generate_document_id;
+use uuid::Uuid;
 
 const RECENT_CALLS: usize = 8;
 
@@ -35,12 +36,16 @@ impl RecentKeys {
     }
 }
 
-pub(super) fn generate_id(database: DatabaseEntry, slots: Option<&Range<u16>>) -> DocumentId {
+pub(super) fn generate_id(count: SlotCount, slots: Option<&Range<Subslot>>) -> DocumentId {
+    let Some(slots) = slots.filter(|slots| !slots.is_empty()) else {
+        return generate_document_id();
+    };
+    // A narrow shard takes hundreds of tries, and a new UUID costs a system call. Its last 32 bits are random, and those before
+    // them keep it unique and ordered.
+    let uuid = Uuid::now_v7().as_u128();
     loop {
-        let id = generate_document_id();
-        if slots.is_none_or(|slots| {
-            slots.is_empty() || slots.contains(&database.slots.slot_of(id.as_str().as_bytes()).get())
-        }) {
+        let id = DocumentId::from_u128(uuid ^ u128::from(rand::random::<u32>()));
+        if slots.contains(&count.subslot_of(id.as_str().as_bytes())) {
             return id;
         }
     }
@@ -49,6 +54,17 @@ pub(super) fn generate_id(database: DatabaseEntry, slots: Option<&Range<u16>>) -
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn ids_stay_ordered_and_within_a_single_subslot() {
+        let count = SlotCount::default();
+        let slots = count.subslot(52)..count.subslot(53);
+        let ids = Vec::from_iter((0..50).map(|_| generate_id(count, Some(&slots))));
+        assert!(ids.is_sorted_by(|one, next| one.as_str() < next.as_str()));
+        for id in ids {
+            assert_eq!(count.subslot_of(id.as_str().as_bytes()), slots.start);
+        }
+    }
 
     #[test]
     fn frequent_key_or_prefix_is_rare_only_once() {

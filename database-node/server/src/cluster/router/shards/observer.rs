@@ -11,7 +11,7 @@ use pliantdb_cluster::meta::ShardMap;
 use pliantdb_cluster::routing::Failure;
 use pliantdb_cluster_transport::Pool;
 use pliantdb_core::sync::Mutex;
-use pliantdb_core::{Consistency, GroupId, Timestamp};
+use pliantdb_core::{Consistency, GroupId, Subslot, Timestamp};
 use pliantdb_storage::shard::{ShardRead, ShardResponse, Validity};
 
 use super::ordering::position;
@@ -25,6 +25,7 @@ use crate::execution::work::{Output, RequestOptions, Work};
 pub(super) struct Shards {
     pub(super) router: Arc<Router>,
     pub(super) map: Arc<ShardMap>,
+    ranges: Vec<(Range<Subslot>, GroupId)>,
     consistency: Consistency,
     /// Chooses among equally good nodes, alike in every step.
     preference: usize,
@@ -58,6 +59,7 @@ impl Shards {
     pub(super) fn new(router: &Arc<Router>, map: Arc<ShardMap>, consistency: Consistency) -> Self {
         Self {
             router: Arc::clone(router),
+            ranges: map.ranges(),
             map,
             consistency,
             preference: rand::random::<u16>().into(),
@@ -86,11 +88,9 @@ impl Shards {
         ))
     }
 
-    fn slots(&self, group: GroupId) -> Range<u16> {
-        let mut ranges = self.map.ranges().into_iter();
-        ranges
-            .find(|(_, other)| *other == group)
-            .map_or(0..0, |(slots, _)| slots)
+    fn slots(&self, group: GroupId) -> Range<Subslot> {
+        let found = self.ranges.iter().find(|(_, other)| *other == group);
+        found.map(|(slots, _)| slots.clone()).unwrap_or_default()
     }
 
     /// A later step on a shard needs no new read index.

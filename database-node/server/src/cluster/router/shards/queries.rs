@@ -119,7 +119,7 @@ impl Session<'_> {
             Location::Documents(collection, ids) => Some(groups_of(collection, ids)),
             Location::ShardKeys(keys) => Some(
                 keys.iter()
-                    .map(|key| map.group_of(map.entry.slots.slot_of(key)))
+                    .map(|key| map.group_of(map.entry.slots.subslot_of(key)))
                     .collect(),
             ),
             Location::UniqueKeys(collection, view, keys) => match declared

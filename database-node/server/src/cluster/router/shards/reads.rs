@@ -28,6 +28,10 @@ use crate::execution::work::{Output, Served, Work};
 
 const INITIAL_BACKOFF: Duration = Duration::from_millis(5);
 
+/// The most shards from which a short page is at once read again in full. With more, their shares grow in steps, because a full
+/// page from each would take too much memory.
+const MAX_FULL_PAGES: usize = 16;
+
 /// How long other nodes hold the parts of a declared call's snapshot if this node fails to release them.
 const QUERY_LIFETIME: Duration = Duration::from_secs(60);
 
@@ -36,7 +40,7 @@ fn groups_for(map: &ShardMap, request: &Request) -> Vec<GroupId> {
     match (request, first_slot(&DatabaseState::from(map.entry), request)) {
         (Request::Get { ids, .. }, _) => {
             let shard_keys = ids.iter().flat_map(|id| [id.as_str(), id_prefix(id.as_str())]);
-            let groups = shard_keys.map(|key| map.group_of(map.entry.slots.slot_of(key.as_bytes())));
+            let groups = shard_keys.map(|key| map.group_of(map.entry.slots.subslot_of(key.as_bytes())));
             groups.collect::<BTreeSet<_>>().into_iter().collect()
         }
         (_, Some(slot)) => vec![map.group_of(slot)],
@@ -95,7 +99,7 @@ impl Session<'_> {
                 .await?;
             let response = match merge(&request, responses, database, self.bounds().last_write)? {
                 Merged::Short(_) if shares > 1 => {
-                    shares = 1;
+                    shares = if shares > MAX_FULL_PAGES { shares / 4 } else { 1 };
                     continue;
                 }
                 Merged::Complete(response) | Merged::Short(response) => response,

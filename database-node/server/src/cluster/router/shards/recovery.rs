@@ -68,7 +68,7 @@ impl Router {
 
 impl Replica<'_> {
     async fn recover(self, transaction: TransactionId) -> Result<(), Failure> {
-        let home = self.shard_map()?.group_at(transaction.home);
+        let home = self.shard_map()?.group_of(transaction.home);
         if let ShardOutput::Applied(_, ShardOutcome::Decided(decision)) = self
             .router
             .call_shard(

@@ -128,9 +128,9 @@ pub(in crate::cluster::router) fn assign_ids(
 /// Checks that a replica has all slots that a read needs.
 pub(in crate::cluster::router) fn check_read(shard: ShardReplica<'_>, work: &Work) -> Result<(), Failure> {
     let has_slot = || match work {
-        Work::Request(request) => shard.state().is_ok_and(|state| {
-            first_slot(&state, request).is_none_or(|slot| shard.slots().contains(&slot.get()))
-        }),
+        Work::Request(request) => shard
+            .state()
+            .is_ok_and(|state| first_slot(&state, request).is_none_or(|slot| shard.slots().contains(&slot))),
         _ => true,
     };
     if shard.is_whole() || (!reads_several(work) && has_slot()) {

@@ -8,7 +8,7 @@ use futures::future::try_join_all;
 use pliantdb_cluster::meta::ShardMap;
 use pliantdb_cluster::node::{LogPosition, NodeRequest, NodeResponse};
 use pliantdb_cluster::routing::{Access, Attempt, Failure};
-use pliantdb_core::{Consistency, Error, GroupId, ViewPolicy};
+use pliantdb_core::{Consistency, Error, GroupId, Subslot, ViewPolicy};
 use pliantdb_storage::shard::{ShardOperation, ShardOutcome, ShardReplica};
 use pliantdb_storage::{AsyncDatabase, Database};
 
@@ -30,14 +30,14 @@ impl Router {
     /// Calls one shard. With `slots`, it fails as soon as the shard map gives the group any others.
     pub(super) async fn call_shard(
         self: &Arc<Self>,
-        (slots, id): (Option<Range<u16>>, GroupId),
+        (slots, id): (Option<Range<Subslot>>, GroupId),
         work: ShardWork,
         consistency: Consistency,
     ) -> Result<ShardOutput, Failure> {
         let choose = |catalog: &Catalog| {
             catalog
                 .shard(id)
-                .filter(|shard| slots.as_ref().is_none_or(|slots| *slots == shard.slots()))
+                .filter(|shard| slots.as_ref().is_none_or(|slots| *slots == shard.range()))
                 .map(|_| id)
         };
         let attempt = |group: Arc<Group>, attempt: Attempt, _: &Catalog| {
@@ -101,7 +101,7 @@ impl Replica<'_> {
     pub(in crate::cluster::router) async fn execute_shard_work(
         self,
         database: &AsyncDatabase,
-        slots: Option<Range<u16>>,
+        slots: Option<Range<Subslot>>,
         work: ShardWork,
         consistency: Consistency,
     ) -> Result<ShardOutput, Failure> {

@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use futures::future::BoxFuture;
 use pliantdb_cluster::routing::Failure;
 use pliantdb_core::sync::Mutex;
-use pliantdb_core::{Change, Consistency, Error, GroupId, Position, Request, Slot};
+use pliantdb_core::{Change, Consistency, Error, GroupId, Position, Request, Subslot};
 use pliantdb_query::{Call, CombinedWrites, Location, Replay, Schema};
 use pliantdb_storage::shard::{Partitioner, owner_slot};
 use pliantdb_storage::{AsyncDatabase, generate_document_id};
@@ -20,12 +20,12 @@ use crate::execution::work::{RequestOptions, Served, Work};
 use crate::execution::write_calls::CallTarget;
 
 impl Router {
-    /// The slot whose leader runs a call. `None` leaves it to the first shard.
+    /// The subslot whose leader runs a call. `None` leaves it to the first shard.
     pub(in crate::cluster::router) fn home_of<'r>(
         self: &'r Arc<Self>,
         first: GroupId,
         call: &'r Call,
-    ) -> BoxFuture<'r, Result<Option<Slot>, Failure>> {
+    ) -> BoxFuture<'r, Result<Option<Subslot>, Failure>> {
         Box::pin(async move {
             let map = self.shard_map(first)?;
             if !map.is_sharded() || !self.has_promises() {
@@ -39,14 +39,14 @@ impl Router {
                 Location::Documents(collection, ids) => {
                     Some(self.partitioner(&map).slot_of(&collection, ids.first()?))
                 }
-                Location::ShardKeys(keys) => Some(slots.slot_of(keys.first()?)),
+                Location::ShardKeys(keys) => Some(slots.subslot_of(keys.first()?)),
                 Location::UniqueKeys(collection, view, keys) => {
                     let view = declared.unique_views.as_ref()?.get(&(collection, view))?;
                     Some(owner_slot(map.entry, *view, keys.first()?))
                 }
                 Location::Anywhere => None,
             });
-            Ok(home.or_else(|| Some(slots.slot_of(generate_document_id().as_str().as_bytes()))))
+            Ok(home.or_else(|| Some(slots.subslot_of(generate_document_id().as_str().as_bytes()))))
         })
     }
 
@@ -55,13 +55,13 @@ impl Router {
         self: &Arc<Self>,
         first: GroupId,
         calls: Vec<Call>,
-        home: Option<Range<u16>>,
+        home: Option<Range<Subslot>>,
     ) -> Result<CombinedWrites, Failure> {
         let (call, map) = (
             calls.first().cloned().ok_or_else(unexpected)?,
             self.shard_map(first)?,
         );
-        let home = home.map(|slots| (self.groups.get(map.group_at(slots.start)), slots));
+        let home = home.map(|slots| (self.groups.get(map.group_of(slots.start)), slots));
         let (ids, id_slots) = (Mutex::new(HashMap::new()), OnceLock::new());
         let plan = Arc::new(move |schema: &Schema, reads: &Replay| {
             let choose_slots = || {
@@ -81,7 +81,7 @@ impl Router {
                 let slots = id_slots.get_or_init(choose_slots).as_ref();
                 ids.lock()
                     .entry(position)
-                    .or_insert_with(|| generate_id(map.entry, slots))
+                    .or_insert_with(|| generate_id(map.entry.slots, slots))
                     .clone()
             };
             schema.plan_writes(&calls, reads, &new_id)

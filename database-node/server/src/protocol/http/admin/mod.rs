@@ -5,6 +5,7 @@ pub(super) mod cluster;
 pub(super) mod health;
 pub(super) mod rebalance;
 pub(super) mod recovery;
+pub(super) mod repack;
 pub(super) mod shards;
 pub(super) mod split_warnings;
 pub(super) mod startup;

@@ -1,23 +1,33 @@
 //! The admin routes for shards, and the `shards` and `slots` of requests that create a database.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::extract::{Path, RawQuery, Request, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
 use pliantdb_cluster::meta::Layout;
-use pliantdb_core::admin::shards::{ShardLimits, Shards, Split};
+use pliantdb_core::admin::boundaries::{ShardList, SplitAt, SplitStatus};
+use pliantdb_core::admin::shards::ShardLimits;
 use pliantdb_core::{DatabaseName, Error};
+use tokio::time::Instant;
 
 use super::cluster::{cluster, require_admin};
 use super::rebalance::{database_name, require_monitor};
 use crate::access::Caller;
-use crate::cluster::admin::RequestedLayout;
+use crate::cluster::admin::{AdminError, RequestedLayout};
 use crate::protocol::app::App;
 use crate::protocol::http::Problem;
 use crate::protocol::http::request::parameters::Parameters;
 use crate::protocol::http::response::problem;
 use crate::protocol::http::routes::accounts::read;
+
+/// Longer than the 30 s after which the meta leader cancels a stalled split, and shorter than the CLI's request timeout.
+const SPLIT_TIMEOUT: Duration = Duration::from_secs(40);
+/// How long a request for a split's status waits for its end.
+const SPLIT_POLL_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) fn router() -> Router<Arc<App>> {
     Router::new()
@@ -26,7 +36,10 @@ pub(crate) fn router() -> Router<Arc<App>> {
             "/admin/v1/cluster/databases/{name}/shards",
             get(get_limits).put(put_limits),
         )
-        .route("/admin/v1/cluster/databases/{name}/shards/split", post(split))
+        .route(
+            "/admin/v1/cluster/databases/{name}/shards/split",
+            post(split).get(split_status),
+        )
         .method_not_allowed_fallback(problem::method_not_allowed)
 }
 
@@ -35,7 +48,7 @@ async fn list(
     State(app): State<Arc<App>>,
     Extension(caller): Extension<Caller>,
     query: RawQuery,
-) -> Result<Json<Shards>, Problem> {
+) -> Result<Json<ShardList>, Problem> {
     require_monitor(&caller)?;
     let database: Option<DatabaseName> = Parameters::read(query, &["database"])?.parsed("database")?;
     let shards = cluster(&app)?.shards(database.as_ref()).await?;
@@ -96,17 +109,53 @@ async fn split(
     State(app): State<Arc<App>>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
+    query: RawQuery,
     request: Request,
-) -> Result<Json<Shards>, Problem> {
+) -> Result<Response, Problem> {
     require_admin(&caller)?;
-    let Split { at } = read(&app, request).await?;
+    let waits = Parameters::read(query, &["wait"])?
+        .parsed("wait")?
+        .unwrap_or(true);
+    let SplitAt { at } = read(&app, request).await?;
     let (cluster, name) = (cluster(&app)?, existing_database(&app, &name).await?);
+    let deadline = Instant::now() + if waits { SPLIT_TIMEOUT } else { Duration::ZERO };
     let started = cluster.start_split(&name, at).await;
     // Audited before the wait, because the split continues if the caller disconnects.
     let failure = started.as_ref().err().map(Error::invalid);
     caller.record("split shard", Some(name.as_str()), None, failure.as_ref());
-    cluster.wait_for_split(&name, started?).await?;
-    Ok(Json(cluster.shards(Some(&name)).await?))
+    match cluster.wait_for_split(&name, started?, deadline).await? {
+        // Older callers take every successful status for a finished split.
+        SplitStatus::Running(progress) if waits => Err(AdminError::UnknownOutcome(format!(
+            "the split of database {name} has not finished yet, and continues ({progress}); list the shards to see its outcome"
+        ))
+        .into()),
+        status => Ok(split_response(status)),
+    }
+}
+
+/// `GET /admin/v1/cluster/databases/{name}/shards/split`
+async fn split_status(
+    State(app): State<Arc<App>>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+    query: RawQuery,
+) -> Result<Response, Problem> {
+    require_monitor(&caller)?;
+    let at = Parameters::read(query, &["at"])?.parsed("at")?;
+    let at = at
+        .ok_or_else(|| Problem::invalid("at", "", "add at=SLOT, from the response that started the split"))?;
+    let (cluster, name) = (cluster(&app)?, existing_database(&app, &name).await?);
+    let split = cluster.earlier_split(&name, at).await?;
+    let status = cluster.wait_for_split(&name, split, Instant::now() + SPLIT_POLL_TIMEOUT);
+    Ok(split_response(status.await?))
+}
+
+fn split_response(status: SplitStatus) -> Response {
+    let code = match status {
+        SplitStatus::Finished(_) => StatusCode::OK,
+        SplitStatus::Running(_) => StatusCode::ACCEPTED,
+    };
+    (code, Json(status)).into_response()
 }
 
 async fn existing_database(app: &Arc<App>, name: &str) -> Result<DatabaseName, Problem> {

@@ -29,7 +29,7 @@ schemas! {
         /// The initial and minimum number of shards. More than one needs a cluster in quorum mode.
         #[schemars(range(min = 1, max = MAX_SHARDS), extend("default" = 1))]
         shards: Option<u64>,
-        /// The number of slots, fixed at creation, and at least the number of shards. Defaults to 16, or to 64 for more than 16 shards.
+        /// The number of slots, fixed at creation. It does not limit the shards. Defaults to 16, or to 64 for more than 16 shards.
         #[schemars(range(min = 1, max = MAX_SHARDED_SLOTS))]
         slots: Option<u64>,
     }
