@@ -28,8 +28,8 @@ const LIFETIME_FACTOR: u32 = 1000;
 const MAX_LIFETIME: Duration = Duration::from_secs(30);
 /// The send rate is measured again after this long, or when the largest shard has doubled.
 const CALIBRATION_INTERVAL: Duration = Duration::from_secs(3600);
-/// A node with a lower apply load has hardly any writes to disturb, and sends twice as fast.
-const IDLE_LOAD: f64 = 0.004;
+/// A node with a lower apply load has capacity to spare, and sends up to twice as fast.
+const BUSY_LOAD: f64 = 0.25;
 /// The weight of each interval in the apply load.
 const LOAD_WEIGHT: f64 = 0.2;
 
@@ -161,7 +161,7 @@ pub(crate) async fn measure_usage(
                 .collect(),
             send_rate: measurements
                 .send_rate
-                .map(|rate| if apply_load < IDLE_LOAD { 2 * rate } else { rate }),
+                .map(|rate| (rate as f64 * (BUSY_LOAD / apply_load).clamp(1.0, 2.0)) as u64),
             apply_load,
         };
         if handle.set_usage(usage).is_err() {
