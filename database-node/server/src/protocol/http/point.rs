@@ -1,11 +1,12 @@
-//! A shortcut for reading and writing one document or key. It calls the same middleware and handlers as the router, but
-//! directly, without the router's boxed layers, request extensions and extractors.
+//! A shortcut for reading and writing one document or key, and for reading an endpoint. It calls the same middleware and handlers as
+//! the router, but directly, without the router's boxed layers and extractors.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use axum::extract::{RawQuery, Request};
 use axum::http::Method;
+use axum::http::header::ORIGIN;
 use axum::response::{IntoResponse, Response};
 
 use super::Problem;
@@ -13,6 +14,7 @@ use super::exchange::{Exchange, SCHEMA_VERSION, Segments};
 use super::middleware::consistency::ResponsePosition;
 use super::middleware::observe::{self, Route};
 use super::middleware::{auth, framing, unread_body};
+use super::routes::endpoints::{self, Target};
 use super::routes::{documents, key_values};
 use crate::access::Peer;
 use crate::protocol::app::App;
@@ -20,16 +22,45 @@ use crate::protocol::connections::Shortcut;
 
 const DOCUMENT: &str = "/v1/{db}/{collection}/{id}";
 const KEY: &str = "/v1/{db}/_kv/{namespace}/{key}";
+const ENDPOINT: &str = "/api/{db}/{name}";
+
+enum Resource {
+    Point(Segments),
+    Endpoint(Target),
+}
 
 pub(crate) fn shortcut(app: Arc<App>) -> Shortcut {
-    Arc::new(
-        move |request, peer| match parse(request.method(), request.uri().path()) {
-            Some((route, segments)) if !request.headers().contains_key(SCHEMA_VERSION) => ControlFlow::Break(
-                Box::pin(respond(Arc::clone(&app), peer, route, segments, request)),
-            ),
-            _ => ControlFlow::Continue(request),
-        },
-    )
+    Arc::new(move |request, peer| {
+        let found = parse(request.method(), request.uri().path())
+            .map(|(route, segments)| (route, Resource::Point(segments)))
+            .filter(|_| !request.headers().contains_key(SCHEMA_VERSION))
+            .or_else(|| Some((ENDPOINT, Resource::Endpoint(endpoint(&app, &request)?))));
+        match found {
+            Some((route, resource)) => ControlFlow::Break(Box::pin(respond(
+                Arc::clone(&app),
+                peer,
+                route,
+                resource,
+                request,
+            ))),
+            None => ControlFlow::Continue(request),
+        }
+    })
+}
+
+/// Leaves to the router cross-origin requests, longer and shorter paths, and schemas that must be fetched.
+fn endpoint(app: &App, request: &Request) -> Option<Target> {
+    let (_, name) = request.uri().path().strip_prefix("/api/")?.split_once('/')?;
+    if request.method() != Method::GET
+        || name.is_empty()
+        || name.contains('/')
+        || request.headers().contains_key(ORIGIN)
+    {
+        return None;
+    }
+    let target = Target::of(app, request)?;
+    let schema = app.dispatcher().cached_schema(&target.database)?;
+    target.is_in(&schema).then_some(target)
 }
 
 /// Returns the route and its parameters. Leaves to the router any path that needs decoding or could match another route,
@@ -61,14 +92,20 @@ async fn respond(
     app: Arc<App>,
     peer: Peer,
     route: &'static str,
-    segments: Segments,
+    resource: Resource,
     request: Request,
 ) -> Response {
     let (app, position) = (&app, &ResponsePosition::default());
-    let handled = |request| async move {
-        handle(app, peer, route, segments, position, request)
-            .await
-            .into_response()
+    let handled = |mut request: Request| async move {
+        let response = match resource {
+            Resource::Point(segments) => handle(app, peer, route, segments, position, request).await,
+            Resource::Endpoint(target) => {
+                request.extensions_mut().insert(peer);
+                request.extensions_mut().insert(position.clone());
+                Box::pin(endpoints::serve(Arc::clone(app), target, request)).await
+            }
+        };
+        response.into_response()
     };
     let checked = |request| framing::check(framing::Unprotected(app.access().is_open()), request, handled);
     let read = |request| unread_body::discard_unread(request, checked);

@@ -112,7 +112,7 @@ pub(crate) async fn serve_or_authenticate(
     .await
 }
 
-async fn serve(app: Arc<App>, target: Target, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn serve(app: Arc<App>, target: Target, request: Request) -> Result<Response, Problem> {
     let (parts, content) = request.into_parts();
     let caller = auth::caller_or_anonymous(app.access(), &parts).await?;
     let segments = vec![("db".into(), target.database.to_string())];
