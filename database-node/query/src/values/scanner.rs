@@ -7,8 +7,7 @@ use memchr::memchr2;
 pub(super) fn members<'a>(json: &'a str, mut visit: impl FnMut(&'a str, &'a str)) -> Option<()> {
     let mut rest = json.strip_prefix("{\"")?;
     loop {
-        let (name, tail) =
-            rest.split_at_checked(rest.bytes().position(|byte| matches!(byte, b'"' | b'\\'))?)?;
+        let (name, tail) = rest.split_at_checked(quote_or_backslash(rest.as_bytes())?)?;
         let tail = tail.strip_prefix("\":")?;
         let (value, tail) = tail.split_at_checked(value_length(tail.as_bytes())?)?;
         visit(name, value);
@@ -20,7 +19,10 @@ pub(super) fn members<'a>(json: &'a str, mut visit: impl FnMut(&'a str, &'a str)
 }
 
 fn value_length(json: &[u8]) -> Option<usize> {
-    if !matches!(json.first()?, b'"' | b'[' | b'{') {
+    if *json.first()? == b'"' {
+        return Some(closing_quote(json, 1)? + 1);
+    }
+    if !matches!(json.first()?, b'[' | b'{') {
         return json.iter().position(|byte| matches!(byte, b',' | b'}' | ..=b' '));
     }
     let (mut end, mut depth) = (0, 0);
@@ -40,7 +42,7 @@ fn value_length(json: &[u8]) -> Option<usize> {
 
 fn closing_quote(json: &[u8], mut position: usize) -> Option<usize> {
     loop {
-        position += memchr2(b'"', b'\\', json.get(position..)?)?;
+        position += quote_or_backslash(json.get(position..)?)?;
         if *json.get(position)? == b'"' {
             return Some(position);
         }
@@ -48,9 +50,41 @@ fn closing_quote(json: &[u8], mut position: usize) -> Option<usize> {
     }
 }
 
+/// Most strings are so short that calling `memchr2` costs more than testing their bytes as one number.
+#[inline]
+fn quote_or_backslash(text: &[u8]) -> Option<usize> {
+    const ONES: u128 = u128::MAX / 255;
+    if let Some(head) = text.first_chunk() {
+        let marks = |byte: u8| {
+            let differences = u128::from_le_bytes(*head) ^ (ONES * u128::from(byte));
+            // Only the lowest mark is exact.
+            differences.wrapping_sub(ONES) & !differences & (ONES << 7)
+        };
+        let found = marks(b'"') | marks(b'\\');
+        if found != 0 {
+            return Some(found.trailing_zeros() as usize / 8);
+        }
+    }
+    memchr2(b'"', b'\\', text)
+}
+
 #[cfg(test)]
 mod tests {
     use crate::values::json::{Doc, Object};
+
+    #[test]
+    fn finds_the_first_quote_or_backslash_among_any_bytes() {
+        for (other, wanted) in (0..=u8::MAX).flat_map(|other| [(other, b'"'), (other, b'\\')]) {
+            for position in 0..20 {
+                let mut text = [other; 20];
+                text[position] = wanted;
+                assert_eq!(
+                    super::quote_or_backslash(&text),
+                    memchr::memchr2(b'"', b'\\', &text)
+                );
+            }
+        }
+    }
 
     #[test]
     fn scanner_agrees_with_the_parser() {
