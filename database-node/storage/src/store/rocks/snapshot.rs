@@ -83,6 +83,14 @@ impl Snapshot for RocksSnapshot<'_> {
     fn few_keys(&self, prefixes: &[Vec<u8>]) -> Result<Option<Vec<Vec<u8>>>, StoreError> {
         let mut options = self.options();
         options.set_prefix_same_as_start(true);
+        // Without a bound, a seek visits the range deletions that follow its prefix.
+        if let Some(end) = prefixes
+            .iter()
+            .max()
+            .and_then(|last| KeyRange::prefixed(last).end)
+        {
+            options.set_iterate_upper_bound(end);
+        }
         let mut iterator = self.snapshot.raw_iterator_opt(options);
         let mut found = Vec::new();
         for prefix in prefixes {
