@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use pliantdb_core::{Body, Document, Error, Order};
+use pliantdb_core::{Body, CollectionName, Document, Error, Order};
 
 use crate::execution::aggregate::{Grouper, Groups};
 use crate::execution::protocol::{
@@ -23,19 +23,26 @@ use crate::values::key::{Key, KeySet};
 
 /// The lookups of this many keys take several times as long as starting a thread.
 const WIDE_KEYS: usize = 16;
+/// The same for a scan.
+const WIDE_DOCUMENTS: i64 = 2000;
 
 impl Schema {
     /// Whether a read is worth dividing among threads. An aggregate has no page that every part would fill.
     #[must_use]
-    pub fn is_wide(&self, read: &Read) -> bool {
-        let ReadKind::Step(selection, strategy, _) = &read.kind else {
-            return false;
+    pub fn is_wide(&self, read: &Read, documents_in: impl FnOnce(&CollectionName) -> i64) -> bool {
+        let (selection, has_many_keys) = match &read.kind {
+            ReadKind::Step(selection, strategy, _) => (
+                selection,
+                strategy.side != Side::Own && strategy.resolved.values().any(|keys| keys.len() >= WIDE_KEYS),
+            ),
+            ReadKind::Select(selection) => (selection, false),
+            _ => return false,
         };
-        strategy.side != Side::Own
-            && strategy.resolved.values().any(|keys| keys.len() >= WIDE_KEYS)
-            && self
-                .query_of(selection)
-                .is_ok_and(|query| query.aggregation.is_some())
+        self.query_of(selection).is_ok_and(|query| {
+            query.aggregation.is_some()
+                && (has_many_keys
+                    || (query.budget.is_some() && documents_in(&query.collection.name) >= WIDE_DOCUMENTS))
+        })
     }
 
     /// Executes a read on one shard.

@@ -3,17 +3,19 @@
 use std::sync::{Arc, LazyLock, Mutex};
 use std::thread;
 
-use pliantdb_core::{DatabaseName, Error};
+use pliantdb_core::{CollectionName, DatabaseName, Error};
 use pliantdb_query::{Partial, Read, Reader};
 
 use super::limit::Limit;
+use super::part::Part;
 use crate::engine::Engine;
+use crate::layout::{counts, keys};
 use crate::reads::point_in_time::PointInTime;
 use crate::store::{OrderedStore, Snapshot};
 
 /// The parts of a wide read. Their number does not depend on the load, so that sums always round the same way.
-static PARTS: LazyLock<u16> =
-    LazyLock::new(|| thread::available_parallelism().map_or(1, |cores| cores.get().min(4) as u16));
+static PARTS: LazyLock<usize> =
+    LazyLock::new(|| thread::available_parallelism().map_or(1, |cores| cores.get().min(4)));
 /// Held by the one read that runs on several threads. Concurrent reads keep the cores busy anyway.
 static SPARE_CORES: Mutex<()> = Mutex::new(());
 
@@ -22,9 +24,16 @@ fn open<S: OrderedStore, T: Snapshot>(
     name: &DatabaseName,
     take: impl FnOnce() -> T,
 ) -> Result<(PointInTime, T), Error> {
-    let database = engine.entry(name)?.id;
-    let (snapshot, captured) = engine.take_snapshot(database, take)?;
-    Ok((PointInTime::new(&snapshot, name, database, captured)?, snapshot))
+    let state = engine.state(name)?;
+    let (snapshot, captured) = engine.take_snapshot(state.entry.id, take)?;
+    let is_current = engine.catalog.read().is_current(name, &state);
+    let point = if is_current {
+        // Only lazy views need the snapshot's exact timestamp, and declared schemas have none.
+        PointInTime::with_state(&snapshot, name, (state, captured.synced), captured)
+    } else {
+        PointInTime::new(&snapshot, name, state.entry.id, captured)
+    };
+    Ok((point?, snapshot))
 }
 
 pub(super) struct LocalReader<S: OrderedStore> {
@@ -37,31 +46,41 @@ impl<S: OrderedStore> LocalReader<S> {
         let (point, snapshot) = open(engine, name, || S::keep(Arc::<S>::clone(&engine.store)))?;
         Ok(Self { snapshot, point })
     }
+
+    /// The number of documents, as far as the counters know it.
+    fn counted(&self, collection: &CollectionName) -> i64 {
+        let segments = &self.point.state.segments;
+        let tallies = segments.iter().filter_map(|segment| {
+            counts::read(
+                &self.snapshot,
+                &keys::collection(segments.database(), segment, collection, 0),
+            )
+            .ok()?
+        });
+        tallies.map(|tally| tally.documents).sum()
+    }
 }
 
 impl<S: OrderedStore> Reader for LocalReader<S> {
     fn read(&self, read: &Read) -> Result<Vec<Partial>, Error> {
         let Self { snapshot, point } = self;
-        let run = |extent| point.read_declared_in(extent, snapshot, read, &Limit::blocking());
-        if !point.declared.as_ref().is_some_and(|schema| schema.is_wide(read)) {
-            return Ok(vec![run(point.extent)?]);
+        let run = |part| point.read_part(part, snapshot, read, &Limit::blocking());
+        let schema = point.declared.as_ref();
+        if !schema.is_some_and(|schema| schema.is_wide(read, |collection| self.counted(collection))) {
+            return Ok(vec![run(Part::WHOLE)?]);
         }
         let spare_cores = SPARE_CORES.try_lock();
         thread::scope(|scope| {
-            let start = |(number, extent)| {
-                let spawn = || {
-                    thread::Builder::new()
-                        .spawn_scoped(scope, move || run(extent))
-                        .ok()
-                };
-                (extent, (number > 0 && spare_cores.is_ok()).then(spawn).flatten())
+            let start = |(number, part)| {
+                let spawn = || thread::Builder::new().spawn_scoped(scope, move || run(part)).ok();
+                (part, (number > 0 && spare_cores.is_ok()).then(spawn).flatten())
             };
-            let parts: Vec<_> = point.extent.divide(*PARTS).enumerate().map(start).collect();
-            let partials = parts.into_iter().map(|(extent, thread)| match thread {
+            let parts: Vec<_> = Part::all(*PARTS).enumerate().map(start).collect();
+            let partials = parts.into_iter().map(|(part, thread)| match thread {
                 Some(thread) => thread
                     .join()
                     .unwrap_or_else(|panic| std::panic::resume_unwind(panic)),
-                None => run(extent),
+                None => run(part),
             });
             partials.collect()
         })

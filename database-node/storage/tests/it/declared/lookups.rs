@@ -56,3 +56,33 @@ fn pages_and_sums_are_complete_for_any_number_of_matches() {
         }
     }
 }
+
+#[test]
+fn scan_on_several_threads_counts_each_document_once_and_shares_its_budget() {
+    let (_directory, database) = open();
+    let order = |total: u32| Change {
+        collection: "orders".parse().unwrap(),
+        action: ChangeAction::Insert {
+            id: None,
+            body: Body::of(&json!({"total": total})).unwrap(),
+        },
+    };
+    for totals in [0..1000, 1000..2000] {
+        let inserts = totals.map(order).collect();
+        database.execute(Request::Transact(inserts)).unwrap();
+    }
+    let schema = "
+version: 1
+collections: {orders: {fields: {total: {type: integer}}}}
+endpoints:
+  all: {from: orders, aggregate: {total: sum(total), orders: count()}, fallback: {scan: {maxDocuments: 2000}}}
+";
+    database.apply_schema(schema).unwrap();
+    let expected = json!([{"total": 1_999_000, "orders": 2000}]);
+    assert_eq!(call(&database, "all", &json!({})), expected);
+
+    database.execute(Request::Transact(vec![order(0)])).unwrap();
+    let page = database.endpoint("all", &json!({}));
+    let items: Result<Vec<Value>, _> = page.map(|page| page.items);
+    assert!(items.unwrap_err().to_string().contains("2000"));
+}
