@@ -107,7 +107,7 @@ fn copy_document(
     };
     for entry in numbered(records::decode_emitted(&emitted)?.iter().map(Vec::as_slice), id) {
         snapshot.get(&key(from, Space::Entries, &entry), |value| {
-            batch.put(key(to, Space::Entries, &entry), value)
+            batch.put(key(to, Space::Entries, &entry), value);
         })?;
     }
     batch.put(emitted_key(to), emitted);
