@@ -46,6 +46,11 @@ export interface Shard {
   database: string;
   firstSlot: number;
   lastSlot: number;
+  /** Fractional slot numbers; `end` is exclusive. Older nodes omit them and `bytesRepacked`. */
+  start?: number;
+  end?: number;
+  /** Null unless a repack is unfinished. */
+  bytesRepacked?: number | null;
   leader: string | null;
   voters: string[];
   learners: string[];
@@ -89,9 +94,11 @@ export interface Permit {
 
 export interface Move {
   database: string;
-  /** Such as `4-7`. Absent for the whole database. */
+  /** Such as `4-7` or `3.25..3.5`. Absent for the whole database. */
   slots?: string;
   kind: "MoveReplica" | "AddReplica" | "RemoveReplica" | "TransferLeader" | "Split" | "Merge";
+  /** A repack has the kind `MoveReplica`, and no nodes. Older nodes omit this field. */
+  step?: Move["kind"] | "Repack";
   from: string | null;
   to: string | null;
   reason: string;

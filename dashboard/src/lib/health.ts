@@ -29,6 +29,7 @@ export function shardHealth(shard: Shard, { status }: Cluster): Health {
   if (status.nodes.some((node) => isUnreachable(node) && members.includes(node.name))) {
     return { tone: "warning", label: "Degraded" };
   }
+  if (typeof shard.bytesRepacked === "number") return { tone: "info", label: "Repacking" };
   return shard.settled ? { tone: "good", label: "Settled" } : { tone: "info", label: "Changing" };
 }
 

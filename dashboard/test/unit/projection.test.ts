@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { Move, Shard } from "../../src/api/types";
+import { slots } from "../../src/lib/shards";
 import { type Placement, project } from "../../src/pages/rebalance/projection";
 
 function shard(firstSlot: number, lastSlot: number, voters: string): Shard {
@@ -10,7 +11,7 @@ function shard(firstSlot: number, lastSlot: number, voters: string): Shard {
 
 function describe(placements: Placement[]): string[] {
   return placements.map(
-    ({ firstSlot, lastSlot, nodes, bytes }) => `${firstSlot}-${lastSlot} ${nodes.toSorted().join("")} ${bytes}`,
+    (shard) => `${slots(shard).replace("–", "-")} ${shard.nodes.toSorted().join("")} ${shard.bytes}`,
   );
 }
 
@@ -43,8 +44,22 @@ test("a move followed by a merge has the same projection at every stage", () => 
       { kind: "Merge", slots: "3" },
     ],
     [[shard(0, 2, "abc"), shard(3, 3, "bcd")], [shard(0, 2, "abc"), shard(3, 3, "abc")], [shard(0, 3, "abc")]],
-    ["0-2 abc 30", "3-3 bcd 10"],
+    ["0-2 abc 30", "3 bcd 10"],
     ["0-3 abc 40"],
+  );
+});
+
+test("a repack changes nothing, and splits divide a slot", () => {
+  const part = (start: number, end: number) => ({ ...shard(0, 0, "abc"), start, end, bytes: 40 * (end - start) });
+  assertSameAtEveryStage(
+    [
+      { step: "Repack", kind: "MoveReplica", from: null, to: null },
+      { kind: "Split" },
+      { kind: "Split", slots: "0.5..1" },
+    ],
+    [[part(0, 1)], [part(0, 1)], [part(0, 0.5), part(0.5, 1)], [part(0, 0.5), part(0.5, 0.75), part(0.75, 1)]],
+    ["0 abc 40"],
+    ["0..0.5 abc 20", "0.5..0.75 abc 10", "0.75..1 abc 10"],
   );
 });
 

@@ -23,9 +23,9 @@ function row(move: Move, index: number) {
   return (
     <tr key={index}>
       <td>{shard}</td>
-      <td>{words(move.kind)}</td>
+      <td>{words(move.step ?? move.kind)}</td>
       <td>{[move.from, move.to].filter(Boolean).join(" → ")}</td>
-      <td>{words(move.reason)}</td>
+      <td>{move.step !== "Repack" && words(move.reason)}</td>
       <td class="numeric">{move.bytes > 0 && bytes(move.bytes)}</td>
       <td class="move-state">
         <div class="row">

@@ -1,7 +1,9 @@
 // Derives where the replicas are before and after a plan. The node reports only their current places and the moves.
 
 import type { Move, Shard } from "../../api/types";
-import type { SlotRange } from "../../lib/shards";
+import { isWhole, rangeOf, type SlotRange } from "../../lib/shards";
+
+const MIN_SUBSLOTS = 256;
 
 export interface Placement extends SlotRange {
   bytes: number;
@@ -9,9 +11,7 @@ export interface Placement extends SlotRange {
 }
 
 export function project(shards: Shard[], moves: Move[]): { before: Placement[]; after: Placement[] } {
-  const current = shards.map(({ database, firstSlot, lastSlot, bytes, voters }) => {
-    return { database, firstSlot, lastSlot, bytes: bytes ?? 0, nodes: voters };
-  });
+  const current = shards.map((shard) => ({ ...rangeOf(shard), bytes: shard.bytes ?? 0, nodes: shard.voters }));
   // Undoing a move has no effect until it has happened, so a running move needs no special case.
   const started = moves.filter((move) => ["Copying", "Finishing", "Done"].includes(move.state));
   const before = started.reduceRight(undo, current);
@@ -25,32 +25,39 @@ export function holds(placements: Placement[], node: string, shard: SlotRange): 
 }
 
 function apply(placements: Placement[], move: Move): Placement[] {
-  const range = rangeOf(move, placements);
-  if (move.kind === "Split") return split(placements, move.database, middle(range));
-  if (move.kind === "Merge") return merge(placements, move.database, range.firstSlot);
+  const range = parseRange(move, placements);
+  if (move.kind === "Split") return split(placements, move.database, middle(range, placements));
+  if (move.kind === "Merge") return merge(placements, move.database, range.start);
   return move.kind === "TransferLeader" ? placements : replace(placements, range, move.from, move.to);
 }
 
 function undo(placements: Placement[], move: Move): Placement[] {
-  const range = rangeOf(move, placements);
-  if (move.kind === "Split") return merge(placements, move.database, middle(range));
-  if (move.kind === "Merge") return split(placements, move.database, range.firstSlot);
+  const range = parseRange(move, placements);
+  if (move.kind === "Split") return merge(placements, move.database, middle(range, placements));
+  if (move.kind === "Merge") return split(placements, move.database, range.start);
   return move.kind === "TransferLeader" ? placements : replace(placements, range, move.to, move.from);
 }
 
-function rangeOf({ database, slots }: Move, placements: Placement[]): SlotRange {
-  const end = placements.findLast((shard) => shard.database === database)?.lastSlot ?? 0;
-  const [firstSlot = 0, lastSlot = firstSlot] = slots?.split("-").map(Number) ?? [0, end];
-  return { database, firstSlot, lastSlot };
+function slotCount(placements: Placement[], database: string): number {
+  return placements.findLast((shard) => shard.database === database)?.end ?? 1;
 }
 
-/** The first slot of the upper half. */
-function middle({ firstSlot, lastSlot }: SlotRange): number {
-  return Math.floor((firstSlot + lastSlot + 1) / 2);
+function parseRange({ database, slots }: Move, placements: Placement[]): SlotRange {
+  if (!slots) return { database, start: 0, end: slotCount(placements, database) };
+  const [start = 0, last = start] = slots.split(/-|\.\./).map(Number);
+  return { database, start, end: slots.includes("..") ? last : last + 1 };
+}
+
+/** The start of the upper half, as the nodes choose it: a whole slot while there are several, and otherwise a subslot. */
+function middle(range: SlotRange, placements: Placement[]): number {
+  const exact = (range.start + range.end) / 2;
+  if (isWhole(range) && range.end - range.start > 1) return Math.floor(exact);
+  const perSlot = 2 ** Math.max(0, Math.ceil(Math.log2(MIN_SUBSLOTS / slotCount(placements, range.database))));
+  return Math.floor(exact * perSlot) / perSlot;
 }
 
 function overlaps(one: SlotRange, other: SlotRange): boolean {
-  return one.database === other.database && one.firstSlot <= other.lastSlot && other.firstSlot <= one.lastSlot;
+  return one.database === other.database && one.start < other.end && other.start < one.end;
 }
 
 function replace(placements: Placement[], range: SlotRange, from: string | null, to: string | null): Placement[] {
@@ -64,18 +71,18 @@ function replace(placements: Placement[], range: SlotRange, from: string | null,
 /** Documents are hashed into slots, so each part gets bytes in proportion to its slots. */
 function split(placements: Placement[], database: string, at: number): Placement[] {
   return placements.flatMap((shard) => {
-    if (shard.database !== database || at <= shard.firstSlot || at > shard.lastSlot) return [shard];
-    const lower = (shard.bytes * (at - shard.firstSlot)) / (shard.lastSlot - shard.firstSlot + 1);
+    if (shard.database !== database || at <= shard.start || at >= shard.end) return [shard];
+    const lower = (shard.bytes * (at - shard.start)) / (shard.end - shard.start);
     return [
-      { ...shard, lastSlot: at - 1, bytes: lower },
-      { ...shard, firstSlot: at, bytes: shard.bytes - lower },
+      { ...shard, end: at, bytes: lower },
+      { ...shard, start: at, bytes: shard.bytes - lower },
     ];
   });
 }
 
 function merge(placements: Placement[], database: string, at: number): Placement[] {
-  const index = placements.findIndex((shard) => shard.database === database && shard.firstSlot === at);
+  const index = placements.findIndex((shard) => shard.database === database && shard.start === at);
   const [lower, upper] = [placements[index - 1], placements[index]];
   if (!upper || lower?.database !== database) return placements;
-  return placements.toSpliced(index - 1, 2, { ...lower, lastSlot: upper.lastSlot, bytes: lower.bytes + upper.bytes });
+  return placements.toSpliced(index - 1, 2, { ...lower, end: upper.end, bytes: lower.bytes + upper.bytes });
 }
