@@ -8,6 +8,7 @@ use pliantdb_fuzzing::{Input, RUNS, bytes};
 
 use crate::error::StorageError;
 use crate::layout::catalog::{DatabaseEntry, DatabaseId};
+use crate::layout::segment::{Descriptor, Segment};
 use crate::layout::{inspect, keys, records};
 use crate::sharding::replica::{self, Chunk, GroupState, Position, Shard};
 use crate::store::{Batch, Durability, MemoryStore, OrderedStore, StoreError};
@@ -64,6 +65,9 @@ fn stored_records() {
             decodes(records::decode_metadata(&bytes));
             decodes(records::decode_last_database(&bytes));
             decodes(records::decode_lazy_view(&bytes));
+            if let Some(descriptor) = decodes(Descriptor::decode(&bytes)) {
+                let _ = Segment::from_parts(entry.slots, 8192, descriptor.range);
+            }
             if let Some(applied) = decodes(records::decode_applied(&bytes)) {
                 let again = records::encode_applied(&applied).unwrap();
                 assert_eq!(records::decode_applied(&again), Ok(applied));
@@ -173,7 +177,13 @@ fn snapshot_chunks() {
                             .is_complete
                         {
                             replica::install(&receiver, group).unwrap();
-                            assert!(GroupState::open(&receiver, group).unwrap().is_some());
+                            match GroupState::open(&receiver, group) {
+                                // Only opening checks that the segments fit together.
+                                Err(StorageError::Store(error)) => {
+                                    assert!(error.to_string().contains("descriptor"), "{error}");
+                                }
+                                opened => assert!(opened.unwrap().is_some()),
+                            }
                         }
                     }
                     Err(StorageError::InvalidChunk { .. } | StorageError::InvalidShard(_)) => {}

@@ -26,8 +26,8 @@
 //! - [`store`]: the ordered key-value store trait, on RocksDB and in memory
 //! - [`encryption`]: envelope encryption of values
 //! - `layout`: the stable on-disk encoding of keys and values, and the catalog
-//! - [`machine`]: the state machine, the only code that changes state
-//! - `reads`, `views`: reads, ordered across all slots; `declared`: declared schemas
+//! - [`machine`]: the state machine, the only code that changes state; `repack`: its rewriting of segments
+//! - `reads`, `views`: reads, ordered across all segments; `declared`: declared schemas
 //! - `sharding`: the replicas of shards ([`group`]), splits and merges, and transactions across shards
 //! - `engine`: request handling on any store, group commit, background maintenance and publish/subscribe
 //! - `directory`: the data directory; `resources`: budgets for disk space, [`memory`] and [`open_files`]
@@ -62,6 +62,7 @@ pub mod node;
 mod reads;
 #[doc(hidden)]
 pub mod recovery;
+mod repack;
 mod resources;
 mod sharding;
 pub mod store;
@@ -76,6 +77,7 @@ pub use sharding::replica as group;
 pub use embedded::apis::Apis;
 pub use embedded::asynchronous::{AsyncDatabase, AsyncStorage, AsyncSubscription};
 pub use embedded::database::{Database, Subscription};
+pub use embedded::repack::RepackReport;
 pub use embedded::snapshot::{AsyncDatabaseSnapshot, DatabaseSnapshot};
 pub use embedded::storage::{
     CHANGE_RETENTION, Commit, Options, StateStore, Stats, Storage, generate_document_id,

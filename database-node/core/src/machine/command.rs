@@ -23,8 +23,9 @@ use crate::{
 /// proposes before that version. Version 6 lets transactions share the locks of references, and lets the leader of a shard
 /// promise timestamps to readers. Version 7 adds `shardBy` and `maxShards`. Version 8 ingests snapshots, and suspends a move
 /// when its permit closes. Version 9 extends declared schemas, as by relations in expressions and indexes on expressions.
-/// Version 10 adds backups and restores by shard, and the archive of writes.
-pub const APPLY_VERSION: u16 = 10;
+/// Version 10 adds backups and restores by shard, and the archive of writes. Version 11 adds packed segments, repacks, and
+/// shard boundaries within a slot.
+pub const APPLY_VERSION: u16 = 11;
 
 /// One state change. Applying it is deterministic: it reads no clock and generates nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -187,11 +187,15 @@ pub enum Rejection {
         /// The user.
         user: UserName,
     },
-    /// The command addresses a document, key or view entry in a slot of another shard.
+    /// The command addresses a document, key or view entry in a slot of another shard. Numbers from 32,768 on encode
+    /// fractions of slots, which the message shows.
     // A failed view build stores this message in replicated state. Changing it needs a new apply version.
     #[error(
-        "slot {slot} does not belong to this shard, which has the slots from {first_slot} up to, not \
-         including, {end_slot}; look up which shard has it"
+        "slot {} does not belong to this shard, which has the slots from {} up to, not including, {}; look up which \
+         shard has it",
+        crate::Subslot::from_code(*.slot),
+        crate::Subslot::from_code(*.first_slot),
+        crate::Subslot::from_code(*.end_slot)
     )]
     WrongShard {
         /// The slot.

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-use crate::SlotCount;
+use crate::{SlotCount, Subslot};
 
 /// The number of bits that count commits within a millisecond.
 const COUNTER_BITS: u32 = 16;
@@ -72,8 +72,33 @@ pub struct Clock {
     last: Timestamp,
     /// The required low bits of its timestamps, if any.
     incarnation: Option<u64>,
-    /// The shard's first slot, the end of its slots, and the database's number of slots.
-    slots: Option<[u64; 3]>,
+    share: Option<Share>,
+}
+
+/// A shard's share of the ticks, which are timestamps without their incarnation bits.
+///
+/// The slots take turns, and the subslots of a slot take turns at its ticks.
+#[derive(Debug, Clone)]
+struct Share {
+    /// The indexes of the shard's subslots.
+    subslots: Range<u64>,
+    slots: u64,
+    subslots_per_slot: u64,
+}
+
+impl Share {
+    /// The number of ticks from `tick` to the next one that the shard owns.
+    fn distance(&self, tick: u64) -> u64 {
+        let (Range { start, end }, parts) = (self.subslots.clone(), self.subslots_per_slot);
+        let in_round = |round: u64| {
+            let slot_at = |index: u64| index.saturating_sub(round % parts).div_ceil(parts);
+            let first = tick.max(round * self.slots + slot_at(start));
+            (first < round * self.slots + slot_at(end)).then(|| first - tick)
+        };
+        let round = tick / self.slots;
+        // A shard without subslots commits no data, so any tick will do.
+        (round..=round + parts).find_map(in_round).unwrap_or(0)
+    }
 }
 
 impl Clock {
@@ -83,7 +108,7 @@ impl Clock {
         Self {
             last,
             incarnation: None,
-            slots: None,
+            share: None,
         }
     }
 
@@ -97,7 +122,7 @@ impl Clock {
         Self {
             last,
             incarnation: Some(u64::from(incarnation) & ((1 << INCARNATION_BITS) - 1)),
-            slots: None,
+            share: None,
         }
     }
 
@@ -105,8 +130,22 @@ impl Clock {
     /// commit at the same timestamp. A shard with all slots keeps all timestamps.
     #[must_use]
     pub fn for_slots(self, slots: Range<u16>, count: SlotCount) -> Self {
+        self.for_subslots(
+            Subslot::from_code(slots.start)..Subslot::from_code(slots.end),
+            count,
+        )
+    }
+
+    /// Like [`Clock::for_slots`]. A part of a slot gets a part of that slot's timestamps.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_subslots(self, subslots: Range<Subslot>, count: SlotCount) -> Self {
         Self {
-            slots: Some([slots.start, slots.end, count.get()].map(u64::from)),
+            share: Some(Share {
+                subslots: subslots.start.index(count).into()..subslots.end.index(count).into(),
+                slots: count.get().into(),
+                subslots_per_slot: (count.subslot_count() / count.get()).into(),
+            }),
             ..self
         }
     }
@@ -136,12 +175,10 @@ impl Clock {
             incarnation.wrapping_sub(earliest) & ((1 << INCARNATION_BITS) - 1)
         });
         let earliest = earliest.saturating_add(padding);
-        let skipped = self.slots.map_or(0, |[first, end, count]| {
-            match (earliest >> INCARNATION_BITS) % count {
-                slot if (first..end).contains(&slot) => 0,
-                slot => (first + count - slot) % count,
-            }
-        });
+        let skipped = self
+            .share
+            .as_ref()
+            .map_or(0, |share| share.distance(earliest >> INCARNATION_BITS));
         self.last = Timestamp(earliest.saturating_add(skipped << INCARNATION_BITS));
         self.last
     }
@@ -178,6 +215,27 @@ mod tests {
             assert!(
                 kept[0] > fork && kept[0].bits() < fork.max(Timestamp::at_millis(wall_times[1])).bits() + 16
             );
+        }
+    }
+
+    #[test]
+    fn shards_divide_the_ticks_of_their_slots() {
+        for count in [1, 3, 16, 300] {
+            let slots = crate::SlotCount::try_from(count).unwrap();
+            let mut ticks = Vec::new();
+            for bounds in [0, 1, 7, 64, 128, 201, u16::MAX].windows(2) {
+                let range = slots.subslot(bounds[0])..slots.subslot(bounds[1]);
+                let touched = u64::from(range.start.slot())..u64::from(range.end.next_slot());
+                let mut clock = Clock::for_incarnation(Timestamp::ZERO, 1).for_subslots(range, slots);
+                for tick in
+                    std::iter::repeat_with(|| clock.next(0).bits() >> 4).take_while(|tick| *tick < 1000)
+                {
+                    assert!(touched.contains(&(tick % u64::from(count))));
+                    ticks.push(tick);
+                }
+            }
+            ticks.sort_unstable();
+            assert_eq!(ticks, (0..1000).collect::<Vec<_>>());
         }
     }
 

@@ -49,9 +49,9 @@ fn refuses_a_directory_in_use() {
 fn refuses_newer_foreign_or_uncreatable_directory() {
     let data = tempfile::tempdir().unwrap();
     drop(Node::start(data.path()));
-    std::fs::write(data.path().join("FORMAT"), "pliantdb 2\n").unwrap();
+    std::fs::write(data.path().join("FORMAT"), "pliantdb 3\n").unwrap();
     let error = startup_error(data.path(), &[]);
-    assert!(error.contains("format 2") && error.contains("up to 1"), "{error}");
+    assert!(error.contains("format 3") && error.contains("up to 2"), "{error}");
 
     let foreign = tempfile::tempdir().unwrap();
     std::fs::write(foreign.path().join("PG_VERSION"), "18").unwrap();

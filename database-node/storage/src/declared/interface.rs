@@ -158,7 +158,7 @@ impl Database {
     #[must_use]
     pub fn try_run_endpoint(&self, call: &Call) -> Option<Body> {
         let schema = self.declared_schema().ok()??;
-        if !schema.is_short(call) || !self.engine.extent(self.name()).ok()?.is_whole() {
+        if !schema.is_short(call) || !self.engine.is_whole(self.name()).ok()? {
             return None;
         }
         let reader = InlineReader::new(&self.engine, self.name()).ok()?;
@@ -242,7 +242,7 @@ impl Host for Admin<'_> {
     }
 
     fn has_rust_views(&self, collection: &CollectionName) -> Result<bool, Error> {
-        let metadata = self.0.engine.state(self.0.name())?.makeup;
+        let metadata = self.0.engine.state(self.0.name())?.state.makeup;
         Ok(metadata
             .rust_views()
             .any(|view| view.definition.collection == *collection))

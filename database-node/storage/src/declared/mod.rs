@@ -10,6 +10,7 @@ mod find;
 mod interface;
 mod limit;
 mod local_reader;
+mod part;
 pub(crate) mod record;
 mod store;
 mod tasks;
@@ -23,10 +24,9 @@ use pliantdb_core::{CollectionName, DatabaseName, Document, Error, Request, Resp
 use pliantdb_query::Schema;
 
 use crate::engine::Engine;
-use crate::layout::catalog::{DatabaseId, DatabaseState};
+use crate::layout::catalog::{DatabaseId, StoredDatabase};
 use crate::reads::reading::Found;
-use crate::sharding::extent::Extent;
-use crate::store::{OrderedStore, PointReader};
+use crate::store::{OrderedStore, PointReader, SnapshotReader};
 pub use limit::INLINE_BYTES;
 pub(crate) use limit::Limit;
 
@@ -43,8 +43,7 @@ impl DeclaredSchemas {
     pub(crate) fn get(
         &self,
         store: &impl PointReader,
-        state: &DatabaseState,
-        extent: Extent,
+        state: &StoredDatabase,
     ) -> Result<Option<Arc<Schema>>, Error> {
         let Some(pointer) = record::pointer(&state.makeup) else {
             return Ok(None);
@@ -61,7 +60,8 @@ impl DeclaredSchemas {
             return Ok(Some(schema));
         }
         let _compiling = self.compiling.lock();
-        let schema = cached().map_or_else(|| record::load(store, extent, pointer).map(Arc::new), Ok)?;
+        let schema =
+            cached().map_or_else(|| record::load(store, &state.segments, pointer).map(Arc::new), Ok)?;
         let mut compiled = self.compiled.write();
         if compiled
             .get(&id)
@@ -78,9 +78,14 @@ impl DeclaredSchemas {
 }
 
 impl<S: OrderedStore> Engine<S> {
-    pub(crate) fn declared_at(&self, state: &DatabaseState) -> Result<Option<Arc<Schema>>, Error> {
-        self.declared
-            .get(self.store.as_ref(), state, self.scope.extent(state.entry))
+    pub(crate) fn declared_at(&self, state: &StoredDatabase) -> Result<Option<Arc<Schema>>, Error> {
+        match self.declared.get(self.store.as_ref(), state) {
+            Err(_) if state.segments.is_retired() => {
+                let (snapshot, state) = self.snapshot_with(state.clone())?;
+                self.declared.get(&SnapshotReader(&snapshot), &state)
+            }
+            result => result,
+        }
     }
 
     pub(crate) fn declared(&self, name: &DatabaseName) -> Result<Option<Arc<Schema>>, Error> {

@@ -1,14 +1,16 @@
 //! Stores a declared schema.
 //!
-//! Its record is written to the key-value store, once in every slot, so that any shard has a copy whatever its slots.
+//! Its record is written to the key-value store, with a copy in every segment, so that any shard has one. From apply
+//! version 11 each shard gets one write, and makes its own copies. Before, each slot gets one.
 //! One `DefineSchema` then replaces the declared views. Among them is the *pointer*, a view without entries whose name
 //! identifies the record, and whose version is the commit timestamp: the schema's generation.
 
+use std::ops::Range;
 use std::thread;
 
 use pliantdb_core::{
     Body, DatabaseName, Error, Expiry, KeyAction, KeyCondition, KeyListing, KeyName, NamespaceName,
-    Operation, Request, Response, SchemaName, Slot, ViewDefinition, ViewPolicy,
+    Operation, Request, Response, SchemaName, Subslot, ViewDefinition, ViewPolicy,
 };
 use pliantdb_query::admin::Stored;
 use pliantdb_query::{RESERVED_PREFIX, Schema, is_reserved};
@@ -18,8 +20,8 @@ use crate::embedded::database::Database;
 use crate::error::StorageError;
 use crate::layout::catalog::{DatabaseEntry, DatabaseMetadata};
 use crate::layout::keys;
-use crate::reads::values;
-use crate::sharding::extent::Extent;
+use crate::layout::segment_map::SegmentMap;
+use crate::machine::schema_records;
 use crate::store::PointReader;
 
 /// The namespace of the records, the collection of the pointer, and the schema name of the command.
@@ -51,28 +53,28 @@ pub(crate) fn proposed_pointer<'v>(
         .find(|view| schema.as_str() == NAME && is_pointer(view))
 }
 
-/// The key of the copy in a slot: the pointer's name, and the first number that makes it hash to that slot.
+/// The key of a write to some subslots: the pointer's name, and the first number that makes it hash to one of them.
 fn key_in(
     database: DatabaseEntry,
     namespace: &NamespaceName,
     pointer: &ViewDefinition,
-    slot: Slot,
+    slots: &Range<Subslot>,
 ) -> Result<KeyName, Error> {
     let mut candidates =
         (0u32..).map_while(|number| format!("{}.{number}", pointer.name).parse::<KeyName>().ok());
     candidates
-        .find(|key| keys::slot_of_key(database, namespace, key) == slot)
+        .find(|key| slots.contains(&keys::slot_of_key(database, namespace, key)))
         .ok_or_else(Error::unexpected_response)
 }
 
 pub(crate) fn load(
     store: &impl PointReader,
-    extent: Extent,
+    segments: &SegmentMap,
     pointer: &ViewDefinition,
 ) -> Result<Schema, Error> {
-    let (namespace, slot) = (NAME.parse()?, extent.slots().next().ok_or(Error::Closed)?);
-    let key = key_in(extent.database, &namespace, pointer, slot)?;
-    let record = values::get(store, extent.database, &namespace, &key, 0).map_err(StorageError::from)?;
+    let segment = segments.iter().next().ok_or(Error::Closed)?;
+    let record = schema_records::read(store, segments.extent().database, segment, pointer)
+        .map_err(StorageError::from)?;
     let schema = compile(&record.ok_or_else(Schema::moved)?, pointer.version)?;
     for reason in schema.disabled_endpoints() {
         tracing::warn!(%reason, "A stored schema has a disabled endpoint");
@@ -93,12 +95,11 @@ pub(crate) fn compile(record: &Body, generation: u64) -> Result<Schema, Error> {
 pub(crate) fn install(database: &Database, base: u64, schema: &Schema) -> Result<(), Error> {
     let (entry, namespace): (_, NamespaceName) = (database.engine.entry(database.name())?, NAME.parse()?);
     let record = Body::of(schema.record()).map_err(Error::invalid)?;
-    let slots: Vec<_> = entry.slots.slots().collect();
-    if record.as_str().len() * slots.len() > MAX_STORED_BYTES {
-        let (size, limit) = (record.as_str().len(), MAX_STORED_BYTES / slots.len());
+    let slots = usize::from(entry.slots.get());
+    if record.as_str().len() * slots > MAX_STORED_BYTES {
+        let (size, limit) = (record.as_str().len(), MAX_STORED_BYTES / slots);
         return Err(Error::Invalid(format!(
-            "the stored schema has {size} bytes, but the limit for a database with {} slots is {limit}; shorten it",
-            slots.len()
+            "the stored schema has {size} bytes, but the limit for a database with {slots} slots is {limit}; shorten it"
         )));
     }
     let name = format!(
@@ -115,7 +116,15 @@ pub(crate) fn install(database: &Database, base: u64, schema: &Schema) -> Result
     };
     // Paging then needs no write, which a full disk or a lost majority would refuse.
     database.cursor_key()?;
-    let write = |slot: &Slot| {
+    let shard_starts = database.engine.shard_starts().filter(|starts| !starts.is_empty());
+    let subslot = |start: &Subslot| *start..entry.slots.subslot(start.index(entry.slots) + 1);
+    let targets: Vec<_> = match &shard_starts {
+        Some(starts) => starts.iter().map(subslot).collect(),
+        None => (0..entry.slots.get())
+            .map(|slot| slot.into()..(slot + 1).into())
+            .collect(),
+    };
+    let write = |target: &Range<Subslot>| {
         let action = KeyAction::Set {
             value: record.clone(),
             expiry: Expiry::Never,
@@ -123,16 +132,16 @@ pub(crate) fn install(database: &Database, base: u64, schema: &Schema) -> Result
         };
         database
             .execute(Request::ChangeKey {
-                key: key_in(entry, &namespace, &pointer, *slot)?,
+                key: key_in(entry, &namespace, &pointer, target)?,
                 namespace: namespace.clone(),
                 action,
             })
             .map(drop)
     };
     thread::scope(|scope| {
-        let writers: Vec<_> = slots
-            .chunks(slots.len().div_ceil(WRITERS))
-            .map(|slots| scope.spawn(|| slots.iter().try_for_each(write)))
+        let writers: Vec<_> = targets
+            .chunks(targets.len().div_ceil(WRITERS))
+            .map(|targets| scope.spawn(|| targets.iter().try_for_each(write)))
             .collect();
         writers
             .into_iter()
@@ -142,7 +151,10 @@ pub(crate) fn install(database: &Database, base: u64, schema: &Schema) -> Result
         .engine
         .propose(definition(database.name(), schema, pointer.clone())?)?;
     database.wake_housekeeper();
-    if let Err(error) = remove_outdated(database, &namespace, &pointer) {
+    // From apply version 11, the definition has removed them.
+    if shard_starts.is_none()
+        && let Err(error) = remove_outdated(database, &namespace, &pointer)
+    {
         tracing::debug!(%error, "Failed to remove outdated schema records; the next change retries");
     }
     Ok(())

@@ -1,18 +1,20 @@
 //! Reads documents from a snapshot for declared queries.
 
+use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
-use pliantdb_core::{CollectionName, DocumentId, Error, Order, Slot, ViewId, ViewName};
-use pliantdb_query::{Partial, RawDocument, Read, Scan, Schema, Store};
+use pliantdb_core::{CollectionName, DocumentId, Error, Order, ViewId, ViewName};
+use pliantdb_query::{Partial, RawDocument, Read, Scan, Schema, Store, id_prefix};
 
 use super::limit::Limit;
+use super::part::Part;
 use crate::error::StorageError;
 use crate::layout::catalog::ViewState;
 use crate::layout::keys::{self, Space};
 use crate::layout::records::{self, corrupt};
+use crate::layout::segment::Segment;
 use crate::reads::merge::MergedScan;
 use crate::reads::point_in_time::PointInTime;
-use crate::sharding::extent::Extent;
 use crate::store::{Cursor, KeyRange, Snapshot, StoreError};
 
 type Visit<'v> = &'v mut dyn FnMut(RawDocument<'_>) -> Result<bool, Error>;
@@ -33,13 +35,12 @@ impl PointInTime {
         read: &Read,
         limit: &Limit,
     ) -> Result<Partial, Error> {
-        self.read_declared_in(self.extent, snapshot, read, limit)
+        self.read_part(Part::WHOLE, snapshot, read, limit)
     }
 
-    /// Treats some of the slots as a shard of their own.
-    pub(super) fn read_declared_in(
+    pub(super) fn read_part(
         &self,
-        extent: Extent,
+        part: Part,
         snapshot: &impl Snapshot,
         read: &Read,
         limit: &Limit,
@@ -52,7 +53,7 @@ impl PointInTime {
             &SnapshotStore {
                 snapshot,
                 point: self,
-                extent,
+                part,
                 limit,
             },
         )
@@ -62,8 +63,7 @@ impl PointInTime {
 struct SnapshotStore<'a, S> {
     snapshot: &'a S,
     point: &'a PointInTime,
-    /// The slots to read: those of `point`, or some of them.
-    extent: Extent,
+    part: Part,
     limit: &'a Limit,
 }
 
@@ -77,18 +77,23 @@ impl<S: Snapshot> SnapshotStore<'_, S> {
             .map(|view| view.id)
     }
 
-    /// This shard's slots, or those among them that have one of the keys.
-    fn slots(&self, shard_keys: Option<&[String]>) -> Vec<Slot> {
-        let extent = self.extent;
-        let wanted: Option<Vec<_>> = shard_keys.map(|keys| {
-            keys.iter()
-                .map(|key| extent.database.slots.slot_of(key.as_bytes()))
-                .collect()
-        });
-        extent
-            .slots()
-            .filter(|slot| wanted.as_ref().is_none_or(|wanted| wanted.contains(slot)))
-            .collect()
+    fn segment_of(&self, shard_key: &str) -> Option<Segment> {
+        let state = &self.point.state;
+        state
+            .segments
+            .get(state.entry.slots.subslot_of(shard_key.as_bytes()))
+    }
+
+    /// This shard's segments, or those among them that have one of the keys.
+    fn segments(&self, shard_keys: Option<&[String]>) -> Vec<Segment> {
+        let state = &self.point.state;
+        let Some(keys) = shard_keys else {
+            return state.segments.active().to_vec();
+        };
+        let mut segments: Vec<_> = keys.iter().filter_map(|key| self.segment_of(key)).collect();
+        segments.sort_unstable();
+        segments.dedup();
+        segments
     }
 
     fn visit(&self, id: &str, value: &[u8], visit: Visit<'_>) -> Result<bool, Error> {
@@ -107,15 +112,66 @@ impl<S: Snapshot> SnapshotStore<'_, S> {
         id: &DocumentId,
         visit: Visit<'_>,
     ) -> Result<bool, Error> {
+        if !self.part.has(id.as_str()) {
+            return Ok(true);
+        }
         let key = keys::document(&self.point.state, collection, id);
         // The node's other shards share the store.
-        if self.extent.check(&key).is_err() {
+        if self.point.extent.check(&key).is_err() {
             return Ok(true);
         }
         self.snapshot
             .get(&key, |value| self.visit(id.as_str(), value, visit))
             .map_err(failed)?
             .unwrap_or(Ok(true))
+    }
+
+    /// Reads the documents of some shard keys. Their ids start with the key and a colon, so each key has one range.
+    fn documents_of(
+        &self,
+        (collection, shard_keys): (&CollectionName, &[String]),
+        order: Order,
+        after: Option<&str>,
+        visit: Visit<'_>,
+    ) -> Result<(), Error> {
+        let mut prefixes: Vec<_> = shard_keys
+            .iter()
+            .filter_map(|key| Some((format!("{key}:"), self.segment_of(key)?)))
+            .collect();
+        prefixes.sort_unstable();
+        prefixes.dedup();
+        if order == Order::Descending {
+            prefixes.reverse();
+        }
+        for (prefix, segment) in prefixes {
+            self.limit.charge(0)?;
+            if !self.documents_in((collection, segment), (&prefix, after), order, visit)? {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether `visit` wants more.
+    fn documents_in(
+        &self,
+        (collection, segment): (&CollectionName, Segment),
+        (prefix, after): (&str, Option<&str>),
+        order: Order,
+        visit: Visit<'_>,
+    ) -> Result<bool, Error> {
+        let base = keys::collection(self.point.state.entry.id, segment, collection, 0);
+        let range = KeyRange::listed(&base, prefix, after, order);
+        for stripe in self.part.stripes(self.snapshot, range).map_err(failed)? {
+            let mut cursor = self.snapshot.scan(stripe, order).map_err(failed)?;
+            while let Some((key, value)) = cursor.entry() {
+                if !self.visit(text(key.get(base.len()..).unwrap_or_default())?, value, visit)? {
+                    return Ok(false);
+                }
+                cursor.advance().map_err(failed)?;
+            }
+        }
+        Ok(true)
     }
 
     fn documents(
@@ -125,27 +181,24 @@ impl<S: Snapshot> SnapshotStore<'_, S> {
         after: Option<&str>,
         visit: Visit<'_>,
     ) -> Result<(), Error> {
-        let extent = self.extent;
-        let bases = self
-            .slots(shard_keys)
-            .into_iter()
-            .map(|slot| keys::collection(extent.database.id, slot, collection, 0));
-        let Some(order) = order else {
-            // One slot after another is faster than a merge.
-            for base in bases {
-                let mut cursor = self
-                    .snapshot
-                    .scan(KeyRange::prefixed(&base), Order::Ascending)
-                    .map_err(failed)?;
-                while let Some((key, value)) = cursor.entry() {
-                    if !self.visit(text(key.get(base.len()..).unwrap_or_default())?, value, visit)? {
-                        return Ok(());
-                    }
-                    cursor.advance().map_err(failed)?;
+        let segments = &self.point.state.segments;
+        // Only aggregates are divided, and they need no order.
+        let needs_merge = self.part == Part::WHOLE && order.is_some() && segments.active().len() > 1;
+        let (after, order) = (order.and(after), order.unwrap_or_default());
+        if let Some(shard_keys) = shard_keys {
+            return self.documents_of((collection, shard_keys), order, after, visit);
+        }
+        if !needs_merge {
+            for segment in segments.iter() {
+                if !self.documents_in((collection, segment), ("", after), order, visit)? {
+                    break;
                 }
             }
             return Ok(());
-        };
+        }
+        let bases = segments
+            .iter()
+            .map(|segment| keys::collection(segments.database(), segment, collection, 0));
         let range = |base: &[u8]| KeyRange::listed(base, "", after, order);
         let mut scan = MergedScan::scan(self.snapshot, bases, range, order).map_err(failed)?;
         while let Some((id, value)) = scan.entry().map_err(failed)? {
@@ -165,21 +218,26 @@ impl<S: Snapshot> SnapshotStore<'_, S> {
         order: Order,
         visit: Visit<'_>,
     ) -> Result<(), Error> {
-        let extent = self.extent;
+        let extent = self.point.extent;
         let suffix = key.unwrap_or_default();
-        let prefix = |slot| {
-            let mut prefix = keys::view(extent.database.id, slot, Space::Entries, view, suffix.len());
+        let prefix = |segment| {
+            let mut prefix = keys::view(extent.database.id, segment, Space::Entries, view, suffix.len());
             prefix.extend_from_slice(suffix);
             prefix
         };
-        let prefixes: Vec<_> = self.slots(shard_keys).into_iter().map(prefix).collect();
+        let prefixes: Vec<_> = self.segments(shard_keys).into_iter().map(prefix).collect();
+        let wanted: Option<BTreeSet<_>> = shard_keys.map(|keys| keys.iter().map(String::as_str).collect());
         let mut visit_entry = |entry: &[u8]| {
             let id = keys::split_entry(entry).and_then(|(_, id)| str::from_utf8(id).ok()?.parse().ok());
-            self.document(
-                collection,
-                &id.ok_or_else(|| failed(corrupt("entry", "it has no id")))?,
-                visit,
-            )
+            let id: DocumentId = id.ok_or_else(|| failed(corrupt("entry", "it has no id")))?;
+            // The documents of other shard keys cannot match, so they must not count as examined.
+            if wanted
+                .as_ref()
+                .is_some_and(|wanted| !wanted.contains(id_prefix(id.as_str())))
+            {
+                return self.limit.charge(0).map(|()| true);
+            }
+            self.document(collection, &id, visit)
         };
         if let Some(first) = key.and(prefixes.first())
             && let Some(found) = self.snapshot.few_keys(&prefixes).map_err(failed)?

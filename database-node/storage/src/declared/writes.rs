@@ -18,7 +18,7 @@ impl<S: OrderedStore> Engine<S> {
         documents: Option<(CollectionName, Vec<DocumentId>)>,
     ) -> Result<Box<dyn Reader + 'e>, Error> {
         match router {
-            _ if self.extent(name)?.is_whole() => Ok(Box::new(LocalReader::new(self, name)?)),
+            _ if self.is_whole(name)? => Ok(Box::new(LocalReader::new(self, name)?)),
             Some(router) => router.reader(documents),
             None => Err(Error::Closed),
         }

@@ -1,15 +1,18 @@
 //! The `FORMAT` file.
 //!
 //! ```text
-//! pliantdb 1       magic and layout version
+//! pliantdb 1       magic and layout version: 2 if the directory may have packed segments
 //! encrypted        only if the directory is encrypted
 //! node             only on a cluster node; "growing" while a standalone directory is converted into one
 //! ```
 
+use std::fs::{self, File};
+use std::io::{self, Write};
 use std::path::Path;
 
-use super::{FORMAT, FORMAT_FILE};
+use super::{DataDirectory, FORMAT, FORMAT_FILE, NEW_FORMAT_FILE, read_format, sync_directory};
 use crate::error::StorageError;
+use crate::store::{RocksStore, StoreError};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum DirectoryKind {
@@ -24,6 +27,7 @@ pub(crate) enum DirectoryKind {
 /// The contents of a `FORMAT` file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Format {
+    pub(crate) has_segments: bool,
     pub(crate) is_encrypted: bool,
     pub(crate) kind: DirectoryKind,
 }
@@ -36,7 +40,21 @@ impl Format {
             DirectoryKind::Node,
         ]
         .into_iter();
-        kind.flat_map(|kind| [false, true].map(|is_encrypted| Self { is_encrypted, kind }))
+        let original = kind.flat_map(|kind| {
+            [false, true].map(|is_encrypted| Self {
+                has_segments: false,
+                is_encrypted,
+                kind,
+            })
+        });
+        original.clone().chain(original.map(Self::with_segments))
+    }
+
+    fn with_segments(self) -> Self {
+        Self {
+            has_segments: true,
+            ..self
+        }
     }
 
     pub(super) fn text(self) -> String {
@@ -46,7 +64,8 @@ impl Format {
             DirectoryKind::Converting => "growing\n",
             DirectoryKind::Node => "node\n",
         };
-        format!("pliantdb {FORMAT}\n{encrypted}{kind}")
+        let version = if self.has_segments { FORMAT } else { 1 };
+        format!("pliantdb {version}\n{encrypted}{kind}")
     }
 
     /// Returns `None` if this build does not know the format.
@@ -83,6 +102,56 @@ impl Format {
             }),
         }
     }
+
+    /// The present format of a complete directory.
+    pub(super) fn of(path: &Path) -> Result<Self, StorageError> {
+        Self::read(path, &read_format(path, FORMAT_FILE)?.unwrap_or_default())
+    }
+
+    /// Writes and syncs `FORMAT.new`.
+    pub(super) fn stage(self, path: &Path) -> io::Result<()> {
+        let mut output = File::create(path.join(NEW_FORMAT_FILE))?;
+        output.write_all(self.text().as_bytes())?;
+        output.sync_all()
+    }
+
+    fn raise(self, path: &Path) -> io::Result<()> {
+        self.with_segments().stage(path)?;
+        fs::rename(path.join(NEW_FORMAT_FILE), path.join(FORMAT_FILE))?;
+        sync_directory(path)
+    }
+}
+
+/// Durably gives a complete directory format 2.
+pub(crate) fn raise_format(path: &Path) -> Result<(), StorageError> {
+    let raised = Format::of(path)?.raise(path);
+    raised.map_err(|error| StorageError::io("raise the format of", path, error))
+}
+
+impl DataDirectory {
+    /// Makes the state store raise the format before it gets a packed segment, which earlier releases would not see.
+    pub(crate) fn guard_format(&self, state: &RocksStore) {
+        if self.format.has_segments {
+            return;
+        }
+        let (format, path) = (self.format, self.path.clone());
+        state.on_first_segment(Box::new(move || {
+            format.raise(&path).map_err(|error| {
+                let text = format!("cannot raise the format of {}: {error}", path.display());
+                match error.kind() {
+                    io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => StoreError::NoSpace(text),
+                    _ => StoreError::Engine(text),
+                }
+            })
+        }));
+    }
+
+    /// Whether the directory may have packed segments by now.
+    pub(crate) fn has_segments(&self) -> bool {
+        Format::of(&self.path)
+            .ok()
+            .is_none_or(|format| format.has_segments)
+    }
 }
 
 #[cfg(test)]
@@ -100,7 +169,8 @@ mod tests {
             "pliantdb 1\nnode\n",
             "pliantdb 1\nencrypted\nnode\n",
         ];
-        assert_eq!(texts, expected);
+        assert_eq!(texts[..6], expected);
+        assert_eq!(texts[6..], expected.map(|text| text.replace('1', "2")));
         for format in Format::all() {
             assert_eq!(Format::parse(&format.text()), Some(format));
         }

@@ -3,7 +3,7 @@
 //! ```text
 //! LOCK        held by the process that has the directory open
 //! FORMAT.new  exists while the directory is being created; renamed to FORMAT at the end
-//! FORMAT      "pliantdb 1" (magic and layout version), then the encryption flag and the directory's kind
+//! FORMAT      "pliantdb 2" (magic and layout version), then the encryption flag and the directory's kind
 //! ENCRYPTION  if encrypted: the master key's id, and the wrapped directory key
 //! state/      RocksDB, plus our SYNCED (the synced length of the WAL) and torn/ (WAL tails torn by crashes)
 //! log/        on a cluster node: RocksDB with the groups' Raft logs
@@ -21,18 +21,18 @@ mod format;
 mod restored;
 
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-pub(crate) use format::{DirectoryKind, Format};
+pub(crate) use format::{DirectoryKind, Format, raise_format};
 pub(crate) use restored::RestoredDirectory;
 
 use crate::encryption;
 use crate::error::StorageError;
 
-/// The format that this build writes, and the newest that it reads.
-const FORMAT: u32 = 1;
+/// The newest format. A directory keeps format 1 until it gets a packed segment.
+const FORMAT: u32 = 2;
 
 const LOCK_FILE: &str = "LOCK";
 const FORMAT_FILE: &str = "FORMAT";
@@ -60,6 +60,7 @@ const PARTS: [&str; 4] = [
 pub(crate) struct DataDirectory {
     path: PathBuf,
     is_new: bool,
+    /// The store may have raised it since: see [`DataDirectory::has_segments`].
     format: Format,
     _lock: Lock,
 }
@@ -72,6 +73,8 @@ impl DataDirectory {
     /// in it is opened, and the format also covers the files outside `state`.
     pub(crate) fn open(path: &Path, create_encrypted: bool) -> Result<Self, StorageError> {
         let created = Format {
+            // Its default database is packed.
+            has_segments: true,
             is_encrypted: create_encrypted,
             kind: DirectoryKind::Storage,
         };
@@ -158,7 +161,15 @@ impl DataDirectory {
     /// Writes the files other than the stores into `to`, in the format of a standalone directory.
     pub(crate) fn copy_as_storage(&self, to: &Path) -> Result<(), StorageError> {
         let kind = DirectoryKind::Storage;
-        let (format, text) = (to.join(FORMAT_FILE), Format { kind, ..self.format }.text());
+        let (format, text) = (
+            to.join(FORMAT_FILE),
+            Format {
+                has_segments: self.has_segments(),
+                kind,
+                ..self.format
+            }
+            .text(),
+        );
         fs::write(&format, text).map_err(|error| StorageError::io("write", &format, error))?;
         if self.format.is_encrypted {
             let header = self.path.join(encryption::HEADER_FILE);
@@ -214,12 +225,9 @@ impl DataDirectory {
     pub(crate) fn set_kind(&mut self, kind: DirectoryKind) -> Result<(), StorageError> {
         let format = Format { kind, ..self.format };
         let new = self.path.join(NEW_FORMAT_FILE);
-        let write = || {
-            let mut output = File::create(&new)?;
-            output.write_all(format.text().as_bytes())?;
-            output.sync_all()
-        };
-        write().map_err(|error| StorageError::io("write", &new, error))?;
+        format
+            .stage(&self.path)
+            .map_err(|error| StorageError::io("write", &new, error))?;
         let before = std::mem::replace(&mut self.format, format);
         self.finish().inspect_err(|_| self.format = before)
     }
@@ -308,9 +316,7 @@ fn begin_creation(path: &Path, leftovers: Leftovers, format: Format) -> Result<(
         }
     }
     let write = || {
-        let mut output = File::create(&new)?;
-        output.write_all(format.text().as_bytes())?;
-        output.sync_all()?;
+        format.stage(path)?;
         sync_directory(path)?;
         for folder in folders(format.kind) {
             DirBuilder::new().mode(0o700).create(path.join(folder))?;
@@ -485,7 +491,7 @@ mod tests {
         let directory = open(&path).unwrap();
         assert!(directory.is_new() && !path.join("FORMAT").exists());
         finish(&directory);
-        assert_eq!(fs::read_to_string(path.join("FORMAT")).unwrap(), "pliantdb 1\n");
+        assert_eq!(fs::read_to_string(path.join("FORMAT")).unwrap(), "pliantdb 2\n");
         assert_eq!(
             open(&path).unwrap_err(),
             StorageError::DirectoryInUse { path: path.clone() }
@@ -544,7 +550,7 @@ mod tests {
         finish(&directory);
         drop(directory);
         let format = fs::read_to_string(root.path().join("FORMAT")).unwrap();
-        assert_eq!(format, "pliantdb 1\nencrypted\n");
+        assert_eq!(format, "pliantdb 2\nencrypted\n");
         assert!(open(root.path()).unwrap().is_encrypted());
         fs::remove_file(root.path().join("ENCRYPTION")).unwrap();
         let error = open(root.path()).unwrap_err();
@@ -590,7 +596,7 @@ mod tests {
     fn rejects_state_without_a_creation_marker() {
         let root = tempfile::tempdir().unwrap();
         fs::create_dir(root.path().join("state")).unwrap();
-        for marker in [None, Some(""), Some("pliantdb 2\n")] {
+        for marker in [None, Some(""), Some("pliantdb 3\n")] {
             if let Some(marker) = marker {
                 fs::write(root.path().join("FORMAT.new"), marker).unwrap();
             }
@@ -632,14 +638,14 @@ mod tests {
     #[test]
     fn refuses_a_newer_format() {
         let root = tempfile::tempdir().unwrap();
-        fs::write(root.path().join("FORMAT"), "pliantdb 2\nencrypted\n").unwrap();
+        fs::write(root.path().join("FORMAT"), "pliantdb 3\nencrypted\n").unwrap();
         let error = open(root.path()).unwrap_err();
         assert!(
             matches!(
                 error,
                 StorageError::NewerFormat {
-                    found: 2,
-                    supported: 1,
+                    found: 3,
+                    supported: 2,
                     ..
                 }
             ),

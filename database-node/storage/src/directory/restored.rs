@@ -76,9 +76,18 @@ impl RestoredDirectory {
     }
 
     /// Writes the marker, for a backup that does not contain it.
-    pub(crate) fn write_format(&self, is_encrypted: bool) -> Result<(), StorageError> {
+    pub(crate) fn write_format(&self, is_encrypted: bool, has_segments: bool) -> Result<(), StorageError> {
         let kind = DirectoryKind::Storage;
-        self.write(FORMAT_FILE, Format { is_encrypted, kind }.text().as_bytes())?;
+        self.write(
+            FORMAT_FILE,
+            Format {
+                has_segments,
+                is_encrypted,
+                kind,
+            }
+            .text()
+            .as_bytes(),
+        )?;
         sync_directory(&self.path).map_err(|error| StorageError::io("write", &self.path, error))
     }
 

@@ -11,12 +11,14 @@ use super::line::{FORMAT, Line, Totals};
 use crate::declared::record;
 use crate::embedded::storage::Storage;
 use crate::error::StorageError;
-use crate::layout::catalog::DatabaseState;
+use crate::layout::catalog::StoredDatabase;
 use crate::layout::inspect::{self, ParsedKey};
+use crate::layout::keys;
 use crate::layout::records::{self, corrupt};
+use crate::layout::segment_map::SegmentMap;
 use crate::machine::Scope;
 use crate::sharding::cross_shard::storage_error;
-use crate::store::{Cursor, KeyRange, OrderedStore, Snapshot, SnapshotReader};
+use crate::store::{Cursor, OrderedStore, Snapshot, SnapshotReader};
 
 /// Why a dump failed. The partial output lacks the end line, so it cannot be mistaken for a complete dump.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -50,17 +52,16 @@ pub fn dump(storage: &Storage, mut out: impl Write) -> Result<Totals, DumpError>
             slots: entry.slots,
         })?;
         totals.databases += 1;
-        let state = DatabaseState {
-            entry,
-            makeup: Scope::Storage
+        let state = StoredDatabase::new(
+            SegmentMap::read(&snapshot, entry.into()).map_err(StorageError::from)?,
+            Scope::Storage
                 .metadata_at(&snapshot, entry)
-                .map_err(StorageError::from)?
-                .into(),
-        };
+                .map_err(StorageError::from)?,
+        );
         let declared = storage
             .engine()
             .declared
-            .get(&SnapshotReader(&snapshot), &state, entry.into())
+            .get(&SnapshotReader(&snapshot), &state)
             .map_err(storage_error)?;
         if let Some(schema) = &declared {
             let value =
@@ -73,19 +74,20 @@ pub fn dump(storage: &Storage, mut out: impl Write) -> Result<Totals, DumpError>
             })?;
             totals.values += 1;
         }
-        let range = KeyRange::prefixed(&entry.id.get().to_be_bytes());
-        let mut cursor = snapshot
-            .scan(range, Order::Ascending)
-            .map_err(StorageError::from)?;
-        while let Some((key, value)) = cursor.entry() {
-            let line = content(key, value, declared.as_deref())?;
-            match &line {
-                Some(Line::Document { .. }) => totals.documents += 1,
-                Some(_) => totals.values += 1,
-                None => {}
+        for segment in state.segments.iter() {
+            let mut cursor = snapshot
+                .scan(keys::segment_range(entry.id, segment), Order::Ascending)
+                .map_err(StorageError::from)?;
+            while let Some((key, value)) = cursor.entry() {
+                let line = content(key, value, declared.as_deref())?;
+                match &line {
+                    Some(Line::Document { .. }) => totals.documents += 1,
+                    Some(_) => totals.values += 1,
+                    None => {}
+                }
+                line.map(&mut write).transpose()?;
+                cursor.advance().map_err(StorageError::from)?;
             }
-            line.map(&mut write).transpose()?;
-            cursor.advance().map_err(StorageError::from)?;
         }
     }
     write(Line::End(totals))?;

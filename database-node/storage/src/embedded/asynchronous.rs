@@ -211,7 +211,7 @@ impl AsyncDatabase {
         if self.0.router.is_some() {
             return self.run(move |database| database.dispatch(request, id)).await;
         }
-        let entry = self.0.entry()?;
+        self.0.entry()?;
         match request {
             Request::Get { collection, ids } => {
                 if let [id] = ids.as_slice()
@@ -223,7 +223,7 @@ impl AsyncDatabase {
                 self.execute_blocking(Request::Get { collection, ids }).await
             }
             Request::GetKey { namespace, key } => {
-                if let Some(value) = engine.get_key_cached(entry, &namespace, &key)? {
+                if let Some(value) = engine.get_key_cached(&self.0.state()?, &namespace, &key)? {
                     return Ok(Response::Value(value));
                 }
                 self.execute_blocking(Request::GetKey { namespace, key }).await

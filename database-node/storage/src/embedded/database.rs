@@ -14,10 +14,9 @@ use crate::embedded::apis::Apis;
 use crate::embedded::storage::{Inner, Options, StateStore, Storage};
 use crate::engine::Engine;
 use crate::error::StorageError;
-use crate::layout::catalog::{DatabaseEntry, DatabaseId, DatabaseState};
+use crate::layout::catalog::{DatabaseEntry, DatabaseId, StoredDatabase};
 use crate::reads::reading::{self, Found};
 use crate::sharding::cross_shard::{self, ShardReplica, ShardRouter, storage_error};
-use crate::store::OrderedStore;
 use crate::views::delete_matching;
 
 /// A database of a [`Storage`], or a group replica's database ([`crate::group::GroupState::database`]). Every call
@@ -186,7 +185,7 @@ impl Database {
     /// Executes a request at most once per `id`, so that a caller can retry after a lost response. Repeating a
     /// transaction or key change returns its original result. A request that failed is executed again.
     ///
-    /// The id is remembered for [`pliantdb_core::DEDUPLICATION_WINDOW`], in the slot of the request's first document or key.
+    /// The id is remembered for [`pliantdb_core::DEDUPLICATION_WINDOW`], with the request's first document or key.
     /// Always send the same request with the same id. Other kinds of request ignore the id.
     ///
     /// # Errors
@@ -310,10 +309,7 @@ impl Database {
             return cross_shard::get_all(|request| self.execute(request), collection, ids, max_bytes)
                 .map_err(storage_error);
         }
-        let state = self.state()?;
-        let snapshot = self
-            .engine
-            .read(|| Ok::<_, StorageError>(self.engine.store.snapshot()))?;
+        let (snapshot, state) = self.engine.snapshot_with(self.state()?)?;
         let mut found = reading::get_all_at(&snapshot, &state, collection, ids, max_bytes)?;
         self.present(collection, found.iter_mut().flatten())?;
         Ok(found)
@@ -334,11 +330,8 @@ impl Database {
                 _ => Err(storage_error(Error::unexpected_response())),
             };
         }
-        let entry = self.entry()?;
-        let snapshot = self
-            .engine
-            .read(|| Ok::<_, StorageError>(self.engine.store.snapshot()))?;
-        let mut page = reading::list(&snapshot, self.engine.scope.extent(entry), collection, listing)?;
+        let (snapshot, state) = self.engine.snapshot_with(self.state()?)?;
+        let mut page = reading::list(&snapshot, &state.segments, collection, listing)?;
         self.present(collection, &mut page.documents)?;
         Ok(page)
     }
@@ -349,11 +342,8 @@ impl Database {
     /// As [`Database::get`].
     pub fn collections(&self) -> Result<Vec<CollectionName>, StorageError> {
         let local = || {
-            let entry = self.entry()?;
-            let snapshot = self
-                .engine
-                .read(|| Ok::<_, StorageError>(self.engine.store.snapshot()))?;
-            Ok(reading::collections(&snapshot, self.engine.scope.extent(entry))?
+            let (snapshot, state) = self.engine.snapshot_with(self.state()?)?;
+            Ok(reading::collections(&snapshot, &state.segments)?
                 .into_iter()
                 .collect())
         };
@@ -423,7 +413,7 @@ impl Database {
     }
 
     /// Like [`Database::entry`], with the schema.
-    pub(crate) fn state(&self) -> Result<DatabaseState, StorageError> {
+    pub(crate) fn state(&self) -> Result<StoredDatabase, StorageError> {
         self.engine.check_open()?;
         let found = self
             .engine

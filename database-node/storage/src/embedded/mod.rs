@@ -3,5 +3,6 @@
 pub(crate) mod apis;
 pub mod asynchronous;
 pub mod database;
+pub(crate) mod repack;
 pub mod snapshot;
 pub mod storage;

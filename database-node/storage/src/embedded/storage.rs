@@ -144,6 +144,7 @@ impl Storage {
         } else {
             RocksStore::open(&directory.state(), memory)?
         };
+        directory.guard_format(&store);
         let store = match key {
             Some(key) => EncryptedStore::open(store, key)?,
             None => EncryptedStore::plain(store),
@@ -170,6 +171,10 @@ impl Storage {
                 directory,
             }),
         })
+    }
+
+    pub(super) fn standalone(&self) -> &Standalone<StateStore> {
+        &self.inner.standalone
     }
 
     pub(crate) fn from_inner(inner: Arc<Inner>) -> Self {

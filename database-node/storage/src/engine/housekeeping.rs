@@ -11,7 +11,7 @@ use pliantdb_core::{DatabaseName, Operation, Order, Timestamp};
 
 use crate::engine::Engine;
 use crate::error::StorageError;
-use crate::layout::catalog::DatabaseState;
+use crate::layout::catalog::StoredDatabase;
 use crate::layout::keys;
 use crate::machine::DEDUP_WINDOW_MS;
 use crate::reads::feed::Changes;
@@ -26,8 +26,8 @@ const BUILD_INTERVAL: Duration = Duration::from_millis(250);
 const REQUEST_PURGE_INTERVAL: Duration = Duration::from_secs(60);
 /// The change log is trimmed this many times per retention period, which sets the retention's granularity.
 const TRIMS_PER_RETENTION: u32 = 24;
-/// Maximum number of values per slot that one command removes.
-const EXPIRY_BATCH: usize = 1000;
+/// Maximum number of values that one command removes.
+const EXPIRY_BATCH: usize = 16_000;
 /// Maximum number of such commands per scan. Remaining values stay invisible until the next scan removes them.
 const MAX_EXPIRY_BATCHES: usize = 100;
 
@@ -105,7 +105,7 @@ fn run<S: OrderedStore>(
             Err(RecvTimeoutError::Disconnected) => return,
         }
         let run_if_due =
-            |is_due: bool, task: &dyn Fn(&DatabaseName, &DatabaseState) -> Result<(), StorageError>| {
+            |is_due: bool, task: &dyn Fn(&DatabaseName, &StoredDatabase) -> Result<(), StorageError>| {
                 for (name, state) in is_due.then(|| engine.databases()).into_iter().flatten() {
                     match task(&name, &state) {
                         // The database was deleted, or writes are being rejected. The next run retries.
@@ -144,7 +144,7 @@ fn run<S: OrderedStore>(
 pub(crate) fn propose_due<S: OrderedStore>(
     engine: &Engine<S>,
     name: &DatabaseName,
-    state: &DatabaseState,
+    state: &StoredDatabase,
     retention: Duration,
 ) -> Result<(), StorageError> {
     remove_expired(engine, name, state)?;
@@ -155,21 +155,19 @@ pub(crate) fn propose_due<S: OrderedStore>(
 fn remove_expired<S: OrderedStore>(
     engine: &Engine<S>,
     name: &DatabaseName,
-    state: &DatabaseState,
+    state: &StoredDatabase,
 ) -> Result<(), StorageError> {
     for _ in 0..MAX_EXPIRY_BATCHES {
-        let keys = values::expired(
-            &engine.store.snapshot(),
-            engine.scope.extent(state.entry),
-            engine.log_clock.now_ms(),
-            EXPIRY_BATCH,
-        )?;
+        let (snapshot, state) = engine.snapshot_with(state.clone())?;
+        let limit = EXPIRY_BATCH / state.segments.active().len().max(1);
+        let keys = values::expired(&snapshot, &state.segments, engine.log_clock.now_ms(), limit)?;
+        drop(snapshot);
         let count = keys.len();
         if count > 0 {
             let database = name.clone();
             engine.propose(Operation::ExpireKeys { database, keys })?;
         }
-        if count < EXPIRY_BATCH {
+        if count < limit {
             break;
         }
     }
@@ -180,15 +178,15 @@ fn remove_expired<S: OrderedStore>(
 fn trim<S: OrderedStore>(
     engine: &Engine<S>,
     name: &DatabaseName,
-    state: &DatabaseState,
+    state: &StoredDatabase,
     retention: Duration,
 ) -> Result<(), StorageError> {
     let retention = u64::try_from(retention.as_millis()).unwrap_or(u64::MAX);
     let before = Timestamp::at_millis(engine.log_clock.now_ms().saturating_sub(retention));
     // Start after the trimmed changes, to avoid scanning their tombstones.
     let before_first = Timestamp::from_bits(state.makeup.changes_from.bits().saturating_sub(1));
-    let snapshot = engine.store.snapshot();
-    let oldest = Changes::after(&snapshot, engine.scope.extent(state.entry), before_first)?.next()?;
+    let (snapshot, stored) = engine.snapshot_with(state.clone())?;
+    let oldest = Changes::after(&snapshot, &stored.segments, before_first)?.next()?;
     drop(snapshot);
     if oldest.is_some_and(|oldest| oldest.timestamp < before) {
         // Otherwise a lazy view that was not queried within the retention period would need a rebuild.
@@ -203,12 +201,12 @@ fn trim<S: OrderedStore>(
 fn purge_request_ids<S: OrderedStore>(
     engine: &Engine<S>,
     name: &DatabaseName,
-    state: &DatabaseState,
+    state: &StoredDatabase,
 ) -> Result<(), StorageError> {
     let before = engine.log_clock.now_ms().saturating_sub(DEDUP_WINDOW_MS);
-    let snapshot = engine.store.snapshot();
-    for slot in engine.scope.extent(state.entry).slots() {
-        let range = keys::requests_before(state.entry.id, slot, before);
+    let (snapshot, stored) = engine.snapshot_with(state.clone())?;
+    for segment in stored.segments.iter() {
+        let range = keys::requests_before(state.entry.id, segment, before);
         if snapshot.scan(range, Order::Ascending)?.entry().is_some() {
             let database = name.clone();
             engine.propose(Operation::ForgetRequests { database, before })?;
@@ -272,8 +270,8 @@ mod tests {
         let state = engine.state(&name).unwrap();
         let remembered = || {
             let (snapshot, mut count) = (store.snapshot(), 0);
-            for slot in state.entry.slots.slots() {
-                let all = keys::requests_before(state.entry.id, slot, u64::MAX);
+            for segment in state.segments.iter() {
+                let all = keys::requests_before(state.entry.id, segment, u64::MAX);
                 let mut cursor = snapshot.scan(all, Order::Ascending).unwrap();
                 while cursor.entry().is_some() {
                     count += 1;
@@ -335,7 +333,7 @@ mod tests {
         };
         let stored_values = || {
             let state = engine.state(&name).unwrap();
-            let far = values::expired(&store.snapshot(), state.entry, u64::MAX, 10);
+            let far = values::expired(&store.snapshot(), &state.segments, u64::MAX, 10);
             far.unwrap().len()
         };
         execute(insert()).unwrap();

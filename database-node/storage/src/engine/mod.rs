@@ -1,6 +1,7 @@
 //! The engine, which executes requests on any store.
 //!
 //! - `proposer`: the write path; `standalone`, `writer`: a single log and its group commit thread
+//! - `repack`: that thread's part of a repack
 //! - `progress`: the applied timestamp and change notifications; `retry`: blocked requests
 //! - `schemas`: registered view code; `accounts`: users, roles and API keys
 //! - `housekeeping`: background maintenance; `broker`: publish/subscribe
@@ -10,11 +11,13 @@ pub(crate) mod broker;
 pub(crate) mod housekeeping;
 pub(crate) mod progress;
 pub(crate) mod proposer;
+mod repack;
 pub(crate) mod retry;
 pub(crate) mod schemas;
 pub(crate) mod standalone;
 pub(crate) mod writer;
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
@@ -24,20 +27,21 @@ use pliantdb_core::sync::Mutex;
 use pliantdb_core::{
     Body, Change, ChangeAction, ChangesPage, CollectionName, DatabaseName, Document, DocumentAction,
     DocumentChange, DocumentId, Emitted, Error, FeedStart, KeyName, Message, NamespaceName, Operation,
-    Outcome, Precondition, Request, RequestId, Response, Revision, Schema, Schematic, SlotCount, Timestamp,
-    ViewDefinition, ViewPolicy, WriteAction,
+    Outcome, Precondition, Request, RequestId, Response, Revision, Schema, Schematic, SlotCount, Subslot,
+    Timestamp, ViewDefinition, ViewPolicy, WriteAction,
 };
 
 use pliantdb_query::{Additions, RawDocument};
 
 use crate::declared::{self, DeclaredSchemas};
 use crate::error::StorageError;
-use crate::layout::catalog::{DatabaseEntry, DatabaseId, DatabaseState, SharedCatalog, ViewState};
+use crate::layout::catalog::{
+    DatabaseEntry, DatabaseId, DatabaseState, SharedCatalog, StoredDatabase, ViewState,
+};
 use crate::machine::Scope;
 use crate::machine::log_clock::LogClock;
 use crate::reads::{feed, reading, values};
 use crate::sharding::cross_shard::Monitor;
-use crate::sharding::extent::Extent;
 use crate::store::{Batch, OrderedStore};
 use crate::views::{ViewRuntimes, delete_matching};
 use broker::Broker;
@@ -118,23 +122,23 @@ impl<S: OrderedStore> Engine<S> {
     }
 
     /// Writes node-local data that can be rebuilt.
-    pub(crate) fn write_local(&self, batch: Batch) -> Result<(), StorageError> {
+    pub(crate) fn write_local(&self, batch: Batch, generation: u64) -> Result<(), StorageError> {
         self.proposer.check_room(batch.size())?;
-        self.local.write_local(batch)
+        self.local.write_local(batch, generation)
     }
 
-    pub(crate) fn state(&self, name: &DatabaseName) -> Result<DatabaseState, Error> {
+    pub(crate) fn state(&self, name: &DatabaseName) -> Result<StoredDatabase, Error> {
         let catalog = self.catalog.read();
         catalog
-            .get(name)
+            .stored(name)
             .cloned()
             .ok_or_else(|| Error::UnknownDatabase(name.clone()))
     }
 
     /// Returns the current databases in name order.
-    pub(crate) fn databases(&self) -> Vec<(DatabaseName, DatabaseState)> {
+    pub(crate) fn databases(&self) -> Vec<(DatabaseName, StoredDatabase)> {
         let catalog = self.catalog.read();
-        let databases = catalog.databases();
+        let databases = catalog.all_stored();
         databases
             .map(|(name, state)| (name.clone(), state.clone()))
             .collect()
@@ -148,9 +152,30 @@ impl<S: OrderedStore> Engine<S> {
         Ok(state.entry)
     }
 
-    /// The slots of a database that this engine has.
-    pub(crate) fn extent(&self, name: &DatabaseName) -> Result<Extent, Error> {
-        Ok(self.scope.extent(self.entry(name)?))
+    /// Whether this engine has all slots of a database.
+    pub(crate) fn is_whole(&self, name: &DatabaseName) -> Result<bool, Error> {
+        Ok(self.scope.extent(self.entry(name)?).is_whole())
+    }
+
+    /// Takes a snapshot, and returns it with the database in that snapshot's segments.
+    pub(crate) fn snapshot_of(
+        &self,
+        name: &DatabaseName,
+    ) -> Result<(S::Snapshot<'_>, StoredDatabase), Error> {
+        Ok(self.snapshot_with(self.state(name)?)?)
+    }
+
+    /// Like [`Engine::snapshot_of`], for an earlier result of [`Engine::state`].
+    pub(crate) fn snapshot_with(
+        &self,
+        mut state: StoredDatabase,
+    ) -> Result<(S::Snapshot<'_>, StoredDatabase), StorageError> {
+        let snapshot = self.store.snapshot();
+        self.check_open()?;
+        if let Cow::Owned(reloaded) = state.at(&snapshot)? {
+            state = reloaded;
+        }
+        Ok((snapshot, state))
     }
 
     pub(crate) fn has_eager_views(&self, name: &DatabaseName) -> Result<bool, Error> {
@@ -169,7 +194,7 @@ impl<S: OrderedStore> Engine<S> {
     pub(crate) fn state_and_schematic(
         &self,
         name: &DatabaseName,
-    ) -> Result<(DatabaseState, Arc<Schematic>), Error> {
+    ) -> Result<(StoredDatabase, Arc<Schematic>), Error> {
         // Read the state first: schema code is always registered before the database gets that schema.
         let state = self.state(name)?;
         let schematic = self.schemas.current(state.entry.id, &state.makeup);
@@ -191,6 +216,11 @@ impl<S: OrderedStore> Engine<S> {
         let found = read();
         self.check_open()?;
         found
+    }
+
+    /// See [`Proposer::shard_starts`].
+    pub(crate) fn shard_starts(&self) -> Option<Vec<Subslot>> {
+        self.proposer.shard_starts()
     }
 
     /// Proposes an operation and waits for its outcome.
@@ -299,7 +329,7 @@ impl<S: OrderedStore> Engine<S> {
 
     /// Returns the name and views of a database's schema, if it has one.
     pub(crate) fn schema(&self, name: &DatabaseName) -> Result<Option<SchemaOffer>, Error> {
-        let metadata = self.state(name)?.makeup;
+        let metadata = self.state(name)?.state.makeup;
         Ok(metadata.schema.clone().map(|name| SchemaOffer {
             name,
             views: metadata
@@ -390,17 +420,20 @@ impl<S: OrderedStore> Engine<S> {
                     return Ok(Response::Documents(found.into_iter().collect()));
                 }
                 // Use one snapshot, or the result could include part of a transaction.
-                let found = reading::get_all_at(&self.store.snapshot(), &state, collection, ids, usize::MAX);
+                let (snapshot, state) = self.snapshot_with(state)?;
+                let found = reading::get_all_at(&snapshot, &state, collection, ids, usize::MAX);
                 Ok(Response::Documents(
                     found.map_err(StorageError::from)?.unwrap_or_default(),
                 ))
             }
             Request::List { collection, listing } => {
-                let page = reading::list(&self.store.snapshot(), self.extent(name)?, collection, listing)?;
+                let (snapshot, state) = self.snapshot_of(name)?;
+                let page = reading::list(&snapshot, &state.segments, collection, listing)?;
                 Ok(Response::Page(page))
             }
             Request::Count { collection, listing } => {
-                let count = reading::count(&self.store.snapshot(), self.extent(name)?, collection, listing);
+                let (snapshot, state) = self.snapshot_of(name)?;
+                let count = reading::count(&snapshot, &state.segments, collection, listing);
                 Ok(Response::Count(count.map_err(StorageError::from)?))
             }
             Request::Query { .. } | Request::Reduce(_) | Request::ReduceGrouped(_) => {
@@ -416,14 +449,20 @@ impl<S: OrderedStore> Engine<S> {
                 self.view_status(name, collection, view).map(Response::ViewStatus)
             }
             Request::GetKey { namespace, key } => {
-                let entry = self.entry(name)?;
+                let state = self.state(name)?;
                 let now = self.log_clock.now_ms();
-                let value = values::get(self.store.as_ref(), entry, namespace, key, now);
+                let value = values::get(self.store.as_ref(), &state, namespace, key, now);
                 Ok(Response::Value(value.map_err(StorageError::from)?))
             }
             Request::ListKeys { namespace, listing } => {
-                let (extent, snapshot) = (self.extent(name)?, self.store.snapshot());
-                let page = values::list(&snapshot, extent, namespace, listing, self.log_clock.now_ms());
+                let (snapshot, state) = self.snapshot_of(name)?;
+                let page = values::list(
+                    &snapshot,
+                    &state.segments,
+                    namespace,
+                    listing,
+                    self.log_clock.now_ms(),
+                );
                 Ok(Response::Keys(page.map_err(StorageError::from)?))
             }
             Request::Changes { from, limit, .. } => {
@@ -455,7 +494,7 @@ impl<S: OrderedStore> Engine<S> {
     /// Reads a document from the cache. Returns `None` if that would need disk I/O.
     pub(crate) fn get_cached(
         &self,
-        state: &DatabaseState,
+        state: &StoredDatabase,
         collection: &CollectionName,
         id: &DocumentId,
     ) -> Result<Option<Option<Document>>, Error> {
@@ -465,13 +504,13 @@ impl<S: OrderedStore> Engine<S> {
     /// Like [`Self::get_cached`], for the key-value store.
     pub(crate) fn get_key_cached(
         &self,
-        entry: DatabaseEntry,
+        state: &StoredDatabase,
         namespace: &NamespaceName,
         key: &KeyName,
     ) -> Result<Option<Option<Body>>, Error> {
         let now = self.log_clock.now_ms();
         self.read(|| {
-            let found = values::get_cached(self.store.as_ref(), entry, namespace, key, now);
+            let found = values::get_cached(self.store.as_ref(), state, namespace, key, now);
             Ok(found.map_err(StorageError::from)?)
         })
     }
@@ -515,25 +554,16 @@ impl<S: OrderedStore> Engine<S> {
         from: &FeedStart,
         limit: usize,
     ) -> Result<ChangesPage, Error> {
-        let entry = self.entry(name)?;
         // Read this first, so that the snapshot includes everything up to it. It covers only durable commits. Otherwise
         // a cursor could skip commits that are made after a crash.
         let now = self.progress.applied();
-        let snapshot = self.store.snapshot();
+        let (snapshot, state) = self.snapshot_of(name)?;
         // Also read from the snapshot, because changes may have been trimmed since.
         let metadata = self
             .scope
-            .metadata_at(&snapshot, entry)
+            .metadata_at(&snapshot, state.entry)
             .map_err(StorageError::from)?;
-        feed::read(
-            &snapshot,
-            name,
-            self.scope.extent(entry),
-            &metadata,
-            from,
-            now,
-            limit,
-        )
+        feed::read(&snapshot, name, &state.segments, &metadata, from, now, limit)
     }
 
     /// Like [`Engine::prepare`], for a caller that does not retry.

@@ -2,7 +2,7 @@
 
 use std::sync::mpsc::sync_channel;
 
-use pliantdb_core::{Message, Operation, Outcome};
+use pliantdb_core::{Message, Operation, Outcome, Subslot};
 
 use crate::error::StorageError;
 use crate::store::Batch;
@@ -61,10 +61,18 @@ pub trait Proposer: Send + Sync {
     fn publish_elsewhere(&self, _message: &Message) -> u64 {
         0
     }
+
+    /// The first subslot of each of the database's shards, if operations get apply version 11 or later. It may be outdated.
+    #[doc(hidden)]
+    fn shard_starts(&self) -> Option<Vec<Subslot>> {
+        None
+    }
 }
 
 /// Writes node-local data that can be rebuilt.
 pub(crate) trait LocalWriter: Send + Sync {
     /// Writes a batch and waits until it is visible to reads.
-    fn write_local(&self, batch: Batch) -> Result<(), StorageError>;
+    ///
+    /// `generation` is that of the segment map from which the keys were computed.
+    fn write_local(&self, batch: Batch, generation: u64) -> Result<(), StorageError>;
 }

@@ -7,13 +7,15 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use pliantdb_core::sync::{Mutex, RwLock};
-use pliantdb_core::{ChangeOutcome, Clock, Command, KeyStatus, Operation, Outcome};
+use pliantdb_core::{ChangeOutcome, Clock, Command, DatabaseName, KeyStatus, Operation, Outcome, Subslot};
 
 use crate::engine::progress::Progress;
 use crate::engine::proposer::{Done, LocalWriter, Proposer};
+use crate::engine::repack;
 use crate::error::StorageError;
 use crate::machine::log_clock::LogClock;
 use crate::machine::{CommandResult, StateMachine};
+use crate::repack::RepackProgress;
 use crate::resources::disk_space::DiskSpace;
 use crate::store::{Batch, OrderedStore, StoreError};
 
@@ -52,7 +54,13 @@ enum Request {
     /// Node-local, rebuildable data, written as is.
     Local {
         batch: Batch,
+        generation: u64,
         done: SyncSender<Result<(), StorageError>>,
+    },
+    /// The next operation of a database's repack.
+    Repack {
+        database: DatabaseName,
+        done: SyncSender<Result<Option<RepackProgress>, StorageError>>,
     },
 }
 
@@ -109,6 +117,16 @@ impl Writer {
         queue.send(request).map_err(|_| StorageError::Closed)
     }
 
+    /// See [`repack::advance`].
+    pub(crate) fn advance_repack(
+        &self,
+        database: &DatabaseName,
+    ) -> Result<Option<RepackProgress>, StorageError> {
+        let (database, (done, outcome)) = (database.clone(), sync_channel(1));
+        self.send(Request::Repack { database, done })?;
+        outcome.recv().map_err(|_| StorageError::Closed)?
+    }
+
     /// Whether the caller is running on the writer thread, as callbacks do.
     pub(crate) fn is_writer_thread(&self) -> bool {
         let thread = self.thread.lock();
@@ -147,21 +165,27 @@ impl Proposer for Writer {
         match queue.try_send(Request::Operation { operation, done }) {
             Ok(()) => Ok(Ok(())),
             Err(TrySendError::Full(Request::Operation { operation, done })) => Ok(Err((operation, done))),
-            Err(TrySendError::Full(Request::Local { .. }) | TrySendError::Disconnected(_)) => {
-                Err(StorageError::Closed)
-            }
+            Err(TrySendError::Full(_) | TrySendError::Disconnected(_)) => Err(StorageError::Closed),
         }
     }
 
     fn submit(&self, operation: Operation, done: Done) -> Result<(), StorageError> {
         self.send(Request::Operation { operation, done })
     }
+
+    fn shard_starts(&self) -> Option<Vec<Subslot>> {
+        Some(vec![Subslot::ZERO])
+    }
 }
 
 impl LocalWriter for Writer {
-    fn write_local(&self, batch: Batch) -> Result<(), StorageError> {
+    fn write_local(&self, batch: Batch, generation: u64) -> Result<(), StorageError> {
         let (done, outcome) = sync_channel(1);
-        self.send(Request::Local { batch, done })?;
+        self.send(Request::Local {
+            batch,
+            generation,
+            done,
+        })?;
         outcome.recv().map_err(|_| StorageError::Closed)?
     }
 }
@@ -211,6 +235,7 @@ impl<S: OrderedStore> Committer<S> {
                 match request {
                     Request::Operation { done, .. } => complete(done, Err(failed.clone())),
                     Request::Local { done, .. } => drop(done.send(Err(failed.clone()))),
+                    Request::Repack { done, .. } => drop(done.send(Err(failed.clone()))),
                 }
             }
             return;
@@ -224,12 +249,20 @@ impl<S: OrderedStore> Committer<S> {
             Vec::with_capacity(requests.len()),
             Vec::with_capacity(requests.len()),
         );
-        let mut locals = Vec::new();
+        let (mut locals, mut repacks) = (Vec::new(), Vec::new());
         let now_ms = self.log_clock.now_ms();
         for request in requests {
             let (operation, done) = match request {
                 Request::Operation { operation, done } => (operation, done),
-                Request::Local { batch, done } => {
+                Request::Repack { database, done } => {
+                    repacks.push((database, done));
+                    continue;
+                }
+                Request::Local {
+                    batch,
+                    generation,
+                    done,
+                } => {
                     // Reads depend on local data and must work on a nearly full disk, so it may use part of the
                     // reserve.
                     let charged = match &mut budget {
@@ -237,7 +270,7 @@ impl<S: OrderedStore> Committer<S> {
                         Err(error) => Err(error.clone()),
                     };
                     match charged {
-                        Ok(()) => locals.push((batch, done)),
+                        Ok(()) => locals.push((batch, generation, done)),
                         // Fails only if the caller is gone.
                         Err(full) => drop(done.send(Err(full))),
                     }
@@ -257,23 +290,31 @@ impl<S: OrderedStore> Committer<S> {
             commands.push(Command::new(self.clock.next(now_ms), operation));
             callbacks.push(done);
         }
-        for (batch, done) in locals {
+        for (batch, generation, done) in locals {
             // Fails only if the caller is gone.
-            let _ = done.send(self.write_local(&batch));
+            let _ = done.send(self.write(|machine| machine.write_local(&batch, generation)));
         }
         if !commands.is_empty() {
             self.apply(&commands, callbacks);
         } else if self.failed.is_none() {
             self.set_health(self.space_error.clone());
         }
+        for (database, done) in repacks {
+            let disk = Arc::clone(&self.disk);
+            drop(done.send(self.write(|machine| repack::advance(machine, &disk, &database))));
+        }
         self.reclaim_space();
     }
 
-    fn write_local(&mut self, batch: &Batch) -> Result<(), StorageError> {
+    /// Makes a write that is not a command.
+    fn write<T>(
+        &mut self,
+        write: impl FnOnce(&mut StateMachine<S>) -> Result<T, StorageError>,
+    ) -> Result<T, StorageError> {
         if let Some(failed) = self.failed.clone() {
             return Err(failed);
         }
-        let written = self.machine.write_local(batch);
+        let written = write(&mut self.machine);
         if let Err(error @ StorageError::Commit(_)) = &written {
             self.fail(error.clone());
         }
@@ -410,6 +451,7 @@ impl Request {
         match self {
             Self::Operation { operation, .. } => operation.size(),
             Self::Local { batch, .. } => batch.size(),
+            Self::Repack { .. } => 0,
         }
     }
 }

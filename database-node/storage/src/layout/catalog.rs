@@ -1,13 +1,23 @@
 //! The catalog of databases, with their schemas and views.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Deref;
+use std::sync::atomic::{AtomicBool, Ordering, fence};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use pliantdb_core::{
-    CollectionName, DatabaseName, SchemaName, SlotCount, Timestamp, ViewDefinition, ViewId, ViewName,
-    ViewPolicy,
+    CollectionName, DatabaseName, DocumentId, SchemaName, SlotCount, Timestamp, ViewDefinition, ViewId,
+    ViewName, ViewPolicy,
 };
 use serde::{Deserialize, Serialize};
+
+use crate::error::StorageError;
+use crate::layout::segment::Segment;
+use crate::layout::segment_map::SegmentMap;
+use crate::layout::{counts, keys};
+use crate::sharding::partitioner::Partitioner;
+use crate::store::{OrderedStore, Snapshot, StoreError};
 
 /// A catalog shared between the state machine and readers.
 ///
@@ -177,37 +187,182 @@ impl From<DatabaseEntry> for DatabaseState {
     }
 }
 
+/// A database or one of its shards, with the segments that store it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct StoredDatabase {
+    pub(crate) state: DatabaseState,
+    pub(crate) segments: SegmentMap,
+}
+
+impl Deref for StoredDatabase {
+    type Target = DatabaseState;
+
+    fn deref(&self) -> &DatabaseState {
+        &self.state
+    }
+}
+
+/// A database in original segments, without a schema.
+#[cfg(test)]
+impl From<DatabaseEntry> for StoredDatabase {
+    fn from(entry: DatabaseEntry) -> Self {
+        let segments = SegmentMap::new(entry.into(), Vec::new(), Vec::new());
+        Self::new(segments.unwrap(), DatabaseMetadata::default())
+    }
+}
+
+impl StoredDatabase {
+    pub(crate) fn new(segments: SegmentMap, metadata: impl Into<Arc<DatabaseMetadata>>) -> Self {
+        let state = DatabaseState {
+            entry: segments.extent().database,
+            makeup: metadata.into(),
+        };
+        Self { state, segments }
+    }
+
+    /// The same schema, with the segments of `snapshot`.
+    ///
+    /// `self` must come from the catalog or from this method, before the snapshot was taken.
+    pub(crate) fn at(&self, snapshot: &impl Snapshot) -> Result<Cow<'_, Self>, StoreError> {
+        if !self.segments.is_retired() {
+            return Ok(Cow::Borrowed(self));
+        }
+        let segments = SegmentMap::read(snapshot, self.segments.extent())?;
+        // No writer knows this copy, so none would retire it.
+        segments.retire_for(&self.segments);
+        Ok(Cow::Owned(Self::new(segments, Arc::clone(&self.makeup))))
+    }
+
+    /// Reads the latest value of the key that `key` computes. [`StoredDatabase::at`] has the condition on `self`.
+    pub(crate) fn get<T>(
+        &self,
+        store: &impl OrderedStore,
+        key: impl Fn(&Self) -> Vec<u8>,
+        decode: impl Fn(&[u8]) -> Result<T, StoreError>,
+    ) -> Result<Option<T>, StoreError> {
+        let found = store.get(&key(self), &decode);
+        if !self.segments.is_retired() {
+            return found?.transpose();
+        }
+        drop(found);
+        let snapshot = store.snapshot();
+        snapshot
+            .get(&key(self.at(&snapshot)?.as_ref()), decode)?
+            .transpose()
+    }
+
+    /// Like [`StoredDatabase::get`], but returns `None` if the read might need disk I/O.
+    pub(crate) fn get_cached<T>(
+        &self,
+        store: &impl OrderedStore,
+        key: &[u8],
+        decode: impl FnOnce(&[u8]) -> Result<T, StoreError>,
+    ) -> Result<Option<Option<T>>, StoreError> {
+        let found = store
+            .get_cached(key, decode)?
+            .filter(|_| !self.segments.is_retired());
+        found.map(Option::transpose).transpose()
+    }
+
+    /// The segment of a document and its view entries.
+    pub(crate) fn segment_of(&self, collection: &CollectionName, id: &DocumentId) -> Segment {
+        self.segments.segment_of(self.slot_of(collection, id))
+    }
+}
+
 /// All databases by name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Catalog {
-    databases: BTreeMap<DatabaseName, DatabaseState>,
+    databases: BTreeMap<DatabaseName, StoredDatabase>,
     /// The highest database id ever assigned.
     last_id: Option<DatabaseId>,
+    is_retired: Retirement,
 }
+
+/// Set while the store may be ahead of a catalog. It is not part of the catalog's value, so a copy starts without it.
+#[derive(Debug, Default)]
+struct Retirement(AtomicBool);
+
+impl Clone for Retirement {
+    fn clone(&self) -> Self {
+        Self::default()
+    }
+}
+
+impl PartialEq for Retirement {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for Retirement {}
 
 impl Catalog {
     /// Looks up a database by name.
     #[must_use]
     pub fn get(&self, name: &DatabaseName) -> Option<&DatabaseState> {
+        self.stored(name).map(|stored| &stored.state)
+    }
+
+    pub(crate) fn stored(&self, name: &DatabaseName) -> Option<&StoredDatabase> {
         self.databases.get(name)
     }
 
     /// Iterates over the databases in name order.
     pub fn databases(&self) -> impl Iterator<Item = (&DatabaseName, &DatabaseState)> {
+        self.all_stored().map(|(name, stored)| (name, &stored.state))
+    }
+
+    pub(crate) fn all_stored(&self) -> impl Iterator<Item = (&DatabaseName, &StoredDatabase)> {
         self.databases.iter()
     }
 
-    /// Whether a view version is current, or still serves queries while its successor is built.
-    pub(crate) fn has_view(&self, database: DatabaseId, view: ViewId) -> bool {
-        let mut of_database = self.databases.values().filter(|state| state.entry.id == database);
-        if view.get() == crate::layout::counts::VIEW {
-            return of_database.next().is_some();
-        }
-        let mut views = of_database.flat_map(|state| &state.makeup.views);
-        views.any(|record| record.id == view || record.previous == Some(view))
+    /// Whether `state` has matched the store ever since it was read from the catalog.
+    pub(crate) fn is_current(&self, name: &DatabaseName, state: &StoredDatabase) -> bool {
+        fence(Ordering::Acquire);
+        !self.is_retired.0.load(Ordering::Relaxed)
+            && !state.segments.is_retired()
+            && self
+                .stored(name)
+                .is_some_and(|current| Arc::ptr_eq(&current.makeup, &state.makeup))
     }
 
-    pub(crate) fn insert(&mut self, name: DatabaseName, state: DatabaseState) {
+    /// Retires this catalog, and the segment maps that `next` replaces. Call it before writing the batch that leads to `next`.
+    pub(crate) fn retire_replaced(&self, next: &Self) {
+        self.is_retired.0.store(true, Ordering::Relaxed);
+        fence(Ordering::Release);
+        for (name, current) in &self.databases {
+            if let Some(next) = next.stored(name) {
+                current.segments.retire_for(&next.segments);
+            }
+        }
+    }
+
+    /// Checks a write of node-local data, given one of its keys and the generation of the segment map that it is for.
+    ///
+    /// # Errors
+    /// [`StorageError::ViewGone`] if its view was removed, because the data would never be cleaned up.
+    /// [`StorageError::Busy`] if a repack has begun or ended, because it would miss an output or land in a reused segment.
+    pub(crate) fn check_local_write(&self, key: &[u8], generation: u64) -> Result<(), StorageError> {
+        let (database, view) = keys::view_of(key).ok_or(StorageError::ViewGone)?;
+        let has_view = |state: &&StoredDatabase| {
+            let mut views = state.makeup.views.iter();
+            view.get() == counts::VIEW
+                || views.any(|record| record.id == view || record.previous == Some(view))
+        };
+        match self
+            .databases
+            .values()
+            .find(|state| state.entry.id == database)
+            .filter(has_view)
+        {
+            None => Err(StorageError::ViewGone),
+            Some(state) if state.segments.generation() != generation => Err(StorageError::Busy),
+            Some(_) => Ok(()),
+        }
+    }
+
+    pub(crate) fn insert(&mut self, name: DatabaseName, state: StoredDatabase) {
         self.last_id = self.last_id.max(Some(state.entry.id));
         self.databases.insert(name, state);
     }

@@ -14,13 +14,13 @@ pub(crate) enum ParsedKey<'a> {
     /// A record in the meta range.
     Meta { kind: u8, rest: &'a [u8] },
     Document {
-        slot: u16,
+        segment: u16,
         collection: &'a [u8],
         id: &'a [u8],
     },
     /// A value of the key-value store.
     Value {
-        slot: u16,
+        segment: u16,
         namespace: &'a [u8],
         key: &'a [u8],
     },
@@ -37,8 +37,8 @@ impl<'a> ParsedKey<'a> {
             let (kind, rest) = rest.split_first()?;
             return Some((database, Self::Meta { kind: *kind, rest }));
         }
-        let (slot, rest) = rest.split_first_chunk::<2>()?;
-        let slot = u16::from_be_bytes(*slot);
+        let (segment, rest) = rest.split_first_chunk::<2>()?;
+        let segment = u16::from_be_bytes(*segment);
         let (space, rest) = rest.split_first()?;
         let split_name = || {
             let end = rest.iter().position(|byte| *byte == 0)?;
@@ -47,11 +47,19 @@ impl<'a> ParsedKey<'a> {
         let parsed = match *space {
             space if space == Space::Documents as u8 => {
                 let (collection, id) = split_name()?;
-                Self::Document { slot, collection, id }
+                Self::Document {
+                    segment,
+                    collection,
+                    id,
+                }
             }
             space if space == Space::Values as u8 => {
                 let (namespace, key) = split_name()?;
-                Self::Value { slot, namespace, key }
+                Self::Value {
+                    segment,
+                    namespace,
+                    key,
+                }
             }
             space => Self::Other { space },
         };

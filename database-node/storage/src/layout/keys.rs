@@ -2,9 +2,10 @@
 //!
 //! ```text
 //! database id   u32, big-endian     0 for the meta range
-//! slot          u16, big-endian     for node-local data, 65,535 minus the shard's first slot (never a real slot)
+//! segment       u16, big-endian     stores a range of subslots, or node-local data; `segment` lists the ids
 //! space         u8                  the kind of data:
 //!
+//!   0 descriptor                                         the subslots and the state of a packed segment
 //!   1 documents   collection 00 id
 //!   2 changes     commit timestamp u64 | number in the transaction u32
 //!   3 history     reserved for before-images
@@ -17,11 +18,12 @@
 //!   9 values      namespace 00 key                       the key-value store
 //!  10 expiries    milliseconds u64 | namespace 00 key    its expiry index
 //!  11 requests    request id (16 bytes)                  the outcome of a write, for deduplication
-//!  12 intents     transaction id (16 bytes)              what a prepared transaction will change in this slot
-//!  13 decisions   transaction id (16 bytes)              whether a transaction committed; in its home slot
-//!  14 position    view u32                               a lazy view's position, unless the shard has slot 0; local
+//!  12 intents     transaction id (16 bytes)              what a prepared transaction will change in this segment;
+//!                                                        a packed segment appends the subslot u16
+//!  13 decisions   transaction id (16 bytes)              whether a transaction committed; in its home segment
+//!  14 position    view u32                               a lazy view's position, except in segment 65,535; local
 //!  15 archived    commit u64 | entry u64 | number u32    a part of a write, by timestamps, until it is archived
-//!  16 archive header                                     whether and since when the slot records its writes
+//!  16 archive header                                     whether and since when the segment records its writes
 //!  17 restore                                            the blocks that a restore has loaded
 //!
 //! 0 | 1                             the applied record of the embedded database
@@ -40,26 +42,28 @@
 //! ```
 //! - Names are ASCII, terminated by 00. Ids and key-value keys are UTF-8 without control characters, and extend to the
 //!   end of the key. View keys are self-delimiting ([`pliantdb_core::Key`]).
-//! - A document and its view entries are stored in the slot of its id. Lazy view entries of all slots are stored in the
-//!   local slot (docs/decisions/0007-lazy-views-outside-slots.md). Before version 2 of the lazy view record, they were in the document's slot.
-//! - With `shardBy`, only the id up to its first colon is hashed. Unique keys that contain the field share that slot.
-//! - Any other unique key's slot is derived from its view id followed by its bytes. A key-value pair's slot is derived from its
+//! - A record is stored in the segment that has its subslot. A document and its view entries have the subslot of its id.
+//!   Lazy view entries are stored in a local segment (docs/decisions/0007-lazy-views-outside-slots.md). Before version 2
+//!   of the lazy view record, they were in the document's slot.
+//! - With `shardBy`, only the id up to its first colon is hashed. Unique keys that contain the field share that subslot.
+//! - Any other unique key's subslot is derived from its view id followed by its bytes. A key-value pair's subslot is derived from its
 //!   namespace and key. Numbers are big-endian.
-//! - A write's outcome is stored in the slot of its first document or key, and moves with that slot to another shard. A
+//! - A write's outcome is stored in the segment of its first document or key, and moves with it to another shard. A
 //!   request id starts with its timestamp.
 //! - A string id never contains a byte below 0x20, which permanently reserves two extensions. A first byte below 0x20
 //!   is a tag for another kind of id, which must be self-delimiting. A 0x00 after an id starts a suffix.
 //!
-//! As a result, a database, a range of its slots (a shard), and a collection in a slot are each one key range.
+//! As a result, a database and a collection in a segment are each one key range, and a shard is at most two.
 
 use pliantdb_core::access::Account;
 use pliantdb_core::{
-    CollectionName, DatabaseName, DocumentId, GroupId, KeyName, NamespaceName, RequestId, Slot, Timestamp,
+    CollectionName, DatabaseName, DocumentId, GroupId, KeyName, NamespaceName, RequestId, Subslot, Timestamp,
     ViewId, WriteAction,
 };
 
-use crate::layout::catalog::{DatabaseEntry, DatabaseId, DatabaseState};
-use crate::sharding::extent::Extent;
+use crate::layout::catalog::{DatabaseEntry, DatabaseId, DatabaseState, StoredDatabase};
+use crate::layout::segment::Segment;
+use crate::layout::segment_map::SegmentMap;
 use crate::sharding::partitioner::Partitioner;
 use crate::store::KeyRange;
 
@@ -67,6 +71,7 @@ use crate::store::KeyRange;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum Space {
+    Descriptor = 0,
     Documents = 1,
     Changes = 2,
     Entries = 4,
@@ -200,11 +205,9 @@ pub(crate) fn metadata(database: DatabaseId) -> Vec<u8> {
 }
 
 /// The key of a lazy view's position in the change log.
-pub(crate) fn lazy_view(slots: impl Into<Extent>, view_id: ViewId) -> Vec<u8> {
-    let extent = slots.into();
-    let database = extent.database.id;
-    match extent.local_slot() {
-        Slot::LOCAL => [
+pub(crate) fn lazy_view(database: DatabaseId, local: Segment, view_id: ViewId) -> Vec<u8> {
+    match local {
+        Segment::LOCAL => [
             &LAZY_VIEWS[..],
             &database.get().to_be_bytes(),
             &view_id.get().to_be_bytes(),
@@ -224,66 +227,95 @@ pub(crate) fn database_range(database: DatabaseId) -> KeyRange {
     KeyRange::prefixed(&database.get().to_be_bytes())
 }
 
-/// All keys of a slot of a database.
-pub(crate) fn slot_range(database: DatabaseId, slot: Slot) -> KeyRange {
-    KeyRange::prefixed(&slot_prefix(database, slot.get()))
+/// All keys of a segment of a database.
+pub(crate) fn segment_range(database: DatabaseId, segment: Segment) -> KeyRange {
+    KeyRange::prefixed(&segment_prefix(database, segment))
 }
 
-pub(crate) fn slot_prefix(database: DatabaseId, slot: u16) -> [u8; 6] {
+pub(crate) fn segment_prefix(database: DatabaseId, segment: Segment) -> [u8; 6] {
+    id_prefix(database, segment.id())
+}
+
+/// The prefix of the segment with this id.
+pub(crate) fn id_prefix(database: DatabaseId, id: u16) -> [u8; 6] {
     let mut key = [0; 6];
     key[..4].copy_from_slice(&database.get().to_be_bytes());
-    key[4..].copy_from_slice(&slot.to_be_bytes());
+    key[4..].copy_from_slice(&id.to_be_bytes());
     key
 }
 
-/// A key without its [`slot_prefix`].
+/// A key without its [`segment_prefix`].
 pub(crate) fn relative(key: &[u8]) -> &[u8] {
     key.get(6..).unwrap_or_default()
 }
 
-/// The slot of a key, if it belongs to this database.
-pub(crate) fn slot_in(database: DatabaseId, key: &[u8]) -> Option<u16> {
-    let slot = key.strip_prefix(&database.get().to_be_bytes())?.first_chunk()?;
-    Some(u16::from_be_bytes(*slot))
+/// The segment id of a key, if it belongs to this database.
+pub(crate) fn segment_in(database: DatabaseId, key: &[u8]) -> Option<u16> {
+    let segment = key.strip_prefix(&database.get().to_be_bytes())?.first_chunk()?;
+    Some(u16::from_be_bytes(*segment))
 }
 
 /// The key of the only record in a space.
-pub(crate) fn slot_record(database: DatabaseId, slot: u16, space: Space) -> [u8; 7] {
+pub(crate) fn segment_record(database: DatabaseId, segment: Segment, space: Space) -> [u8; 7] {
     let mut key = [space as u8; 7];
-    key[..6].copy_from_slice(&slot_prefix(database, slot));
+    key[..6].copy_from_slice(&segment_prefix(database, segment));
     key
 }
 
-fn spaces(database: DatabaseId, slot: u16, (first, last): (Space, Space)) -> KeyRange {
-    KeyRange {
-        start: slot_record(database, slot, first).to_vec(),
-        ..KeyRange::prefixed(&slot_record(database, slot, last))
+/// The key of a packed segment's descriptor, which precedes all its other keys.
+pub(crate) fn descriptor(database: DatabaseId, segment: Segment) -> [u8; 7] {
+    segment_record(database, segment, Space::Descriptor)
+}
+
+/// Whether any key of the store is a [`descriptor`].
+pub(crate) fn is_descriptor(key: &[u8]) -> bool {
+    key.len() == 7 && is_packed(key) && is_in(key, &[Space::Descriptor])
+}
+
+/// Whether any key of the store is in a packed segment.
+pub(crate) fn is_packed(key: &[u8]) -> bool {
+    match key {
+        [0, 0, 0, 0, ..] => false,
+        [_, _, _, _, high, low, ..] => Segment::is_packed_id(u16::from_be_bytes([*high, *low])),
+        _ => false,
     }
 }
 
-/// Whether a key in a database slot is in one of these spaces.
+fn spaces(database: DatabaseId, segment: Segment, (first, last): (Space, Space)) -> KeyRange {
+    KeyRange {
+        start: segment_record(database, segment, first).to_vec(),
+        ..KeyRange::prefixed(&segment_record(database, segment, last))
+    }
+}
+
+/// Whether a key in a segment is in one of these spaces.
 pub(crate) fn is_in(key: &[u8], spaces: &[Space]) -> bool {
     spaces.iter().any(|space| key.get(6) == Some(&(*space as u8)))
 }
 
-/// The prefix of a space in a slot, with capacity for `extra_capacity` more bytes.
-pub(crate) fn space(database: DatabaseId, slot: Slot, space: Space, extra_capacity: usize) -> Vec<u8> {
+/// The prefix of a space in a segment, with capacity for `extra_capacity` more bytes.
+pub(crate) fn space(database: DatabaseId, segment: Segment, space: Space, extra_capacity: usize) -> Vec<u8> {
     let mut key = Vec::with_capacity(7 + extra_capacity);
     key.extend_from_slice(&database.get().to_be_bytes());
-    key.extend_from_slice(&slot.get().to_be_bytes());
+    key.extend_from_slice(&segment.id().to_be_bytes());
     key.push(space as u8);
     key
 }
 
-/// The prefix of a collection's documents in one slot.
+/// The prefix of a collection's documents in one segment.
 pub(crate) fn collection(
     database: DatabaseId,
-    slot: Slot,
+    segment: Segment,
     collection: &CollectionName,
     extra_capacity: usize,
 ) -> Vec<u8> {
     let name = collection.as_str().as_bytes();
-    let mut key = space(database, slot, Space::Documents, name.len() + 1 + extra_capacity);
+    let mut key = space(
+        database,
+        segment,
+        Space::Documents,
+        name.len() + 1 + extra_capacity,
+    );
     key.extend_from_slice(name);
     key.push(0);
     key
@@ -295,7 +327,7 @@ pub(crate) fn collection_of(key: &[u8]) -> Option<&[u8]> {
     key.get(..8 + name.iter().position(|byte| *byte == 0)?)
 }
 
-/// The prefix that a key shares with similar records: those of its collection, view or space in the same slot.
+/// The prefix that a key shares with similar records: those of its collection, view or space in the same segment.
 pub(crate) fn family(key: &[u8]) -> &[u8] {
     let has_view = is_in(key, &VIEW_SPACES);
     collection_of(key)
@@ -303,10 +335,14 @@ pub(crate) fn family(key: &[u8]) -> &[u8] {
         .unwrap_or(key)
 }
 
-pub(crate) fn document(database: &DatabaseState, in_collection: &CollectionName, id: &DocumentId) -> Vec<u8> {
+pub(crate) fn document(
+    database: &StoredDatabase,
+    in_collection: &CollectionName,
+    id: &DocumentId,
+) -> Vec<u8> {
     let mut key = collection(
         database.entry.id,
-        database.slot_of(in_collection, id),
+        database.segment_of(in_collection, id),
         in_collection,
         id.as_str().len(),
     );
@@ -315,50 +351,50 @@ pub(crate) fn document(database: &DatabaseState, in_collection: &CollectionName,
 }
 
 /// The key of a change: the `number`-th of the transaction committed at `timestamp`, from 0.
-pub(crate) fn change(database: DatabaseId, slot: Slot, timestamp: Timestamp, number: u32) -> [u8; 19] {
+pub(crate) fn change(database: DatabaseId, segment: Segment, timestamp: Timestamp, number: u32) -> [u8; 19] {
     let mut key = [0; 19];
     key[..4].copy_from_slice(&database.get().to_be_bytes());
-    key[4..6].copy_from_slice(&slot.get().to_be_bytes());
+    key[4..6].copy_from_slice(&segment.id().to_be_bytes());
     key[6] = Space::Changes as u8;
     key[7..15].copy_from_slice(&timestamp.bits().to_be_bytes());
     key[15..].copy_from_slice(&number.to_be_bytes());
     key
 }
 
-/// The range of a slot's changes that committed before a timestamp.
-pub(crate) fn changes_before(database: DatabaseId, slot: Slot, before: Timestamp) -> KeyRange {
+/// The range of a segment's changes that committed before a timestamp.
+pub(crate) fn changes_before(database: DatabaseId, segment: Segment, before: Timestamp) -> KeyRange {
     KeyRange {
-        start: space(database, slot, Space::Changes, 0),
-        end: Some(change(database, slot, before, 0).to_vec()),
+        start: space(database, segment, Space::Changes, 0),
+        end: Some(change(database, segment, before, 0).to_vec()),
     }
 }
 
-/// The prefix of a view's keys in one space of a slot.
+/// The prefix of a view's keys in one space of a segment.
 pub(crate) fn view(
     database: DatabaseId,
-    slot: Slot,
+    segment: Segment,
     in_space: Space,
     view: ViewId,
     extra_capacity: usize,
 ) -> Vec<u8> {
-    let mut key = space(database, slot, in_space, 4 + extra_capacity);
+    let mut key = space(database, segment, in_space, 4 + extra_capacity);
     key.extend_from_slice(&view.get().to_be_bytes());
     key
 }
 
-/// All keys of a view in a slot.
+/// All keys of a view in a segment.
 pub(crate) fn view_ranges(
     database: DatabaseId,
-    slot: Slot,
+    segment: Segment,
     view_id: ViewId,
 ) -> impl Iterator<Item = KeyRange> {
-    let prefix = move |space| view(database, slot, space, view_id, 0);
+    let prefix = move |space| view(database, segment, space, view_id, 0);
     VIEW_SPACES
         .into_iter()
         .map(move |space| KeyRange::prefixed(&prefix(space)))
 }
 
-/// Whether a key in a database slot holds replicated data, as opposed to node-local data.
+/// Whether a key in a segment holds replicated data, as opposed to node-local data.
 pub(crate) fn is_replicated(key: &[u8]) -> bool {
     let is_local = |space: &u8| *space == Space::Partials as u8 || *space == Space::Stale as u8;
     key.get(6).is_some_and(|space| !is_local(space))
@@ -419,28 +455,30 @@ pub(crate) fn entry_prefix(key: &[u8]) -> Option<&[u8]> {
     key.get(..key.len() - entry.len() + pliantdb_core::key::encoded_length(entry)?)
 }
 
-pub(crate) fn slot_of_owner(database: &DatabaseState, view_id: ViewId, key: &[u8]) -> Slot {
+pub(crate) fn slot_of_owner(database: &DatabaseState, view_id: ViewId, key: &[u8]) -> Subslot {
     let view = database.makeup.views.iter().find(|view| view.id == view_id);
     match view.and_then(|view| pliantdb_query::shard_key_of_unique(&view.definition.name, key)) {
-        Some(shard_key) => database.entry.slots.slot_of(shard_key.as_bytes()),
+        Some(shard_key) => database.entry.slots.subslot_of(shard_key.as_bytes()),
         None => slot_of_unique_key(database.entry, view_id, key),
     }
 }
 
-pub(crate) fn slot_of_unique_key(database: DatabaseEntry, view_id: ViewId, key: &[u8]) -> Slot {
+pub(crate) fn slot_of_unique_key(database: DatabaseEntry, view_id: ViewId, key: &[u8]) -> Subslot {
     database
         .slots
-        .slot_of(&[&view_id.get().to_be_bytes(), key].concat())
+        .subslot_of(&[&view_id.get().to_be_bytes(), key].concat())
 }
 
-pub(crate) fn slot_of_key(database: DatabaseEntry, namespace: &NamespaceName, key: &KeyName) -> Slot {
-    database.slots.slot_of(&namespaced(namespace, key.as_str()))
+pub(crate) fn slot_of_key(database: DatabaseEntry, namespace: &NamespaceName, key: &KeyName) -> Subslot {
+    database.slots.subslot_of(&namespaced(namespace, key.as_str()))
 }
 
 /// The key that records which document owns a key of a unique view.
-pub(crate) fn owner(database: &DatabaseState, view_id: ViewId, key: &[u8]) -> Vec<u8> {
-    let slot = slot_of_owner(database, view_id, key);
-    let mut owner = view(database.entry.id, slot, Space::Owners, view_id, key.len());
+pub(crate) fn owner(database: &StoredDatabase, view_id: ViewId, key: &[u8]) -> Vec<u8> {
+    let segment = database
+        .segments
+        .segment_of(slot_of_owner(database, view_id, key));
+    let mut owner = view(database.entry.id, segment, Space::Owners, view_id, key.len());
     owner.extend_from_slice(key);
     owner
 }
@@ -451,11 +489,13 @@ pub(crate) fn namespaced(namespace: &NamespaceName, key: &str) -> Vec<u8> {
 }
 
 /// The key of a value of the key-value store.
-pub(crate) fn value(database: DatabaseEntry, namespace: &NamespaceName, key: &KeyName) -> Vec<u8> {
+pub(crate) fn value(database: &StoredDatabase, namespace: &NamespaceName, key: &KeyName) -> Vec<u8> {
     let name = namespaced(namespace, key.as_str());
     let mut value = space(
-        database.id,
-        database.slots.slot_of(&name),
+        database.entry.id,
+        database
+            .segments
+            .segment_of(database.entry.slots.subslot_of(&name)),
         Space::Values,
         name.len(),
     );
@@ -465,15 +505,17 @@ pub(crate) fn value(database: DatabaseEntry, namespace: &NamespaceName, key: &Ke
 
 /// The key of a value in the expiry index.
 pub(crate) fn expiry(
-    database: DatabaseEntry,
+    database: &StoredDatabase,
     namespace: &NamespaceName,
     key: &KeyName,
     millis: u64,
 ) -> Vec<u8> {
     let name = namespaced(namespace, key.as_str());
     let mut expiry = space(
-        database.id,
-        database.slots.slot_of(&name),
+        database.entry.id,
+        database
+            .segments
+            .segment_of(database.entry.slots.subslot_of(&name)),
         Space::Expiries,
         8 + name.len(),
     );
@@ -483,44 +525,50 @@ pub(crate) fn expiry(
 }
 
 /// The key of a write's outcome. `None` for an empty transaction.
-pub(crate) fn request(database: &DatabaseState, id: RequestId, write: &WriteAction) -> Option<Vec<u8>> {
+pub(crate) fn request(database: &StoredDatabase, id: RequestId, write: &WriteAction) -> Option<Vec<u8>> {
     let slot = match write {
         WriteAction::Transact(changes) => changes
             .first()
             .map(|change| database.slot_of(&change.collection, &change.id))?,
         WriteAction::ChangeKey { namespace, key, .. } => slot_of_key(database.entry, namespace, key),
     };
-    Some(dated(database.entry.id, slot, Space::Requests, id))
+    Some(dated(
+        database.entry.id,
+        database.segments.segment_of(slot),
+        Space::Requests,
+        id,
+    ))
 }
 
 /// The key of a record in a space that is ordered by request or transaction id, and therefore by time.
-pub(crate) fn dated(database: DatabaseId, slot: Slot, in_space: Space, id: RequestId) -> Vec<u8> {
-    let mut key = space(database, slot, in_space, 16);
+pub(crate) fn dated(database: DatabaseId, segment: Segment, in_space: Space, id: RequestId) -> Vec<u8> {
+    let mut key = space(database, segment, in_space, 16);
     key.extend_from_slice(&id.to_bytes());
     key
 }
 
-/// Whether a key in a database slot holds a document, a view entry or the owner of a unique key.
+/// Whether a key in a segment holds a document, a view entry or the owner of a unique key.
 pub(crate) fn is_queried(key: &[u8]) -> bool {
     is_in(key, &[Space::Documents, Space::Entries, Space::Owners])
 }
 
-/// Whether a key in a database slot holds an intent or a decision.
+/// Whether a key in a segment holds an intent or a decision.
 pub(crate) fn is_transaction_record(key: &[u8]) -> bool {
     is_in(key, &[Space::Intents, Space::Decisions])
 }
 
-/// Whether a key in a database slot is replicated, and is not a record of the archive or of a restore.
+/// Whether a key in a segment is replicated, and is not a record of the archive or of a restore.
 pub(crate) fn is_shard_data(key: &[u8]) -> bool {
     is_replicated(key) && !is_in(key, &[Space::Archived, Space::ArchiveHeader, Space::Restore])
 }
 
 /// The ranges of a database's records of the archive and of a restore.
-pub(crate) fn recovery_ranges(database: DatabaseEntry) -> impl Iterator<Item = KeyRange> {
-    (0..database.slots.get()).map(move |slot| spaces(database.id, slot, (Space::Archived, Space::Restore)))
+pub(crate) fn recovery_ranges(segments: &SegmentMap) -> impl Iterator<Item = KeyRange> {
+    let all = segments.active().iter().chain(segments.filling());
+    all.map(|segment| spaces(segments.database(), *segment, (Space::Archived, Space::Restore)))
 }
 
-/// Whether a key in a database slot is in its [`backed_up_ranges`].
+/// Whether a key in a segment is in its [`backed_up_ranges`].
 pub(crate) fn is_backed_up(key: &[u8]) -> bool {
     let mut runs = BACKED_UP
         .into_iter()
@@ -529,200 +577,59 @@ pub(crate) fn is_backed_up(key: &[u8]) -> bool {
         .is_some_and(|space| runs.any(|run| run.contains(space)))
 }
 
-pub(crate) fn backed_up_ranges(database: DatabaseId, slot: u16) -> [KeyRange; 2] {
-    BACKED_UP.map(|run| spaces(database, slot, run))
+pub(crate) fn backed_up_ranges(database: DatabaseId, segment: Segment) -> [KeyRange; 2] {
+    BACKED_UP.map(|run| spaces(database, segment, run))
 }
 
 /// The key of the `number`-th record that the entry at `entry` adds to the archive.
 pub(crate) fn archived(
     database: DatabaseId,
-    slot: u16,
+    segment: Segment,
     commit: Timestamp,
     entry: Timestamp,
     number: u32,
 ) -> [u8; 27] {
     let mut key = [0; 27];
-    key[..7].copy_from_slice(&slot_record(database, slot, Space::Archived));
+    key[..7].copy_from_slice(&segment_record(database, segment, Space::Archived));
     key[7..15].copy_from_slice(&commit.bits().to_be_bytes());
     key[15..23].copy_from_slice(&entry.bits().to_be_bytes());
     key[23..].copy_from_slice(&number.to_be_bytes());
     key
 }
 
-/// The range of a slot's archived writes in `after < commit <= until`.
+/// The range of a segment's archived writes in `after < commit <= until`.
 pub(crate) fn archived_between(
     database: DatabaseId,
-    slot: u16,
+    segment: Segment,
     after: Timestamp,
     until: Timestamp,
 ) -> KeyRange {
-    let past = |commit| archived(database, slot, commit, Timestamp::from_bits(u64::MAX), u32::MAX).to_vec();
+    let past = |commit| {
+        archived(
+            database,
+            segment,
+            commit,
+            Timestamp::from_bits(u64::MAX),
+            u32::MAX,
+        )
+        .to_vec()
+    };
     KeyRange {
         start: past(after),
         end: Some(past(until)),
     }
 }
 
-/// The range of a slot's outcomes whose request ids are older than `millis` since the Unix epoch.
-pub(crate) fn requests_before(database: DatabaseId, slot: Slot, millis: u64) -> KeyRange {
-    dated_before(database, slot, Space::Requests, millis)
+/// The range of a segment's outcomes whose request ids are older than `millis` since the Unix epoch.
+pub(crate) fn requests_before(database: DatabaseId, segment: Segment, millis: u64) -> KeyRange {
+    dated_before(database, segment, Space::Requests, millis)
 }
 
-/// The range of a slot's [`dated`] records that are older than `millis` since the Unix epoch.
-pub(crate) fn dated_before(database: DatabaseId, slot: Slot, in_space: Space, millis: u64) -> KeyRange {
-    let start = space(database, slot, in_space, 0);
+/// The range of a segment's [`dated`] records that are older than `millis` since the Unix epoch.
+pub(crate) fn dated_before(database: DatabaseId, segment: Segment, in_space: Space, millis: u64) -> KeyRange {
+    let start = space(database, segment, in_space, 0);
     // The first six bytes of a request id are its timestamp.
     let [time @ .., _, _] = Timestamp::at_millis(millis).bits().to_be_bytes();
     let end = Some([&start[..], &time].concat());
     KeyRange { start, end }
-}
-
-#[cfg(test)]
-mod tests {
-    use pliantdb_core::{CollectionName, SlotCount};
-    use proptest::prelude::*;
-
-    use super::*;
-
-    fn name() -> impl Strategy<Value = CollectionName> {
-        "[A-Za-z0-9][A-Za-z0-9._-]{0,62}".prop_map(|name| name.parse().unwrap())
-    }
-
-    fn id() -> impl Strategy<Value = DocumentId> {
-        "\\PC{1,20}".prop_filter_map("dots", |id| id.parse().ok())
-    }
-
-    #[test]
-    fn document_and_database_keys_are_stable() {
-        let entry = DatabaseEntry {
-            id: DatabaseId::FIRST,
-            slots: SlotCount::default(),
-        };
-        let key = document(
-            &entry.into(),
-            &"orders".parse().unwrap(),
-            &"order-1".parse().unwrap(),
-        );
-        assert_eq!(key, b"\0\0\0\x01\0\x06\x01orders\0order-1");
-        assert_eq!(
-            database(&DatabaseName::default_database()),
-            b"\0\0\0\0\x02default"
-        );
-    }
-
-    #[test]
-    fn view_change_and_value_keys_are_stable() {
-        let entry = DatabaseEntry {
-            id: DatabaseId::FIRST,
-            slots: SlotCount::default(),
-        };
-        let (id, slot) = ("order-1".parse().unwrap(), entry.slots.slot_of(b"order-1"));
-        let time = Timestamp::from_bits(0x0102);
-        assert_eq!(
-            change(entry.id, slot, time, 3),
-            *b"\0\0\0\x01\0\x06\x02\0\0\0\0\0\0\x01\x02\0\0\0\x03"
-        );
-        assert_eq!(
-            view(entry.id, slot, Space::Entries, ViewId::FIRST, 0),
-            b"\0\0\0\x01\0\x06\x04\0\0\0\x01"
-        );
-        let key = pliantdb_core::Key::encoded(&"a".to_owned());
-        assert_eq!(super::entry(&key, &id, 0), b"\x30a\0\x01order-1");
-        assert_eq!(super::entry(&key, &id, 2), b"\x30a\0\x01order-1\0\0\x02");
-        for times in [0, 2] {
-            assert_eq!(
-                split_entry(&super::entry(&key, &id, times)),
-                Some((key.as_slice(), &b"order-1"[..]))
-            );
-        }
-        let namespace = "n".parse().unwrap();
-        assert_eq!(value(entry, &namespace, &"k".parse().unwrap())[6..], *b"\x09n\0k");
-        assert_eq!(
-            expiry(entry, &namespace, &"k".parse().unwrap(), 5)[6..],
-            *b"\x0a\0\0\0\0\0\0\0\x05n\0k"
-        );
-        assert_eq!(
-            owner(&entry.into(), ViewId::FIRST, &key)[6..],
-            *b"\x06\0\0\0\x01\x30a\0\x01"
-        );
-        let accounts = [
-            (Account::User("ada".parse().unwrap()), b"\0\0\0\0\x08\x01ada"),
-            (Account::Role("ada".parse().unwrap()), b"\0\0\0\0\x08\x02ada"),
-            (Account::ApiKey("ada".parse().unwrap()), b"\0\0\0\0\x08\x03ada"),
-        ];
-        for (of, key) in accounts {
-            assert_eq!(account(&of), key);
-        }
-        assert_eq!(metadata(entry.id), b"\0\0\0\0\x05\0\0\0\x01");
-        assert_eq!(
-            view_of(&lazy_view(entry, ViewId::FIRST)),
-            Some((entry.id, ViewId::FIRST))
-        );
-        let key = view(entry.id, slot, Space::Stale, ViewId::FIRST.next(), 0);
-        assert_eq!(view_of(&key), Some((entry.id, ViewId::FIRST.next())));
-        assert_eq!(
-            lazy_view(entry, ViewId::FIRST),
-            b"\0\0\0\0\x07\0\0\0\x01\0\0\0\x01"
-        );
-    }
-
-    #[test]
-    fn group_record_keys_are_stable() {
-        let id = GroupId::new(0x0102);
-        let base = b"\0\0\0\0\x03\0\0\0\0\0\0\x01\x02";
-        assert_eq!(group(id), *base);
-        assert_eq!(group_record(id, GroupRecord::Position)[13..], *b"\x03");
-        assert_eq!(
-            group_chunk(id, 0x0304),
-            *[&base[..], b"\x06\0\0\x03\x04"].concat()
-        );
-        assert_eq!(group_of(&group_chunk(id, 1)), Some(id));
-        assert_eq!((group_of(&base[..12]), group_of(&APPLIED)), (None, None));
-    }
-
-    #[test]
-    fn reserves_space_for_other_id_kinds_and_versions() {
-        let entry = DatabaseEntry {
-            id: DatabaseId::FIRST,
-            slots: SlotCount::try_from(1).unwrap(),
-        };
-        let orders = "orders".parse().unwrap();
-        let key = |id: &str| document(&entry.into(), &orders, &id.parse().unwrap());
-        let base = b"\0\0\0\x01\0\0\x01orders\0";
-        // Tags for other kinds of id sort before all string ids, the smallest of which is a space.
-        assert_eq!(key(" "), [&base[..], b" "].concat());
-        assert!([&base[..], b"\x1f\xff\xff"].concat() < key(" "));
-        for byte in 0..0x20u8 {
-            for id in [vec![byte], vec![b'a', byte], vec![byte, b'a']] {
-                let id = String::from_utf8(id).unwrap();
-                assert!(id.parse::<DocumentId>().is_err(), "{byte:#x} is reserved");
-            }
-        }
-        // A version of "a" sorts between "a" and every longer id that starts with it.
-        let version = [&base[..], b"a\0\xff\xff\xff\xff\xff\xff\xff\xff"].concat();
-        assert!(key("a") < version && version < key("a ") && key("a ") < key("aa"));
-        assert_eq!(APPLIED, *b"\0\0\0\0\x01");
-        assert_eq!(GROUPS, *b"\0\0\0\0\x03");
-    }
-
-    proptest! {
-        #[test]
-        fn sorts_by_database_slot_collection_and_id(
-            a in (1..9u32, name(), id()), b in (1..9u32, name(), id()), slots in 1..5u16,
-        ) {
-            let slots = SlotCount::try_from(slots).unwrap();
-            let parts = |(database, name, id): &(u32, CollectionName, DocumentId)| {
-                (*database, slots.slot_of(id.as_str().as_bytes()), name.clone(), id.clone())
-            };
-            let key = |(id, name, document_id): &(u32, CollectionName, DocumentId)| {
-                let entry = DatabaseEntry { id: DatabaseId::from(*id), slots };
-                document(&entry.into(), name, document_id)
-            };
-            prop_assert_eq!(key(&a).cmp(&key(&b)), parts(&a).cmp(&parts(&b)));
-            let (database, slot, name, id) = parts(&a);
-            let prefix = collection(DatabaseId::from(database), slot, &name, 0);
-            let whole = key(&a);
-            prop_assert_eq!(whole.strip_prefix(prefix.as_slice()), Some(id.as_str().as_bytes()));
-        }
-    }
 }

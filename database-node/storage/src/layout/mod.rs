@@ -6,3 +6,7 @@ pub(crate) mod inspect;
 pub(crate) mod keys;
 pub(crate) mod records;
 pub(crate) mod reserved;
+pub(crate) mod segment;
+pub(crate) mod segment_map;
+#[cfg(test)]
+mod tests;

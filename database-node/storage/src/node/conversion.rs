@@ -18,7 +18,7 @@ use std::io;
 use std::sync::Arc;
 
 use pliantdb_core::access::Accounts;
-use pliantdb_core::{DatabaseName, GroupId, Timestamp};
+use pliantdb_core::{DatabaseName, GroupId, SEGMENTS_VERSION, Timestamp};
 use pliantdb_query::{EXTENDED_SCHEMA_VERSION, SHARD_BY_VERSION, SHARD_BY_VIEW};
 
 use super::{NodeDirectory, Opened, with_encryption};
@@ -28,6 +28,7 @@ use crate::embedded::storage::StateStore;
 use crate::encryption::SecretKey;
 use crate::error::StorageError;
 use crate::layout::catalog::{Catalog, DatabaseEntry, SharedCatalog};
+use crate::layout::segment::Segment;
 use crate::layout::{keys, records, reserved};
 use crate::machine::StateMachine;
 use crate::recovery::protocol::Policy;
@@ -141,6 +142,16 @@ impl DirectoryConversion {
         (version < SHARD_BY_VERSION).then_some(name)
     }
 
+    /// A database with packed segments, if the apply version `version` lacks those.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn packed_database(&self, version: u16) -> Option<&DatabaseName> {
+        let (name, _) = self.catalog.all_stored().find(|(_, state)| {
+            !state.segments.filling().is_empty() || state.segments.iter().any(Segment::is_packed)
+        })?;
+        (version < SEGMENTS_VERSION).then_some(name)
+    }
+
     /// A database whose schema needs apply version 9, if `version` is lower. An unreadable schema counts as one.
     #[doc(hidden)]
     #[must_use]
@@ -148,10 +159,10 @@ impl DirectoryConversion {
         if version >= EXTENDED_SCHEMA_VERSION {
             return None;
         }
-        self.catalog.databases().find_map(|(name, state)| {
+        self.catalog.all_stored().find_map(|(name, state)| {
             let schema = record::load(
                 self.state.as_ref(),
-                state.entry.into(),
+                &state.segments,
                 record::pointer(&state.makeup)?,
             );
             schema

@@ -76,6 +76,7 @@ impl NodeDirectory {
     /// set.
     pub fn open(path: &Path, options: NodeOptions<'_>) -> Result<Opened, StorageError> {
         let created = Format {
+            has_segments: false,
             is_encrypted: options.encryption.is_some(),
             kind: DirectoryKind::Node,
         };
@@ -121,6 +122,7 @@ impl NodeDirectory {
         memory: MemoryPlan,
         key: Option<&SecretKey>,
     ) -> Result<Self, StorageError> {
+        directory.guard_format(&state);
         let (open, closed) = channel();
         let directory = Arc::new(Locked {
             directory,
@@ -242,6 +244,35 @@ mod tests {
         drop(directory);
         assert!(is_rejected_as_node(root.path()));
         drop(open(root.path()).unwrap());
+    }
+
+    #[test]
+    fn format_is_raised_before_a_packed_segment_is_written_or_ingested() {
+        use crate::store::{Batch, Durability, OrderedStore};
+
+        for is_ingested in [false, true] {
+            let root = tempfile::tempdir().unwrap();
+            let directory = open(root.path()).unwrap();
+            let store = |key: &[u8]| {
+                let (state, mut batch) = (directory.state(), Batch::default());
+                batch.put(key, b"");
+                if is_ingested {
+                    state.tables().unwrap().create(1).unwrap().append(&batch)
+                } else {
+                    state.write(&batch, Durability::Buffered).map(drop)
+                }
+            };
+            let format = || fs::read_to_string(root.path().join("FORMAT")).unwrap();
+            let (descriptor, obstacle) = (b"\0\0\0\x01\x20\0\0", root.path().join("FORMAT.new"));
+            store(b"\0\0\0\x01\0\x06\x01").unwrap();
+            fs::create_dir(&obstacle).unwrap();
+            assert!(store(descriptor).is_err());
+            assert_eq!(directory.state().get(descriptor, |_| ()), Ok(None));
+            assert_eq!(format(), "pliantdb 1\nnode\n");
+            fs::remove_dir(obstacle).unwrap();
+            store(descriptor).unwrap();
+            assert_eq!(format(), "pliantdb 2\nnode\n");
+        }
     }
 
     #[test]

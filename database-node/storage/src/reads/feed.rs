@@ -8,8 +8,8 @@ use pliantdb_core::{
 use crate::layout::catalog::DatabaseMetadata;
 use crate::layout::keys::{self, Space};
 use crate::layout::records::{self, corrupt};
+use crate::layout::segment_map::SegmentMap;
 use crate::reads::merge::MergedScan;
-use crate::sharding::extent::Extent;
 use crate::store::{KeyRange, Snapshot, StoreError};
 
 /// A commit timestamp and changes, each with its number in the transaction.
@@ -21,13 +21,12 @@ pub(crate) struct Changes<'s, S: Snapshot + 's>(MergedScan<'s, S>);
 impl<'s, S: Snapshot> Changes<'s, S> {
     pub(crate) fn after(
         snapshot: &'s S,
-        slots: impl Into<Extent>,
+        segments: &SegmentMap,
         after: Timestamp,
     ) -> Result<Self, StoreError> {
-        let extent = slots.into();
-        let bases = extent
-            .slots()
-            .map(|slot| keys::space(extent.database.id, slot, Space::Changes, 0));
+        let bases = segments
+            .iter()
+            .map(|segment| keys::space(segments.database(), segment, Space::Changes, 0));
         let first = after.bits().saturating_add(1).to_be_bytes();
         let range_of = |base: &[u8]| KeyRange {
             start: [base, &first].concat(),
@@ -36,7 +35,7 @@ impl<'s, S: Snapshot> Changes<'s, S> {
         MergedScan::scan(snapshot, bases, range_of, Order::Ascending).map(Self)
     }
 
-    /// Returns the next transaction, with all of its changes in these slots.
+    /// Returns the next transaction, with all of its changes in these segments.
     pub(crate) fn next(&mut self) -> Result<Option<CommittedTransaction>, StoreError> {
         Ok(self.next_numbered()?.map(without_numbers))
     }
@@ -71,16 +70,16 @@ fn without_numbers((timestamp, changes): NumberedTransaction) -> CommittedTransa
 pub(crate) fn read(
     snapshot: &impl Snapshot,
     name: &DatabaseName,
-    extent: Extent,
+    segments: &SegmentMap,
     metadata: &DatabaseMetadata,
     from: &FeedStart,
     now: Timestamp,
     limit: usize,
 ) -> Result<ChangesPage, Error> {
-    let transactions = read_numbered(snapshot, name, extent, metadata, from, limit)?;
+    let transactions = read_numbered(snapshot, name, segments, metadata, from, limit)?;
     let after = start(from, metadata.changes_from).unwrap_or(now);
     Ok(page(
-        extent.database.id.get(),
+        segments.database().get(),
         transactions,
         now.max(after),
         limit,
@@ -99,13 +98,13 @@ pub(crate) fn start(from: &FeedStart, changes_from: Timestamp) -> Option<Timesta
 pub(crate) fn read_numbered(
     snapshot: &impl Snapshot,
     name: &DatabaseName,
-    extent: Extent,
+    segments: &SegmentMap,
     metadata: &DatabaseMetadata,
     from: &FeedStart,
     limit: usize,
 ) -> Result<Vec<NumberedTransaction>, Error> {
     if let FeedStart::After(cursor) = from
-        && cursor.database() != extent.database.id.get()
+        && cursor.database() != segments.database().get()
     {
         return Err(Error::invalid(format_args!(
             "the cursor {cursor} belongs to another database, or to an earlier database named {name:?}"
@@ -118,7 +117,7 @@ pub(crate) fn read_numbered(
     if after.bits().saturating_add(1) < metadata.changes_from.bits() {
         return Err(Error::CursorExpired);
     }
-    let transactions = Changes::after(snapshot, extent, after).and_then(|mut changes| {
+    let transactions = Changes::after(snapshot, segments, after).and_then(|mut changes| {
         std::iter::from_fn(|| changes.next_numbered().transpose())
             .take(limit.max(1))
             .collect()

@@ -1,4 +1,4 @@
-//! An ordered scan across slots.
+//! An ordered scan across segments.
 
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
@@ -78,6 +78,11 @@ impl<'s, S: Snapshot> MergedScan<'s, S> {
             });
         }
         Ok(merged)
+    }
+
+    /// The base of the current key. `None` past the end.
+    pub(crate) fn base(&self) -> Option<&[u8]> {
+        Some(&self.sources.get(self.fronts.peek()?.source)?.base)
     }
 
     /// Returns the current key without its base, and the value. `None` past the end.

@@ -10,7 +10,8 @@ use crate::declared::{self, DeclaredSchemas};
 use crate::engine::Engine;
 use crate::engine::schemas::SchemaVersions;
 use crate::error::StorageError;
-use crate::layout::catalog::{DatabaseId, DatabaseState};
+use crate::layout::catalog::{DatabaseId, StoredDatabase};
+use crate::layout::segment_map::SegmentMap;
 use crate::machine::Scope;
 use crate::reads::{feed, reading, values};
 use crate::sharding::extent::Extent;
@@ -20,7 +21,7 @@ use crate::views::ViewsAt;
 /// The context needed to serve reads from a store snapshot.
 pub(crate) struct PointInTime {
     pub(crate) name: DatabaseName,
-    pub(crate) state: DatabaseState,
+    pub(crate) state: StoredDatabase,
     pub(crate) extent: Extent,
     pub(crate) views: ViewsAt,
     pub(crate) declared: Option<Arc<pliantdb_query::Schema>>,
@@ -89,14 +90,14 @@ impl PointInTime {
                 return Ok(None);
             };
             let metadata = scope.metadata_at(snapshot, entry)?;
-            Ok::<_, StorageError>(Some((entry, metadata, scope.applied_at(snapshot)?)))
+            let segments = SegmentMap::read(snapshot, scope.extent(entry))?;
+            Ok::<_, StorageError>(Some((
+                StoredDatabase::new(segments, metadata),
+                scope.applied_at(snapshot)?,
+            )))
         };
-        let found = read()?.filter(|(entry, ..)| entry.id == database);
-        let (entry, metadata, applied) = found.ok_or_else(|| Error::UnknownDatabase(name.clone()))?;
-        let state = DatabaseState {
-            entry,
-            makeup: Arc::new(metadata),
-        };
+        let found = read()?.filter(|(state, _)| state.entry.id == database);
+        let (state, applied) = found.ok_or_else(|| Error::UnknownDatabase(name.clone()))?;
         Self::with_state(snapshot, name, (state, applied), captured)
     }
 
@@ -104,22 +105,15 @@ impl PointInTime {
     pub(crate) fn with_state(
         snapshot: &impl Snapshot,
         name: &DatabaseName,
-        (state, applied): (DatabaseState, Timestamp),
+        (state, applied): (StoredDatabase, Timestamp),
         captured: CapturedState,
     ) -> Result<Self, Error> {
         let (scope, entry) = (captured.scope, state.entry);
         Ok(Self {
             name: name.clone(),
             extent: scope.extent(entry),
-            declared: captured
-                .declared
-                .get(&SnapshotReader(snapshot), &state, scope.extent(entry))?,
-            views: ViewsAt::new(
-                scope,
-                state.clone(),
-                captured.known.resolve(&state.makeup),
-                applied,
-            ),
+            declared: captured.declared.get(&SnapshotReader(snapshot), &state)?,
+            views: ViewsAt::new(state.clone(), captured.known.resolve(&state.makeup), applied),
             state,
             synced: captured.synced,
             now_ms: captured.now_ms,
@@ -155,7 +149,7 @@ impl PointInTime {
     }
 
     fn read_stored(&self, snapshot: &impl Snapshot, request: &Request) -> Result<Response, Error> {
-        let entry = self.state.entry;
+        let segments = &self.state.segments;
         let read_only = |operation: &str| Err(Error::ReadOnlySnapshot(operation.to_owned()));
         let response = match request {
             Request::Get { collection, ids } => {
@@ -164,25 +158,21 @@ impl PointInTime {
             }
             Request::List { collection, listing } => {
                 return Ok(Response::Page(reading::list(
-                    snapshot,
-                    self.extent,
-                    collection,
-                    listing,
+                    snapshot, segments, collection, listing,
                 )?));
             }
             Request::Count { collection, listing } => {
-                reading::count(snapshot, self.extent, collection, listing).map(Response::Count)
+                reading::count(snapshot, segments, collection, listing).map(Response::Count)
             }
             Request::GetKey { namespace, key } => {
-                values::get(&SnapshotReader(snapshot), entry, namespace, key, self.now_ms)
-                    .map(Response::Value)
+                values::get_at(snapshot, &self.state, namespace, key, self.now_ms).map(Response::Value)
             }
             Request::ListKeys { namespace, listing } => {
-                values::list(snapshot, self.extent, namespace, listing, self.now_ms).map(Response::Keys)
+                values::list(snapshot, segments, namespace, listing, self.now_ms).map(Response::Keys)
             }
             Request::Changes { from, limit, .. } => {
                 let (name, metadata) = (&self.name, &self.state.makeup);
-                let page = feed::read(snapshot, name, self.extent, metadata, from, self.synced, *limit);
+                let page = feed::read(snapshot, name, segments, metadata, from, self.synced, *limit);
                 return page.map(Response::Changes);
             }
             Request::Query { .. }

@@ -1,26 +1,26 @@
-//! Document reads: by id, and in id order across all slots.
+//! Document reads: by id, and in id order across all segments.
 
 use std::collections::BTreeSet;
 
 use pliantdb_core::{CollectionName, Document, DocumentId, Listing, Order, Page};
 
 use crate::error::StorageError;
-use crate::layout::catalog::DatabaseState;
+use crate::layout::catalog::StoredDatabase;
 use crate::layout::keys;
 use crate::layout::records::{self, corrupt};
+use crate::layout::segment_map::SegmentMap;
 use crate::reads::merge::MergedScan;
-use crate::sharding::extent::Extent;
 use crate::store::{Cursor, KeyRange, OrderedStore, Snapshot, StoreError};
 
 /// Reads one document.
 pub(crate) fn get(
     store: &impl OrderedStore,
-    database: &DatabaseState,
+    database: &StoredDatabase,
     collection: &CollectionName,
     id: &DocumentId,
 ) -> Result<Option<Document>, StorageError> {
-    let key = keys::document(database, collection, id);
-    let found = store.get(&key, records::decode_document)?.transpose()?;
+    let key = |database: &StoredDatabase| keys::document(database, collection, id);
+    let found = database.get(store, key, records::decode_document)?;
     Ok(found.map(|(revision, body)| Document {
         id: id.clone(),
         revision,
@@ -31,7 +31,7 @@ pub(crate) fn get(
 /// Reads one document as of a snapshot.
 pub(crate) fn get_at(
     snapshot: &impl Snapshot,
-    database: &DatabaseState,
+    database: &StoredDatabase,
     collection: &CollectionName,
     id: &DocumentId,
 ) -> Result<Option<Document>, StoreError> {
@@ -48,7 +48,7 @@ pub(crate) fn get_at(
 /// `max_bytes` in total. Holds at most `max_bytes` plus one document in memory.
 pub(crate) fn get_all_at(
     snapshot: &impl Snapshot,
-    database: &DatabaseState,
+    database: &StoredDatabase,
     collection: &CollectionName,
     ids: &[DocumentId],
     max_bytes: usize,
@@ -70,15 +70,14 @@ pub(crate) fn get_all_at(
 /// Like [`get`], but returns `None` if the read would need disk I/O.
 pub(crate) fn get_cached(
     store: &impl OrderedStore,
-    database: &DatabaseState,
+    database: &StoredDatabase,
     collection: &CollectionName,
     id: &DocumentId,
 ) -> Result<Option<Option<Document>>, StorageError> {
     let key = keys::document(database, collection, id);
-    let Some(found) = store.get_cached(&key, records::decode_document)? else {
+    let Some(found) = database.get_cached(store, &key, records::decode_document)? else {
         return Ok(None);
     };
-    let found = found.transpose()?;
     Ok(Some(found.map(|(revision, body)| Document {
         id: id.clone(),
         revision,
@@ -114,29 +113,29 @@ impl Found {
 /// Reads a document if its body has at most `max_bytes` bytes.
 pub(crate) fn get_within(
     store: &impl OrderedStore,
-    database: &DatabaseState,
+    database: &StoredDatabase,
     collection: &CollectionName,
     id: &DocumentId,
     max_bytes: usize,
 ) -> Result<Found, StorageError> {
-    let key = keys::document(database, collection, id);
-    let found = store.get(&key, |value| decode_within(value, id, max_bytes))?;
-    Ok(found.transpose()?.unwrap_or(Found::Nothing))
+    let key = |database: &StoredDatabase| keys::document(database, collection, id);
+    let found = database.get(store, key, |value| decode_within(value, id, max_bytes))?;
+    Ok(found.unwrap_or(Found::Nothing))
 }
 
 /// Like [`get_within`], but returns `None` if the read would need disk I/O.
 pub(crate) fn get_within_cached(
     store: &impl OrderedStore,
-    database: &DatabaseState,
+    database: &StoredDatabase,
     collection: &CollectionName,
     id: &DocumentId,
     max_bytes: usize,
 ) -> Result<Option<Found>, StorageError> {
     let key = keys::document(database, collection, id);
-    let Some(found) = store.get_cached(&key, |value| decode_within(value, id, max_bytes))? else {
+    let Some(found) = database.get_cached(store, &key, |value| decode_within(value, id, max_bytes))? else {
         return Ok(None);
     };
-    Ok(Some(found.transpose()?.unwrap_or(Found::Nothing)))
+    Ok(Some(found.unwrap_or(Found::Nothing)))
 }
 
 fn decode_within(value: &[u8], id: &DocumentId, max_bytes: usize) -> Result<Found, StoreError> {
@@ -152,13 +151,12 @@ fn decode_within(value: &[u8], id: &DocumentId, max_bytes: usize) -> Result<Foun
 /// Reads one page.
 pub(crate) fn list(
     snapshot: &impl Snapshot,
-    slots: impl Into<Extent>,
+    segments: &SegmentMap,
     collection: &CollectionName,
     listing: &Listing,
 ) -> Result<Page, StorageError> {
-    let extent = slots.into();
-    let base = |slot| keys::collection(extent.database.id, slot, collection, 0);
-    let bases = extent.slots().map(base);
+    let base = |segment| keys::collection(segments.database(), segment, collection, 0);
+    let bases = segments.iter().map(base);
     let mut merged = MergedScan::scan(snapshot, bases, |base| range(base, listing), listing.order)?;
     let mut page = Page::default();
     if listing.limit == 0 {
@@ -190,13 +188,13 @@ pub(crate) fn list(
 /// Counts the documents of a listing, ignoring its count and size limits.
 pub(crate) fn count(
     snapshot: &impl Snapshot,
-    slots: impl Into<Extent>,
+    segments: &SegmentMap,
     collection: &CollectionName,
     listing: &Listing,
 ) -> Result<u64, StoreError> {
-    let (extent, mut count) = (slots.into(), 0);
-    for slot in extent.slots() {
-        let base = keys::collection(extent.database.id, slot, collection, 0);
+    let mut count = 0;
+    for segment in segments.iter() {
+        let base = keys::collection(segments.database(), segment, collection, 0);
         let range = range(&base, listing);
         if range == KeyRange::prefixed(&base)
             && let Some(tally) = crate::layout::counts::read(snapshot, &base)?
@@ -214,14 +212,14 @@ pub(crate) fn count(
     Ok(count)
 }
 
-/// The collections that hold at least one document. It costs one seek per slot and collection, whatever their size.
+/// The collections that hold at least one document. It costs one seek per segment and collection, whatever their size.
 pub(crate) fn collections(
     snapshot: &impl Snapshot,
-    slots: impl Into<Extent>,
+    segments: &SegmentMap,
 ) -> Result<BTreeSet<CollectionName>, StoreError> {
-    let (extent, mut names) = (slots.into(), BTreeSet::new());
-    for slot in extent.slots() {
-        let base = keys::space(extent.database.id, slot, keys::Space::Documents, 0);
+    let mut names = BTreeSet::new();
+    for segment in segments.iter() {
+        let base = keys::space(segments.database(), segment, keys::Space::Documents, 0);
         let mut remaining = KeyRange::prefixed(&base);
         loop {
             let cursor = snapshot.scan(remaining.clone(), Order::Ascending)?;
@@ -238,7 +236,7 @@ pub(crate) fn collections(
     Ok(names)
 }
 
-/// The key range of a listing within the slot and collection whose prefix is `base`.
+/// The key range of a listing within the segment and collection whose prefix is `base`.
 fn range(base: &[u8], listing: &Listing) -> KeyRange {
     let after = listing.after.as_ref().map(DocumentId::as_str);
     KeyRange::listed(base, &listing.prefix, after, listing.order)

@@ -2,61 +2,70 @@
 
 use pliantdb_core::{Body, KeyListing, KeyName, KeyPage, NamespaceName, Order};
 
-use crate::layout::catalog::DatabaseEntry;
+use crate::layout::catalog::StoredDatabase;
 use crate::layout::keys::{self, Space};
-use crate::layout::records::{self, corrupt};
+use crate::layout::records::{self, StoredValue, corrupt};
+use crate::layout::segment_map::SegmentMap;
 use crate::reads::merge::MergedScan;
-use crate::sharding::extent::Extent;
-use crate::store::{KeyRange, OrderedStore, PointReader, Snapshot, StoreError};
+use crate::store::{KeyRange, OrderedStore, Snapshot, StoreError};
 
 /// Reads a value, treating it as absent if it has expired at `millis` since the Unix epoch.
 pub(crate) fn get(
-    store: &impl PointReader,
-    database: DatabaseEntry,
+    store: &impl OrderedStore,
+    database: &StoredDatabase,
     namespace: &NamespaceName,
     key: &KeyName,
     millis: u64,
 ) -> Result<Option<Body>, StoreError> {
-    let value = store
-        .read(&keys::value(database, namespace, key), records::decode_value)?
-        .transpose()?;
-    Ok(value
-        .filter(|value| !value.has_expired(millis))
-        .map(|value| value.body))
+    let key = |database: &StoredDatabase| keys::value(database, namespace, key);
+    Ok(unexpired(
+        database.get(store, key, records::decode_value)?,
+        millis,
+    ))
+}
+
+/// Like [`get`], as of a snapshot.
+pub(crate) fn get_at(
+    snapshot: &impl Snapshot,
+    database: &StoredDatabase,
+    namespace: &NamespaceName,
+    key: &KeyName,
+    millis: u64,
+) -> Result<Option<Body>, StoreError> {
+    let value = snapshot.get(&keys::value(database, namespace, key), records::decode_value)?;
+    Ok(unexpired(value.transpose()?, millis))
 }
 
 /// Like [`get`], but returns `None` if the read would need disk I/O.
 pub(crate) fn get_cached(
     store: &impl OrderedStore,
-    database: DatabaseEntry,
+    database: &StoredDatabase,
     namespace: &NamespaceName,
     key: &KeyName,
     millis: u64,
 ) -> Result<Option<Option<Body>>, StoreError> {
     let key = keys::value(database, namespace, key);
-    let Some(value) = store.get_cached(&key, records::decode_value)? else {
-        return Ok(None);
-    };
-    let value = value.transpose()?;
-    Ok(Some(
-        value
-            .filter(|value| !value.has_expired(millis))
-            .map(|value| value.body),
-    ))
+    let value = database.get_cached(store, &key, records::decode_value)?;
+    Ok(value.map(|value| unexpired(value, millis)))
+}
+
+fn unexpired(value: Option<StoredValue>, millis: u64) -> Option<Body> {
+    value
+        .filter(|value| !value.has_expired(millis))
+        .map(|value| value.body)
 }
 
 /// Reads one page of the keys and values that have not expired at `millis` since the Unix epoch.
 pub(crate) fn list(
     snapshot: &impl Snapshot,
-    slots: impl Into<Extent>,
+    segments: &SegmentMap,
     namespace: &NamespaceName,
     listing: &KeyListing,
     millis: u64,
 ) -> Result<KeyPage, StoreError> {
     let in_namespace = keys::namespaced(namespace, "");
-    let extent = slots.into();
-    let bases = extent.slots().map(|slot| {
-        let mut base = keys::space(extent.database.id, slot, Space::Values, in_namespace.len());
+    let bases = segments.iter().map(|segment| {
+        let mut base = keys::space(segments.database(), segment, Space::Values, in_namespace.len());
         base.extend_from_slice(&in_namespace);
         base
     });
@@ -88,17 +97,17 @@ pub(crate) fn list(
     Ok(page)
 }
 
-/// Returns the keys that have expired at `millis` since the Unix epoch, at most `limit` per slot.
+/// Returns the keys that have expired at `millis` since the Unix epoch, at most `limit` per segment.
 pub(crate) fn expired(
     snapshot: &impl Snapshot,
-    slots: impl Into<Extent>,
+    segments: &SegmentMap,
     millis: u64,
     limit: usize,
 ) -> Result<Vec<(NamespaceName, KeyName)>, StoreError> {
     use crate::store::Cursor;
-    let (extent, mut found) = (slots.into(), Vec::new());
-    for slot in extent.slots() {
-        let base = keys::space(extent.database.id, slot, Space::Expiries, 0);
+    let mut found = Vec::new();
+    for segment in segments.iter() {
+        let base = keys::space(segments.database(), segment, Space::Expiries, 0);
         let end = [base.as_slice(), &millis.saturating_add(1).to_be_bytes()].concat();
         let mut cursor = snapshot.scan(
             KeyRange {

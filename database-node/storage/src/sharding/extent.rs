@@ -1,125 +1,111 @@
-//! Ranges of slots.
+//! Ranges of subslots.
 
 use std::ops::Range;
 
-use pliantdb_core::{Rejection, Slot};
+use pliantdb_core::{Rejection, Subslot};
 
 use crate::layout::catalog::DatabaseEntry;
+use crate::layout::keys;
+use crate::layout::segment::Segment;
 use crate::store::KeyRange;
 
-/// A contiguous range of a database's slots: all of them, or one shard's.
+/// A contiguous range of a database's subslots: all of them, or one shard's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Extent {
     pub(crate) database: DatabaseEntry,
-    first: u16,
-    end: u16,
+    first: Subslot,
+    end: Subslot,
 }
 
 impl From<DatabaseEntry> for Extent {
     fn from(database: DatabaseEntry) -> Self {
-        Self::new(database, 0, database.slots.get())
+        Self::new(database, database.slots.subslots())
     }
 }
 
 impl Extent {
-    /// The slots `first..end`.
-    pub(crate) fn new(database: DatabaseEntry, first: u16, end: u16) -> Self {
-        Self { database, first, end }
+    pub(crate) fn new(database: DatabaseEntry, range: Range<Subslot>) -> Self {
+        Self {
+            database,
+            first: range.start,
+            end: range.end,
+        }
     }
 
-    pub(crate) fn slots(self) -> impl Iterator<Item = Slot> {
-        let all = self.database.slots.slots().take(self.end.into());
-        all.skip(self.first.into())
-    }
-
-    /// The slot with this number, if it is in the range.
-    pub(crate) fn slot(self, number: u16) -> Option<Slot> {
-        self.slots().find(|slot| slot.get() == number)
-    }
-
-    pub(crate) fn range(self) -> Range<u16> {
+    pub(crate) fn range(self) -> Range<Subslot> {
         self.first..self.end
     }
 
-    /// The pseudo-slot for node-local data that is derived from these slots.
-    pub(crate) fn local_slot(self) -> Slot {
-        Slot::local(self.first)
-    }
-
+    /// The number of slots that start in the range, so the shards of a database add up to its slot count.
     pub(crate) fn slot_count(self) -> u16 {
-        self.end - self.first
-    }
-
-    /// At most `parts` ranges that have each slot once.
-    pub(crate) fn divide(self, parts: u16) -> impl Iterator<Item = Self> {
-        let size = self.slot_count().div_ceil(parts);
-        self.range()
-            .step_by(size.into())
-            .map(move |first| Self::new(self.database, first, self.end.min(first + size)))
+        self.end.next_slot() - self.first.next_slot()
     }
 
     pub(crate) fn is_whole(self) -> bool {
         self == self.database.into()
     }
 
-    /// Every key in these slots.
-    pub(crate) fn keys(self) -> KeyRange {
-        let id = self.database.id.get().to_be_bytes();
-        let bound = |slot: u16| [&id[..], &slot.to_be_bytes()].concat();
+    /// The ids that its original and its packed segments can have.
+    fn segment_ids(self) -> [Range<u16>; 2] {
+        let packed = |boundary| Segment::packed_id(self.database.slots, boundary);
+        [
+            self.first.next_slot()..self.end.slot(),
+            packed(self.first)..packed(self.end),
+        ]
+    }
+
+    fn keys_of(self, ids: Range<u16>) -> KeyRange {
+        let bound = |id| keys::id_prefix(self.database.id, id).to_vec();
         KeyRange {
-            start: bound(self.first),
-            end: Some(bound(self.end)),
+            start: bound(ids.start),
+            end: Some(bound(ids.end)),
         }
     }
 
-    /// Whether they have a slot in common.
+    /// Every key of these subslots, in any layout: at most two ranges, ascending and not empty.
+    pub(crate) fn keys(self) -> impl Iterator<Item = KeyRange> + Clone {
+        let ids = self.segment_ids().into_iter().filter(|ids| !ids.is_empty());
+        ids.map(move |ids| self.keys_of(ids))
+    }
+
+    /// Every key of its packed segments.
+    pub(crate) fn packed_keys(self) -> KeyRange {
+        let [_, packed] = self.segment_ids();
+        self.keys_of(packed)
+    }
+
+    /// Whether they have a subslot in common.
     pub(crate) fn overlaps(self, other: Self) -> bool {
         self.database.id == other.database.id && self.first.max(other.first) < self.end.min(other.end)
     }
 
-    /// Rejects a key whose slot is outside this range.
+    /// Rejects a key whose segment is outside this range.
     pub(crate) fn check(self, key: &[u8]) -> Result<(), Rejection> {
-        let slot = key.get(4..).and_then(<[u8]>::first_chunk);
-        self.check_slot(slot.map_or(u16::MAX, |slot| u16::from_be_bytes(*slot)))
-    }
-
-    /// Rejects a slot outside this range.
-    pub(crate) fn check_slot(self, slot: u16) -> Result<(), Rejection> {
-        if (self.first..self.end).contains(&slot) {
+        let id = key.get(4..).and_then(<[u8]>::first_chunk);
+        let id = id.map_or(u16::MAX, |id| u16::from_be_bytes(*id));
+        if self.segment_ids().iter().any(|ids| ids.contains(&id)) {
             Ok(())
         } else {
-            Err(Rejection::WrongShard {
-                slot,
-                first_slot: self.first,
-                end_slot: self.end,
-            })
+            Err(self.wrong_shard(Segment::start_of(self.database.slots, id)))
         }
     }
-}
 
-#[cfg(test)]
-mod tests {
-    use pliantdb_core::SlotCount;
+    /// Rejects a subslot outside this range.
+    pub(crate) fn check_slot(self, slot: Subslot) -> Result<(), Rejection> {
+        if self.range().contains(&slot) {
+            Ok(())
+        } else {
+            Err(self.wrong_shard(slot))
+        }
+    }
 
-    use super::*;
-    use crate::layout::catalog::DatabaseId;
-    use crate::layout::keys;
-
-    #[test]
-    fn contains_only_its_slots_and_their_keys() {
-        let database = DatabaseEntry {
-            id: DatabaseId::FIRST,
-            slots: SlotCount::default(),
-        };
-        let part = Extent::new(database, 3, 5);
-        assert_eq!(part.slots().map(Slot::get).collect::<Vec<_>>(), [3, 4]);
-        assert_eq!(Extent::from(database).slots().count(), 16);
-        let range = part.keys();
-        for slot in database.slots.slots().chain([Slot::LOCAL]) {
-            let key = keys::space(database.id, slot, keys::Space::Documents, 0);
-            let is_in = range.start <= key && range.end.as_ref().is_some_and(|end| key < *end);
-            assert_eq!(is_in, matches!(slot.get(), 3 | 4));
-            assert_eq!(part.check(&key).is_ok(), is_in);
+    fn wrong_shard(self, slot: Subslot) -> Rejection {
+        // Only a fractional boundary proves that every node understands fractions.
+        let has_whole_slots = self.first.is_whole() && self.end.is_whole();
+        Rejection::WrongShard {
+            slot: if has_whole_slots { slot.slot() } else { slot.code() },
+            first_slot: self.first.code(),
+            end_slot: self.end.code(),
         }
     }
 }

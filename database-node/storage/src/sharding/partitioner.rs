@@ -1,9 +1,9 @@
-//! Assigns documents to slots.
+//! Assigns documents to subslots.
 
-use pliantdb_core::{CollectionName, DocumentId, Slot};
+use pliantdb_core::{CollectionName, DocumentId, Subslot};
 use pliantdb_query::{SHARD_BY_VIEW, id_prefix, is_colocated_guard_collection};
 
-use crate::layout::catalog::{DatabaseEntry, DatabaseState};
+use crate::layout::catalog::{DatabaseEntry, DatabaseState, StoredDatabase};
 
 /// A replica's [`DatabaseState`] is authoritative. A router's copy may be outdated, so shards check what they receive.
 pub trait Partitioner {
@@ -13,14 +13,14 @@ pub trait Partitioner {
     /// Whether the declared schema gives the collection `shardBy`.
     fn has_shard_by(&self, collection: &CollectionName) -> bool;
 
-    /// The slot of a document and its view entries.
-    fn slot_of(&self, collection: &CollectionName, id: &DocumentId) -> Slot {
+    /// The subslot of a document and its view entries.
+    fn slot_of(&self, collection: &CollectionName, id: &DocumentId) -> Subslot {
         let (id, prefix) = (id.as_str(), id_prefix(id.as_str()));
         let is_by_prefix = prefix.len() < id.len()
             && (self.has_shard_by(collection) || is_colocated_guard_collection(collection));
         self.entry()
             .slots
-            .slot_of(if is_by_prefix { prefix } else { id }.as_bytes())
+            .subslot_of(if is_by_prefix { prefix } else { id }.as_bytes())
     }
 }
 
@@ -33,5 +33,15 @@ impl Partitioner for DatabaseState {
         self.makeup
             .eager_views(collection)
             .any(|view| view.definition.name.as_str() == SHARD_BY_VIEW)
+    }
+}
+
+impl Partitioner for StoredDatabase {
+    fn entry(&self) -> DatabaseEntry {
+        self.entry
+    }
+
+    fn has_shard_by(&self, collection: &CollectionName) -> bool {
+        self.state.has_shard_by(collection)
     }
 }

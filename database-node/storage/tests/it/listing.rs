@@ -1,8 +1,8 @@
-//! A listing across slots behaves like a sorted map.
+//! A listing in any layout behaves like a sorted map.
 
 use std::collections::BTreeMap;
 
-use pliantdb_core::{Body, CollectionName, DatabaseName, DocumentId, Precondition, SlotCount};
+use pliantdb_core::{Body, CollectionName, DatabaseName, DocumentId, Precondition};
 use pliantdb_storage::{Database, Listing, Storage};
 use proptest::prelude::*;
 
@@ -47,21 +47,22 @@ fn pages(database: &Database, collection: &CollectionName, listing: &Listing) ->
 #[test]
 fn equals_a_sorted_map() {
     let directory = tempfile::tempdir().unwrap();
+    let layouts = [("one", 1), ("sixteen", 16), ("fifty", 50)];
+    crate::repack::create_original(directory.path(), &layouts);
     let storage = Storage::open(directory.path()).unwrap();
     let case = std::cell::Cell::new(0);
     proptest!(ProptestConfig::with_cases(48), |(
         ids in prop::collection::vec(id(), 0..60),
-        slots in prop_oneof![Just(1u16), Just(16), Just(50)],
+        name in prop::sample::select(vec!["default", "one", "sixteen", "fifty"]),
         prefix in "[ab/é%]{0,2}",
         after in prop::option::of(id()),
         limit in 1..20usize,
     )| {
         case.set(case.get() + 1);
-        let name: DatabaseName = format!("case{}", case.get()).parse().unwrap();
-        let database = storage.create(&name, SlotCount::try_from(slots).unwrap()).unwrap();
-        let collection = "c".parse().unwrap();
+        let database = storage.get(&name.parse().unwrap()).unwrap();
+        let collection: CollectionName = format!("c{}", case.get()).parse().unwrap();
         // An adjacent collection, which must not appear in the listing.
-        let other = fill(&database, &"c.".parse().unwrap(), &ids[..ids.len() / 2]);
+        let other = fill(&database, &format!("{collection}.").parse().unwrap(), &ids[..ids.len() / 2]);
         let model = fill(&database, &collection, &ids);
         let expected = model
             .into_iter()
@@ -69,7 +70,7 @@ fn equals_a_sorted_map() {
             .collect::<Vec<_>>();
         let listing = Listing { prefix, after, limit, ..Listing::default() };
         prop_assert_eq!(pages(&database, &collection, &listing), expected);
-        let listed = pages(&database, &"c.".parse().unwrap(), &Listing::default());
+        let listed = pages(&database, &format!("{collection}.").parse().unwrap(), &Listing::default());
         prop_assert_eq!(listed, other.into_iter().collect::<Vec<_>>());
     });
 }

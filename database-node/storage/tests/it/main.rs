@@ -31,6 +31,7 @@ mod large_writes;
 mod lazy_views;
 mod listing;
 mod model;
+mod repack;
 mod s3;
 mod snapshots;
 mod store;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use pliantdb_core::{
     APPLY_VERSION, Body, ChangeOutcome, Command, DEDUPLICATION_WINDOW, DatabaseName, DocumentAction,
-    DocumentChange, Operation, Outcome, Precondition, Rejection, RequestId, Revision, Slot, SlotCount,
-    Timestamp, WriteAction,
+    DocumentChange, Operation, Outcome, Precondition, Rejection, RequestId, Revision, SlotCount, Timestamp,
+    WriteAction,
 };
 use pliantdb_storage::StorageError;
 use pliantdb_storage::machine::{CommandResult, StateMachine};
@@ -72,7 +72,7 @@ type DocumentKey = (usize, usize, usize);
 struct Model {
     databases: [bool; 3],
     documents: BTreeMap<DocumentKey, Revision>,
-    remembered: BTreeMap<(DatabaseName, Slot, RequestId), Outcome>,
+    remembered: BTreeMap<(DatabaseName, RequestId), Outcome>,
 }
 
 fn slots() -> SlotCount {
@@ -175,8 +175,7 @@ impl Model {
                     unreachable!()
                 };
                 let id = RequestId::new(request * REQUEST_SPACING_MS, request.into());
-                let slot = slots().slot_of(changes[0].id.as_str().as_bytes());
-                let key = (database.clone(), slot, id);
+                let key = (database.clone(), id);
                 let now = revision.timestamp().millis();
                 let is_expired = u128::from(now.abs_diff(id.millis())) > DEDUPLICATION_WINDOW.as_millis();
                 let (result, is_applied) = match (result, self.remembered.get(&key)) {

@@ -226,6 +226,12 @@ fn prepare_directory(
                 );
                 return Err(pliantdb_cluster::meta::MetaRejection::Invalid(message).into());
             }
+            if let Some(database) = growth.packed_database(bootstrap.apply_version) {
+                let message = format!(
+                    "database {database} has packed segments, which need apply version 11; unset PLIANT_MAX_APPLY_VERSION"
+                );
+                return Err(pliantdb_cluster::meta::MetaRejection::Invalid(message).into());
+            }
             // The restore brings each database's placement rule, before any of its data.
             let reserved: Vec<_> = growth
                 .reserved_databases()?

@@ -2,12 +2,14 @@
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 use std::{io, thread};
 
 use rocksdb::{IngestExternalFileOptions, Options, SstFileWriter};
 use self_cell::self_cell;
 
+use super::first_segment::FirstSegment;
 use super::options::options;
 use super::{RocksStore, store_error};
 use crate::store::{Batch, Change, KeyRange, StoreError, TableId, TableWriter, Tables};
@@ -34,6 +36,7 @@ struct FileWriter {
     owner: u64,
     /// The bytes of keys and values that still fit.
     remaining: usize,
+    first_segment: Arc<FirstSegment>,
 }
 
 fn path(directory: &Path, owner: u64, name: u128) -> PathBuf {
@@ -56,6 +59,7 @@ fn sync_directory(directory: &Path) -> Result<(), StoreError> {
 
 impl TableWriter for FileWriter {
     fn append(&mut self, puts: &Batch) -> Result<(), StoreError> {
+        self.first_segment.before_storing(puts)?;
         self.remaining = self.remaining.saturating_sub(puts.size());
         let mut written = 0;
         for change in puts.changes() {
@@ -114,6 +118,7 @@ impl Tables for RocksStore {
             directory,
             owner,
             remaining: tuning.file_bytes,
+            first_segment: Arc::clone(&self.first_segment),
         }))
     }
 

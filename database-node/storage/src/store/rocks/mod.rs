@@ -1,5 +1,6 @@
 //! The RocksDB store.
 
+mod first_segment;
 mod ingestion;
 mod options;
 mod reclamation;
@@ -59,6 +60,7 @@ pub struct RocksStore {
     wal_bytes: AtomicU64,
     torn: Vec<TornLog>,
     reclamation: reclamation::Reclamation,
+    first_segment: Arc<first_segment::FirstSegment>,
     tuning: Mutex<tuning::Tuning>,
     /// Declared last, so that it is held until RocksDB is closed.
     held: Option<Arc<dyn Any + Send + Sync>>,
@@ -254,6 +256,7 @@ impl RocksStore {
             torn: Vec::new(),
             reclamation: reclamation::Reclamation::default(),
             tuning: Mutex::new(tuning::Tuning::initial(memory.table_file)),
+            first_segment: Arc::default(),
             held: None,
         })
     }
@@ -451,6 +454,7 @@ impl OrderedStore for RocksStore {
     }
 
     fn write(&self, batch: &Batch, durability: Durability) -> Result<BatchNumber, StoreError> {
+        self.first_segment.before_storing(batch)?;
         let sorted = (batch.len() >= MIN_SORTED_CHANGES)
             .then(|| batch.sorted())
             .flatten();

@@ -300,8 +300,8 @@ fn concurrent_updates_are_not_lost_while_the_schema_changes() {
             .all::<Value>()
             .unwrap()
             .len(),
-        16 + 1,
-        "one record per slot, and the cursor key"
+        2 + 1,
+        "the current and the previous record, and the cursor key"
     );
 }
 

@@ -207,3 +207,40 @@ fn nested_collection_keeps_its_reference_while_it_has_documents() {
     );
     assert!(refusal(database.apply_schema(&unlinked)).contains("lines has documents"));
 }
+
+#[test]
+fn a_scan_of_several_shard_keys_pages_in_id_order() {
+    let (_directory, database) = open();
+    let source = "
+version: 1
+collections:
+  orders: {shardBy: customer, fields: {customer: {type: string, required: true}}}
+endpoints:
+  up: {from: orders, where: \"doc.customer in ['c2', 'c1', 'c10']\", sort: [id], limit: 3}
+  down: {from: orders, where: \"doc.customer in ['c2', 'c1', 'c10']\", sort: [-id], limit: 3}
+";
+    database.apply_schema(source).unwrap();
+    let mut expected = ["c10:a", "c10:b", "c1:a", "c1:b", "c2:a", "c2:b"];
+    for id in expected.into_iter().chain(["c11:a", "c:a"]) {
+        put(
+            &database,
+            "orders",
+            id,
+            &json!({"customer": id.split(':').next()}),
+        )
+        .unwrap();
+    }
+    for endpoint in ["up", "down"] {
+        let page = |parameters: Value| database.endpoint::<Value>(endpoint, &parameters).unwrap();
+        let first = page(json!({}));
+        let second = page(json!({"after": first.next}));
+        let ids: Vec<_> = first
+            .items
+            .iter()
+            .chain(&second.items)
+            .map(|order| order["id"].as_str().unwrap())
+            .collect();
+        assert_eq!(ids, expected);
+        expected.reverse();
+    }
+}
