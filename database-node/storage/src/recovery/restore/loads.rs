@@ -122,7 +122,7 @@ impl<'a> Replay<'a> {
             {
                 match loads.blocks.last_mut() {
                     Some(last) if last.len() + write.bytes.len() <= BATCH_BYTES => {
-                        last.extend_from_slice(write.bytes)
+                        last.extend_from_slice(write.bytes);
                     }
                     _ => loads.blocks.push(write.bytes.to_vec()),
                 }
