@@ -185,6 +185,15 @@ pub(crate) fn encode_response(response: MemberResponse) -> Bytes {
                 .unwrap_or_default()
                 .into()
         }
+        MemberResponse::ShardUsage(ref usage) => {
+            let segments: Vec<_> = usage
+                .values()
+                .map(|usage| (usage.segments, usage.repacked_bytes))
+                .collect();
+            postcard::to_extend(&segments, encode(&response).to_vec())
+                .unwrap_or_default()
+                .into()
+        }
         response => encode(&response),
     }
 }
@@ -196,6 +205,13 @@ pub(crate) fn decode_response(bytes: &[u8]) -> Result<MemberResponse, String> {
         (MemberResponse::RebalanceProgress(mut progress), _) => {
             progress.rates = postcard::from_bytes(rest).unwrap_or_default();
             MemberResponse::RebalanceProgress(progress)
+        }
+        (MemberResponse::ShardUsage(mut usage), _) => {
+            let segments: Vec<(Option<u16>, Option<u64>)> = postcard::from_bytes(rest).unwrap_or_default();
+            for (usage, segments) in usage.values_mut().zip(segments) {
+                (usage.segments, usage.repacked_bytes) = segments;
+            }
+            MemberResponse::ShardUsage(usage)
         }
         (response, _) => response,
     })
@@ -270,6 +286,29 @@ mod tests {
         ];
         expect_file!["recorded/responses.txt"]
             .assert_eq(&lines(responses.map(|response| encode_response(response).into())));
+    }
+
+    #[test]
+    fn older_versions_ignore_the_segments_of_shards() {
+        let usage = |segments, repacked_bytes| {
+            MemberResponse::ShardUsage(
+                [(
+                    GroupId::new(1),
+                    ShardUsage {
+                        bytes: Some(9),
+                        segments,
+                        repacked_bytes,
+                        ..ShardUsage::default()
+                    },
+                )]
+                .into(),
+            )
+        };
+        let (old, new) = (usage(None, None), usage(Some(16), Some(5)));
+        let bytes = encode_response(new.clone());
+        assert_eq!(decode_response(&bytes), Ok(new));
+        assert_eq!(decode(&bytes), Ok(old.clone()));
+        assert_eq!(decode_response(&encode(&old)), Ok(old));
     }
 
     #[test]

@@ -67,6 +67,12 @@ pub fn space_needed(bytes: u64) -> u64 {
     bytes.saturating_mul(2)
 }
 
+/// The free space that each replica needs to repack: a second copy, and a margin for compaction.
+#[must_use]
+pub fn repack_space(bytes: u64) -> u64 {
+    bytes.saturating_add(bytes / 4)
+}
+
 /// Plans the moves that need no permit: repair, drains and replication-factor changes. The most urgent come first.
 #[must_use]
 pub fn required_moves(cluster: &Cluster) -> Plan {

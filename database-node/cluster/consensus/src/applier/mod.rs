@@ -216,8 +216,9 @@ impl<S: OrderedStore> Applier<S> {
                 group,
                 shard,
                 position,
+                is_packed,
             } => {
-                let created = GroupState::create_for_cluster(&self.store, group, shard, position);
+                let created = GroupState::create_for_cluster(&self.store, group, shard, position, is_packed);
                 let inserted = created.map(|state| self.insert_state(state));
                 inserted.err().map(|error| failed(group, error))
             }
@@ -449,6 +450,7 @@ impl<S: OrderedStore> Applier<S> {
                 TaskResult::Applied {
                     group,
                     results: results.collect(),
+                    segments: state.segments(),
                     position: state.position().clone(),
                 }
             }
@@ -486,12 +488,14 @@ impl<S: OrderedStore> Applier<S> {
             Handover::Adopt(_) => None,
         };
         let (position, shard) = (state.position().clone(), state.shard().clone());
+        let segments = state.segments();
         self.insert_state(state);
         Ok(TaskResult::HandedOver {
             group,
             position,
             shard,
             released,
+            segments,
         })
     }
 

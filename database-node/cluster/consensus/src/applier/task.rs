@@ -1,11 +1,12 @@
 //! The applier's inputs and outputs.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use pliantdb_core::{Error, GroupId, Request, Response};
 use pliantdb_storage::StorageError;
 use pliantdb_storage::group::{Chunk, HandoverCommand, LogEntry, Position, Released, Shard, Staged};
-use pliantdb_storage::shard::{Entry, EntryResult};
+use pliantdb_storage::shard::{Entry, EntryResult, SegmentStatus};
 
 use crate::ids::{EntryId, NodeId};
 
@@ -19,6 +20,8 @@ pub enum Task {
         shard: Shard,
         /// The log position at which the shard starts.
         position: Position,
+        /// Whether it starts with one packed segment instead of one segment per slot.
+        is_packed: bool,
     },
     /// Applies entries.
     Apply {
@@ -119,6 +122,7 @@ pub enum TaskResult {
         position: Position,
         /// The result of each command.
         results: Vec<(EntryId, EntryResult)>,
+        segments: Arc<SegmentStatus>,
     },
     /// A handover took effect, so the group has other slots.
     HandedOver {
@@ -127,6 +131,7 @@ pub enum TaskResult {
         shard: Shard,
         /// The slots that the group released, and their recipient.
         released: Option<(GroupId, Released)>,
+        segments: Arc<SegmentStatus>,
     },
     /// A read was served.
     Read {

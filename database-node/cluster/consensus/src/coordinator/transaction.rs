@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use pliantdb_core::backoff::Backoff;
-use pliantdb_core::{GroupId, Operation, Outcome, Rejection};
+use pliantdb_core::{GroupId, Operation, Outcome, Rejection, Subslot};
 use pliantdb_storage::shard::{Conclusion, Part, Plan, ShardOperation, ShardOutcome, TransactionId, Votes};
 
 use crate::routing::{Failure, MAX_BACKOFF};
@@ -44,7 +44,7 @@ pub trait TransactionHost {
     async fn plan(&self, operation: &Operation) -> Result<Plan, Failure>;
 
     /// Names a new attempt. Recovery leaves it alone until [`TransactionHost::end`].
-    fn begin(&self, home_slot: u16) -> Result<TransactionId, Failure>;
+    fn begin(&self, home_slot: Subslot) -> Result<TransactionId, Failure>;
 
     fn end(&self, transaction: TransactionId);
 

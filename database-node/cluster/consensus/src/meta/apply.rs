@@ -50,6 +50,7 @@ impl Meta {
             MetaCommand::CreateDatabase { name, slots } => self.create_database(name, Layout::single(*slots)),
             MetaCommand::CreateShardedDatabase { name, layout } => self
                 .require_sharding()
+                .and_then(|()| self.require_version_for(*layout))
                 .and_then(|()| self.create_database(name, *layout)),
             MetaCommand::DeleteDatabase { name } => self.delete_database(name),
             MetaCommand::SetAttributes { node, attributes } => {
@@ -213,12 +214,7 @@ impl Meta {
     pub(crate) fn inherit(&mut self, heritage: &StandaloneContents) {
         for (name, entry) in &heritage.databases {
             let group = GroupId::new(entry.id.get().into());
-            let shard = Shard {
-                database: name.clone(),
-                entry: *entry,
-                first_slot: 0,
-                end_slot: entry.slots.get(),
-            };
+            let shard = Shard::new(name.clone(), *entry, entry.slots.subslots());
             self.add_group(group, Some(shard));
             // The group has data, so no replica may start with an empty state.
             if let Some(record) = self.groups.get_mut(&group) {

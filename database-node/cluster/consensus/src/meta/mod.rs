@@ -27,16 +27,16 @@ use serde::{Deserialize, Serialize};
 
 pub use command::{Consent, Force, MetaCommand, MetaOutcome, MetaRejection};
 pub use placement::{MACHINE, Policy, Rule, ZONE};
-pub(crate) use rebalancing::MOVES_PER_NODE;
 pub use rebalancing::{
     KERNEL, MANAGED, Move, MoveEnd, MoveLimits, MoveRates, Permit, Plan, PlanEnd, PlannedNode,
-    REBALANCING_VERSION, RebalanceCommand, Rebalancing, RunningMove, Step,
+    REBALANCING_VERSION, RebalanceCommand, Rebalancing, RunningMove, Step, StepKind,
 };
+pub(crate) use rebalancing::{MAX_REPACK_RATE, MOVES_PER_NODE};
 use recovery::Recovery;
 pub use recovery::{NewRestore, Restore, RestoreCommand, RestorePhase};
 pub use resharding::{
     DEFAULT_SHARD_SIZE, MAX_SHARDS_VERSION, MIN_SHARD_SIZE, ReshardCommand, Resharding, StepShard, Transfer,
-    TransferPhase, split_point,
+    TransferPhase, min_width, width,
 };
 pub use shards::{InvalidLayout, Layout, MAX_SHARDED_SLOTS, MAX_SHARDS, SHARDING_VERSION, ShardMap};
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use pliantdb_core::admin::display;
-use pliantdb_core::{DatabaseName, GroupId, Slot, SlotCount};
+use pliantdb_core::{DatabaseName, GroupId, SEGMENTS_VERSION, SlotCount, Subslot};
 use pliantdb_storage::group::Shard;
 use pliantdb_storage::{DatabaseEntry, DatabaseId};
 use serde::{Deserialize, Serialize};
@@ -15,8 +15,10 @@ use crate::ids::NodeId;
 /// The apply version that introduces databases with several shards.
 pub const SHARDING_VERSION: u16 = 3;
 /// A read across shards calls every one of them.
-pub const MAX_SHARDS: u16 = 64;
-/// Shards divide the timestamps of each millisecond by slot, so more slots would let their clocks run ahead.
+pub const MAX_SHARDS: u16 = 256;
+/// The limit before apply version 11.
+pub(super) const MAX_WHOLE_SHARDS: u16 = 64;
+/// The most slots of a new layout. Before apply version 11, a database with more cannot be split.
 pub const MAX_SHARDED_SLOTS: u16 = 256;
 
 /// How a new database is divided.
@@ -50,7 +52,7 @@ impl Layout {
     /// The default is one shard. The default number of slots is 16, or 64 for more than 16 shards.
     ///
     /// # Errors
-    /// [`InvalidLayout`] if a number is out of range. Every shard needs at least one slot.
+    /// [`InvalidLayout`] if a number is out of range.
     pub fn new(shards: Option<u64>, slots: Option<u64>) -> Result<Self, InvalidLayout> {
         let check = |field, value: u64, min: u16, max: u16| {
             let valid = u16::try_from(value)
@@ -65,13 +67,8 @@ impl Layout {
         };
         let shards = check("shards", shards.unwrap_or(1), 1, MAX_SHARDS)?;
         let usual = SlotCount::default().get();
-        let default = if shards <= usual { usual } else { MAX_SHARDS };
-        let slots = check(
-            "slots",
-            slots.unwrap_or(default.into()),
-            shards,
-            MAX_SHARDED_SLOTS,
-        )?;
+        let default = if shards <= usual { usual } else { MAX_WHOLE_SHARDS };
+        let slots = check("slots", slots.unwrap_or(default.into()), 1, MAX_SHARDED_SLOTS)?;
         let slots = SlotCount::try_from(slots).unwrap_or_default();
         Ok(Self { shards, slots })
     }
@@ -86,24 +83,24 @@ impl Layout {
         self.slots
     }
 
-    /// The most shards that a database with these slots can have.
-    #[must_use]
-    pub fn most_shards(slots: SlotCount) -> u16 {
-        if slots.get() > MAX_SHARDED_SLOTS {
-            1
-        } else {
-            slots.get().min(MAX_SHARDS)
-        }
-    }
-
     pub(crate) const fn single(slots: SlotCount) -> Self {
         Self { shards: 1, slots }
     }
 
-    /// The first slot of the `shard`-th shard, or the slot count for the one after the last.
-    fn boundary(self, shard: u16) -> u16 {
-        let slot = (u32::from(shard) * u32::from(self.slots.get())).checked_div(self.shards.into());
-        slot.and_then(|slot| u16::try_from(slot).ok()).unwrap_or_default()
+    /// The start of each shard, and the end of the last. They are whole slots if every shard can have one.
+    #[must_use]
+    pub fn boundaries(self) -> Vec<Subslot> {
+        let boundary = |shard: u16| {
+            let index =
+                u32::from(shard) * u32::from(self.slots.subslot_count()) / u32::from(self.shards.max(1));
+            let exact = self.slots.subslot(u16::try_from(index).unwrap_or(u16::MAX));
+            if self.shards <= self.slots.get() {
+                exact.floor()
+            } else {
+                exact
+            }
+        };
+        (0..=self.shards).map(boundary).collect()
     }
 }
 
@@ -115,8 +112,8 @@ pub struct ShardMap {
     pub first: GroupId,
     /// The number of forced failovers, summed over the shards. `None` if the database has never had several.
     pub forced: Option<u32>,
-    /// The first slot and the group of each other shard, in slot order.
-    others: Vec<(u16, GroupId)>,
+    /// The start and the group of each other shard, in slot order.
+    others: Vec<(Subslot, GroupId)>,
 }
 
 impl ShardMap {
@@ -138,24 +135,20 @@ impl ShardMap {
 
     /// The slots of each group, in order.
     #[must_use]
-    pub fn ranges(&self) -> Vec<(Range<u16>, GroupId)> {
-        let starts = || self.others.iter().map(|(first_slot, _)| *first_slot);
-        let ranges = std::iter::once(0)
+    pub fn ranges(&self) -> Vec<(Range<Subslot>, GroupId)> {
+        let starts = || self.others.iter().map(|(start, _)| *start);
+        let ranges = std::iter::once(Subslot::ZERO)
             .chain(starts())
-            .zip(starts().chain([self.entry.slots.get()]));
+            .zip(starts().chain([self.entry.slots.subslots().end]));
         ranges.map(|(start, end)| start..end).zip(self.groups()).collect()
     }
 
-    /// The group that owns a slot.
+    /// The group that owns a subslot.
     #[must_use]
-    pub fn group_at(&self, slot: u16) -> GroupId {
-        let owner = self.others.iter().rfind(|(first_slot, _)| *first_slot <= slot);
+    pub fn group_of(&self, subslot: Subslot) -> GroupId {
+        let after = self.others.partition_point(|(start, _)| *start <= subslot);
+        let owner = after.checked_sub(1).and_then(|index| self.others.get(index));
         owner.map_or(self.first, |(_, group)| *group)
-    }
-
-    #[must_use]
-    pub fn group_of(&self, slot: Slot) -> GroupId {
-        self.group_at(slot.get())
     }
 }
 
@@ -167,7 +160,7 @@ impl Meta {
             Some((
                 *group,
                 record,
-                record.shard.as_ref().filter(|shard| !shard.slots().is_empty())?,
+                record.shard.as_ref().filter(|shard| !shard.range().is_empty())?,
             ))
         })
     }
@@ -191,8 +184,7 @@ impl Meta {
     #[must_use]
     pub fn slot_range(&self, group: GroupId) -> Option<String> {
         let shard = self.group(group)?.shard.as_ref()?;
-        (!shard.is_whole() && !shard.slots().is_empty())
-            .then(|| display::slots(shard.first_slot, shard.end_slot.saturating_sub(1)))
+        (!shard.is_whole() && !shard.range().is_empty()).then(|| display::slots(&shard.range()))
     }
 
     /// Names a group in messages: `shop`, or `shop (slots 4-7)`.
@@ -209,7 +201,7 @@ impl Meta {
     #[must_use]
     pub fn shard_maps(&self) -> Vec<(DatabaseName, ShardMap)> {
         let mut shards: Vec<_> = self.shards().map(|(group, _, shard)| (shard, group)).collect();
-        shards.sort_by_key(|(shard, _)| (shard.entry.id, shard.first_slot));
+        shards.sort_by_key(|(shard, _)| (shard.entry.id, shard.range().start));
         let databases = shards.chunk_by(|(one, _), (other, _)| one.entry.id == other.entry.id);
         let maps = databases.filter_map(|shards| {
             let ((shard, first), others) = shards.split_first()?;
@@ -228,7 +220,7 @@ impl Meta {
             });
             let others = others
                 .iter()
-                .map(|(shard, group)| (shard.first_slot, *group))
+                .map(|(shard, group)| (shard.range().start, *group))
                 .collect();
             Some((
                 shard.database.clone(),
@@ -247,7 +239,7 @@ impl Meta {
     pub fn sharded_databases(&self) -> impl Iterator<Item = &DatabaseName> {
         let shards = self.shards().map(|(_, _, shard)| shard);
         shards
-            .filter(|shard| shard.first_slot == 0 && !shard.is_whole())
+            .filter(|shard| shard.range().start == Subslot::ZERO && !shard.is_whole())
             .map(|shard| &shard.database)
     }
 
@@ -284,7 +276,19 @@ impl Meta {
         if layout != Layout::default() {
             self.require_sharding()?;
         }
+        self.require_version_for(layout)?;
         self.require_quorum_for(layout)
+    }
+
+    pub(crate) fn require_version_for(&self, layout: Layout) -> Result<(), MetaRejection> {
+        let (shards, slots, most) = (layout.shards, layout.slots.get(), self.most_shards(layout.slots));
+        if shards <= most {
+            return Ok(());
+        }
+        self.require_version(
+            &format!("shards is {shards}. With {slots} slots, more than {most} need"),
+            SEGMENTS_VERSION,
+        )
     }
 
     fn require_quorum_for(&self, layout: Layout) -> Result<(), MetaRejection> {
@@ -313,7 +317,9 @@ impl Meta {
             self.check_policy(policy)?;
         }
         let id = self.next_database_id()?;
-        self.add_database(name, id, layout, &[]);
+        let slots = layout.slots;
+        self.add_database(name, DatabaseEntry { id, slots }, &layout.boundaries(), &[]);
+        self.start_packed(name);
         Ok(MetaOutcome::Group(GroupId::new(id.get().into())))
     }
 
@@ -327,34 +333,27 @@ impl Meta {
         })
     }
 
-    /// Adds a group for each shard. `voters` is empty, or has those of each shard.
+    /// Adds a group for each shard. `boundaries` includes both ends. `voters` is empty, or has those of each shard.
     pub(super) fn add_database(
         &mut self,
         name: &DatabaseName,
-        id: DatabaseId,
-        layout: Layout,
+        entry: DatabaseEntry,
+        boundaries: &[Subslot],
         voters: &[BTreeSet<NodeId>],
     ) {
-        for number in 0..layout.shards {
+        let shards = u16::try_from(boundaries.len().saturating_sub(1)).unwrap_or(u16::MAX);
+        for (number, (start, end)) in boundaries.iter().zip(boundaries.iter().skip(1)).enumerate() {
             self.last_group += 1;
-            let shard = Shard {
-                database: name.clone(),
-                entry: DatabaseEntry {
-                    id,
-                    slots: layout.slots,
-                },
-                first_slot: layout.boundary(number),
-                end_slot: layout.boundary(number + 1),
-            };
-            let voters = voters.get(usize::from(number));
+            let shard = Shard::new(name.clone(), entry, *start..*end);
+            let voters = voters.get(number);
             let placement = voters.and_then(|voters| Some((voters.clone(), *voters.first()?)));
             self.add_group_on(GroupId::new(self.last_group), Some(shard), placement);
         }
-        if layout.shards > 1 || !voters.is_empty() {
+        if shards > 1 || !voters.is_empty() {
             self.spread_leaders(name);
         }
-        if layout.shards > 1 {
-            self.set_minimum(name, layout.shards);
+        if shards > 1 {
+            self.set_minimum(name, shards);
             self.resharding.sharded.insert(name.clone(), 0);
         }
     }

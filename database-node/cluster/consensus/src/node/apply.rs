@@ -6,7 +6,7 @@ use std::sync::Arc;
 use pliantdb_core::GroupId;
 use pliantdb_storage::StorageError;
 use pliantdb_storage::group::{LogEntry, Position};
-use pliantdb_storage::shard::{Entry, EntryResult};
+use pliantdb_storage::shard::{Entry, EntryResult, SegmentStatus};
 use pliantdb_storage::store::OrderedStore;
 
 use super::replicas::{InactiveReplicas, Unreconciled, encode_config};
@@ -119,6 +119,11 @@ impl ApplyState {
                 progress.milestones.push_back((last, progress.applied_bytes));
             }
         }
+    }
+
+    /// Counts bytes that apply has written beyond those of its commands, since a crash repeats that work too.
+    pub(super) fn add_unflushed(&mut self, bytes: u64) {
+        self.unflushed += bytes;
     }
 
     pub(super) fn applied_bytes(&self, id: GroupId) -> u64 {
@@ -382,6 +387,7 @@ impl<L: OrderedStore> Node<L> {
             .iter()
             .flat_map(|checkpoint| checkpoint.meta.resharding().transfers.values());
         self.dirty.extend(transfers.map(|transfer| transfer.donor));
+        self.advance_repacks(now);
         // An older release then refuses to start, instead of serving the databases of an outdated checkpoint.
         if let Some(checkpoint) = self
             .meta
@@ -413,6 +419,7 @@ impl<L: OrderedStore> Node<L> {
         id: GroupId,
         position: &Position,
         results: Vec<(EntryId, EntryResult)>,
+        segments: Arc<SegmentStatus>,
     ) {
         let Some(group) = self.groups.get_mut(&id) else {
             return;
@@ -421,6 +428,7 @@ impl<L: OrderedStore> Node<L> {
         self.apply.record_applied(id, position.index);
         self.dirty.extend(&self.apply.waiting);
         self.begin_tenure(now, id, position.timestamp);
+        let has_repack_advanced = self.record_segments(now, id, segments, &results);
         for (at, result) in results {
             self.complete_write(now, id, at, result);
         }
@@ -431,6 +439,9 @@ impl<L: OrderedStore> Node<L> {
         self.refuse_overwritten(id, position);
         self.dirty.insert(id);
         self.flush_if_due(id);
+        if has_repack_advanced {
+            self.advance_repack(now, id);
+        }
     }
 
     fn flush_if_due(&mut self, id: GroupId) {

@@ -15,7 +15,7 @@ use crate::meta::{MAX_SHARDS_VERSION, Meta, Resharding, SHARDING_VERSION};
 ///
 /// Under apply version 1 it is encoded as its three fields, so that the previous release can read it. From version 2,
 /// the state of rebalancing follows, from version 3 that of resharding, from version 7 each `maxShards`, from
-/// version 8 the suspended moves, and from version 10 the restores.
+/// version 8 the suspended moves, from version 10 the restores, and from version 11 the groups that started packed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Checkpoint {
     pub(crate) at: EntryId,
@@ -27,8 +27,8 @@ pub(crate) struct Checkpoint {
 impl Checkpoint {
     /// The version of its log record, which follows the apply version. An older build refuses the record instead of
     /// dropping the placement rules (version 2), taking one shard for a whole database (version 3), or breaking the promises
-    /// of other leaders (version 4, from apply version 6). Version 5 adds `maxShards`, version 6 suspended moves, and
-    /// version 7 restores.
+    /// of other leaders (version 4, from apply version 6). Version 5 adds `maxShards`, version 6 suspended moves,
+    /// version 7 restores, and version 8 segments.
     pub(crate) fn record_version(&self) -> u8 {
         self.states() + u8::from(self.meta.apply_version() >= super::PROMISES_VERSION)
     }
@@ -41,6 +41,7 @@ impl Checkpoint {
             + u8::from(self.meta.apply_version() >= MAX_SHARDS_VERSION)
             + u8::from(self.meta.is_paced())
             + u8::from(self.meta.supports_recovery())
+            + u8::from(self.meta.supports_segments())
     }
 }
 
@@ -66,13 +67,16 @@ impl Serialize for Checkpoint {
         if self.meta.supports_recovery() {
             fields.serialize_element(self.meta.recovery())?;
         }
+        if self.meta.supports_segments() {
+            fields.serialize_element(&self.meta.resharding().initially_packed)?;
+        }
         fields.end()
     }
 }
 
 impl<'de> Deserialize<'de> for Checkpoint {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_tuple(8, CheckpointVisitor)
+        deserializer.deserialize_tuple(9, CheckpointVisitor)
     }
 }
 
@@ -105,6 +109,13 @@ impl<'de> Visitor<'de> for CheckpointVisitor {
         }
         if meta.supports_recovery() {
             meta.set_recovery(fields.next_element()?.ok_or_else(|| missing("recovery"))?);
+        }
+        if meta.supports_segments() {
+            meta.restore_initially_packed(
+                fields
+                    .next_element()?
+                    .ok_or_else(|| missing("initially_packed"))?,
+            );
         }
         let meta = Arc::new(meta);
         Ok(Checkpoint { at, config, meta })

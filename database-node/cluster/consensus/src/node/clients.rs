@@ -15,7 +15,7 @@ use crate::group::{Group, Halt};
 use crate::ids::EntryId;
 use crate::meta::{
     MAX_SHARDS_VERSION, META, Meta, MetaCommand, MetaOutcome, MetaRejection, Mode, ReshardCommand,
-    TransferPhase,
+    RestoreCommand, TransferPhase,
 };
 use crate::seeded_bugs::{SeededBug, has};
 use crate::timing::{Instant, Now};
@@ -192,29 +192,37 @@ impl<L: OrderedStore> Node<L> {
         {
             return self.await_promise(now, token, id, promised);
         }
-        let version = self.write_version();
-        let Some(group) = self.groups.get_mut(&id) else {
-            return;
-        };
-        let Some(clock) = group.leadership_mut().and_then(|leadership| leadership.clock()) else {
-            return;
-        };
-        let timestamp = proposal.timestamp(clock, now.wall_ms);
-        let payload = match proposal.into_payload(version, timestamp) {
-            Ok(payload) => payload,
-            Err(reason) => return self.refuse(token, Refusal::Invalid(reason)),
-        };
-        match group.propose(&payload) {
-            Some(at) => {
-                self.promises.record_proposal(id, timestamp);
+        match self.propose_write(now, id, proposal) {
+            Ok(at) => {
                 self.clients.proposed += 1;
                 self.register_write(id, at, token);
             }
-            None => self.refuse(
-                token,
-                Refusal::Busy("the leader has too many uncommitted writes, or is transferring leadership"),
-            ),
+            Err(refusal) => self.refuse(token, refusal),
         }
+    }
+
+    /// Gives a proposal its timestamp, and appends it to the log of a group that this node leads.
+    pub(super) fn propose_write(
+        &mut self,
+        now: Now,
+        id: GroupId,
+        proposal: Proposal,
+    ) -> Result<EntryId, Refusal> {
+        let version = self.write_version();
+        let group = self
+            .groups
+            .get_mut(&id)
+            .ok_or(Refusal::NotLeader { leader: None })?;
+        let clock = group.leadership_mut().and_then(|leadership| leadership.clock());
+        let timestamp = proposal.timestamp(clock.ok_or(Refusal::NotLeader { leader: None })?, now.wall_ms);
+        let payload = proposal
+            .into_payload(version, timestamp)
+            .map_err(Refusal::Invalid)?;
+        let at = group.propose(&payload).ok_or(Refusal::Busy(
+            "the leader has too many uncommitted writes, or is transferring leadership",
+        ))?;
+        self.promises.record_proposal(id, timestamp);
+        Ok(at)
     }
 
     /// Responds with a promise once every entry that was proposed before it is applied.
@@ -632,7 +640,25 @@ impl<L: OrderedStore> Node<L> {
                         .to_string(),
                 )
             }),
-            MetaCommand::CreateShardedDatabase { .. } | MetaCommand::Reshard(_) => self
+            // An older node would apply a layout that it cannot represent.
+            MetaCommand::CreateShardedDatabase { layout, .. } => self.meta().and_then(|meta| {
+                let checked = meta
+                    .require_sharding()
+                    .and_then(|()| meta.require_version_for(layout));
+                Some(checked.err()?.to_string())
+            }),
+            MetaCommand::Reshard(ReshardCommand::Split { ref database, at })
+                if self.meta().is_some_and(Meta::supports_segments) =>
+            {
+                self.split_obstacle(now, database, at)
+            }
+            MetaCommand::Reshard(ReshardCommand::Split { at, .. }) if !at.is_whole() => self
+                .meta()
+                .and_then(|meta| Some(meta.require_segments().err()?.to_string())),
+            MetaCommand::Restore(RestoreCommand::BeginAt { .. }) => self
+                .meta()
+                .and_then(|meta| Some(meta.require_segments().err()?.to_string())),
+            MetaCommand::Reshard(_) => self
                 .meta()
                 .and_then(|meta| Some(meta.require_sharding().err()?.to_string())),
             MetaCommand::Restore(_) => self

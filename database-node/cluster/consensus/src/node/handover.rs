@@ -8,10 +8,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
-use pliantdb_core::{Clock, GroupId};
+use pliantdb_core::{Clock, GroupId, Subslot};
 use pliantdb_storage::group::{Handover, HandoverCommand, Position, Released, Shard};
+use pliantdb_storage::shard::SegmentStatus;
 use pliantdb_storage::store::OrderedStore;
 
 use super::Node;
@@ -46,8 +48,8 @@ struct LocalShard {
     since: Instant,
 }
 
-fn covers(shard: &Shard, slots: &Range<u16>) -> bool {
-    shard.first_slot <= slots.start && slots.end <= shard.end_slot
+fn covers(shard: &Shard, slots: &Range<Subslot>) -> bool {
+    shard.range().start <= slots.start && slots.end <= shard.range().end
 }
 
 impl Handovers {
@@ -66,7 +68,7 @@ impl Handovers {
         if self
             .released
             .get(&id)
-            .is_some_and(|released| covers(&shard, &released.shard.slots()))
+            .is_some_and(|released| covers(&shard, &released.shard.range()))
         {
             self.released.remove(&id);
         }
@@ -92,7 +94,7 @@ impl Handovers {
         self.proposed.remove(&id);
     }
 
-    fn has_slots(&self, id: GroupId, slots: &Range<u16>) -> bool {
+    fn has_slots(&self, id: GroupId, slots: &Range<Subslot>) -> bool {
         self.shards
             .get(&id)
             .is_some_and(|local| covers(&local.shard, slots))
@@ -107,7 +109,7 @@ impl Handovers {
     pub(super) fn restrict(&self, id: GroupId, clock: Clock) -> Clock {
         match self.shards.get(&id) {
             Some(LocalShard { shard, .. }) if !has(SeededBug::SharedTimestamps) => {
-                clock.for_slots(shard.slots(), shard.entry.slots)
+                clock.for_subslots(shard.range(), shard.entry.slots)
             }
             _ => clock,
         }
@@ -131,7 +133,9 @@ impl<L: OrderedStore> Node<L> {
             // A forced donor may repeat its release after the adoption, on a node without the recipient.
             let is_awaited =
                 self.leader(transfer.recipient).is_some() || transfer.phase == TransferPhase::Settling;
-            let is_due = is_awaited && self.handovers.has_slots(id, &transfer.slots);
+            let segments = self.repacks.segments(id);
+            let is_cut = segments.is_some_and(|segments| segments.can_release(transfer.slots.start));
+            let is_due = is_awaited && is_cut && self.handovers.has_slots(id, &transfer.slots);
             is_due.then(|| Handover::Release {
                 recipient: transfer.recipient,
                 slots: transfer.slots.clone(),
@@ -162,7 +166,7 @@ impl<L: OrderedStore> Node<L> {
             Handover::Release { slots, .. } => {
                 *clock = clock
                     .clone()
-                    .for_slots(local.shard.first_slot..slots.start, local.shard.entry.slots);
+                    .for_subslots(local.shard.range().start..slots.start, local.shard.entry.slots);
             }
             Handover::Adopt(_) if has(SeededBug::AdoptWithOldClock) => {}
             Handover::Adopt(released) => clock.observe(released.timestamp),
@@ -228,7 +232,7 @@ impl<L: OrderedStore> Node<L> {
                     .is_some_and(|donor| donor.applied() < index && donor.log().term_at(index) == Some(term));
                 !(will_release
                     || self.handovers.released.get(&message.group) == Some(&released)
-                    || self.handovers.has_slots(message.group, &released.shard.slots()))
+                    || self.handovers.has_slots(message.group, &released.shard.range()))
             })
     }
 
@@ -266,7 +270,7 @@ impl<L: OrderedStore> Node<L> {
             return false;
         };
         // After a crash, the donor's state may have to be rebuilt from its log first.
-        self.handovers.has_slots(released.donor, &released.shard.slots())
+        self.handovers.has_slots(released.donor, &released.shard.range())
             || (self.apply.inactive.stateless.contains_key(&released.donor)
                 && !self.handovers.released.contains_key(&id))
     }
@@ -278,6 +282,7 @@ impl<L: OrderedStore> Node<L> {
         position: &Position,
         shard: Shard,
         released: Option<(GroupId, Released)>,
+        segments: Arc<SegmentStatus>,
     ) {
         let is_adoption = released.is_none();
         if let Some((recipient, released)) = released {
@@ -303,7 +308,7 @@ impl<L: OrderedStore> Node<L> {
         }
         // An older snapshot has slots that the receiver's node may have given to another group by now.
         self.withdraw(id);
-        self.handle_applied(now, id, position, Vec::new());
+        self.handle_applied(now, id, position, Vec::new(), segments);
         // Requests for the slots wait until the shard map changes.
         if is_adoption {
             self.report_slots(now);

@@ -49,6 +49,8 @@ pub struct Limits {
     pub tail_entries: u64,
     /// The approximate size of a snapshot chunk.
     pub chunk_bytes: usize,
+    /// The approximate bytes that one entry of a repack copies.
+    pub repack_step_bytes: u32,
     /// The node announces no higher apply version than this, which keeps a rollback possible. If the cluster's version
     /// has already risen, the node still applies it.
     pub max_apply_version: u16,
@@ -63,6 +65,7 @@ impl Default for Limits {
             committed_queue_bytes: 4 << 20,
             tail_entries: 8_192,
             chunk_bytes: 256 << 10,
+            repack_step_bytes: pliantdb_storage::shard::STEP_BYTES,
             max_apply_version: u16::MAX,
         }
     }

@@ -10,7 +10,7 @@
 //! - `clients`: client requests; `lease_state`: reads that bypass the node
 //! - `promises`: starts a leader's clock, and closes timestamps for readers
 //! - `snapshots`: snapshot transfers; `throttle`: their rate limit
-//! - `handover`: passes slots between groups, for splits and merges
+//! - `handover`: passes slots between groups, for splits and merges; `repack`: rewrites a shard's segments
 //! - `checkpoint`: the stored form of the meta state
 //! - `usage`: sizes and free space, for the planner
 //! - `reports`: status reports to the supervisor; `supervisor`: the meta leader's reconcile loop
@@ -29,6 +29,7 @@ mod lifecycle;
 mod promises;
 mod proposal;
 mod quiescence;
+mod repack;
 mod replicas;
 mod reports;
 mod snapshots;
@@ -72,6 +73,7 @@ pub use promises::PROMISES_VERSION;
 use promises::Promises;
 pub use proposal::MAX_COMMAND;
 use quiescence::QuiescenceState;
+use repack::Repacks;
 use replicas::Unreconciled;
 use reports::Reporting;
 use snapshots::Snapshots;
@@ -119,6 +121,7 @@ pub struct Node<L: OrderedStore> {
     clients: Clients,
     promises: Promises,
     handovers: Handovers,
+    repacks: Repacks,
     snapshots: Snapshots,
     throttle: Throttle,
     usage: UsageReporter,
@@ -178,6 +181,7 @@ impl<L: OrderedStore> Node<L> {
             clients: Clients::default(),
             promises: Promises::default(),
             handovers: Handovers::recover(&recovered, now.monotonic),
+            repacks: Repacks::default(),
             snapshots: Snapshots::default(),
             throttle: Throttle::default(),
             usage: UsageReporter::default(),
@@ -301,10 +305,10 @@ impl<L: OrderedStore> Node<L> {
             .is_some_and(|group| group.leadership().is_some() && group.committed() < group.last().index)
     }
 
-    /// Whether a request waits for this node to apply a group's entries. If not, the driver may batch [`Task::Apply`].
+    /// Whether a request or a repack waits for this node to apply a group's entries. If not, the driver may batch [`Task::Apply`].
     #[must_use]
     pub fn is_apply_awaited(&self, group: GroupId) -> bool {
-        self.leads(group) || self.clients.has_pending(group)
+        self.leads(group) || self.clients.has_pending(group) || self.repacks.is_unfinished(group)
     }
 
     /// Whether the local replica is fetching or installing a snapshot.
@@ -354,6 +358,7 @@ impl<L: OrderedStore> Node<L> {
         self.tick_clients(now);
         self.tick_joining(now);
         self.tick_shutdown(now);
+        self.advance_repacks(now);
         self.tick_handovers(now);
         self.tick_promises();
         // A move takes about ten rounds of reports and membership requests, so they run on every tick during one.
@@ -370,6 +375,7 @@ impl<L: OrderedStore> Node<L> {
         }
         if is_due {
             self.report_usage();
+            self.report_segments(now);
             self.supervise(now);
         }
     }
@@ -413,6 +419,8 @@ impl<L: OrderedStore> Node<L> {
                     reports.retain(|report| report.replica.node() == node);
                     self.handle_slot_reports(now, reports);
                 }
+                (Message::Segments(reports), Peer::Node(_)) => self.handle_segment_reports(reports),
+                (Message::RepackAck(ack), Peer::Node(node)) => self.handle_repack_ack(now, node, ack),
                 (Message::Promised(group, report), Peer::Node(_)) => self.handle_promised(group, report),
                 (Message::Chunk(chunk), Peer::Node(node)) => self.handle_chunk(now, node, chunk),
                 (Message::Report(report), Peer::Node(node)) => self.handle_report(now, node, report),
@@ -541,7 +549,8 @@ impl<L: OrderedStore> Node<L> {
                 group,
                 position,
                 results,
-            } => self.handle_applied(now, group, &position, results),
+                segments,
+            } => self.handle_applied(now, group, &position, results, segments),
             TaskResult::Read {
                 group,
                 read,
@@ -577,7 +586,8 @@ impl<L: OrderedStore> Node<L> {
                 position,
                 shard,
                 released,
-            } => self.handle_handed_over(now, group, &position, shard, released),
+                segments,
+            } => self.handle_handed_over(now, group, &position, shard, released, segments),
             TaskResult::Destroyed { group } => {
                 self.run(Task::Discard { group });
                 self.handle_destroyed(group);
@@ -730,7 +740,8 @@ impl<L: OrderedStore> Node<L> {
             2 => 3,
             3..=5 => 5,
             6 | 7 => 6,
-            _ => 7,
+            8..=10 => 7,
+            _ => 8,
         })
     }
 

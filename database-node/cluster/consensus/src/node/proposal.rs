@@ -1,6 +1,6 @@
 //! Turns a write to a shard into a log entry.
 
-use pliantdb_core::{Clock, Command, Operation, Timestamp};
+use pliantdb_core::{Clock, Command, Operation, SEGMENTS_VERSION, Timestamp};
 use pliantdb_storage::recovery::protocol::RECOVERY_VERSION;
 use pliantdb_storage::shard::{RecoveryOperation, ShardCommand, ShardOperation};
 
@@ -69,6 +69,9 @@ impl Proposal {
             Self::Shard(ShardOperation::Recovery(_)) if version < RECOVERY_VERSION => Err(format!(
                 "restores and the archive need apply version {RECOVERY_VERSION}"
             )),
+            Self::Shard(operation) if version < SEGMENTS_VERSION && changes_segments(&operation) => {
+                Err(format!("segments need apply version {SEGMENTS_VERSION}"))
+            }
             Self::Shard(operation) => {
                 let command = ShardCommand {
                     version,
@@ -78,5 +81,13 @@ impl Proposal {
                 checked(postcard::to_stdvec(&command)).map(Payload::ShardCommand)
             }
         }
+    }
+}
+
+fn changes_segments(operation: &ShardOperation) -> bool {
+    match operation {
+        ShardOperation::Repack(_) => true,
+        ShardOperation::Recovery(operation) => operation.creates_segments(),
+        _ => false,
     }
 }

@@ -78,6 +78,7 @@ impl<L: OrderedStore> Node<L> {
             self.apply.inactive.destroying.insert(id);
             self.recovered.staged.remove(&id);
             self.handovers.remove(id);
+            self.repacks.remove(id);
             self.promises.remove(id);
             self.run(Task::Destroy { group: id });
         }
@@ -419,6 +420,7 @@ impl<L: OrderedStore> Node<L> {
             group: id,
             shard,
             position,
+            is_packed: self.meta().is_some_and(|meta| meta.is_initially_packed(id)),
         });
     }
 
@@ -484,6 +486,7 @@ impl<L: OrderedStore> Node<L> {
         self.forget_snapshots(id);
         self.apply.removed(id);
         self.handovers.remove(id);
+        self.repacks.remove(id);
         self.promises.remove(id);
         self.quiescence.removed(id);
         if id != META {

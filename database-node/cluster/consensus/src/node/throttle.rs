@@ -1,4 +1,4 @@
-//! Limits how fast this node sends and fetches snapshots, and enforces the close of a permit on the receiving side.
+//! Limits how fast this node sends snapshots, fetches them and repacks, and enforces the close of a permit locally.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -8,7 +8,7 @@ use pliantdb_core::GroupId;
 use pliantdb_storage::store::OrderedStore;
 
 use super::Node;
-use crate::meta::{META, Meta};
+use crate::meta::{MAX_REPACK_RATE, META, Meta, RunningMove};
 use crate::seeded_bugs::{SeededBug, has};
 use crate::timing::{Instant, Now};
 
@@ -68,7 +68,7 @@ pub(super) struct Throttle {
     pub(super) outgoing: Bucket,
     /// The part of its speed that background work gives up for the node's clients.
     yielded: f64,
-    /// When the permit of each incoming move closes on the monotonic clock, keyed by move id and closing time.
+    /// When the permit of each incoming move or repack closes on the monotonic clock, keyed by move id and closing time.
     deadlines: BTreeMap<GroupId, ((u64, u64), Instant)>,
     ticked: Instant,
     window_start: Instant,
@@ -83,6 +83,26 @@ pub(super) struct Throttle {
 impl Throttle {
     fn shortfall(&self) -> f64 {
         self.shortfall.unwrap_or(INITIAL_SHORTFALL)
+    }
+
+    /// Whether the permit of a planned move is still open.
+    pub(super) fn is_permitted(&mut self, now: Now, meta: &Meta, running: &RunningMove) -> bool {
+        let id = running.change.group;
+        // A wall clock that is slow, or is set back, must not extend the permit.
+        let wall_ms = now.wall_ms.max(running.started_ms);
+        let Some(permit) = meta.permit().filter(|permit| permit.is_open(wall_ms)) else {
+            return false;
+        };
+        let Some(closes_ms) = permit.closes_ms else {
+            return true;
+        };
+        let key = (running.id, closes_ms);
+        let mut deadline = now.monotonic.after(Duration::from_millis(closes_ms - wall_ms));
+        if let Some((_, earlier)) = self.deadlines.get(&id).filter(|(known, _)| *known == key) {
+            deadline = deadline.min(*earlier);
+        }
+        self.deadlines.insert(id, (key, deadline));
+        now.monotonic < deadline
     }
 
     fn measure(&mut self, now: Instant, meta: &Meta) {
@@ -113,7 +133,7 @@ impl<L: OrderedStore> Node<L> {
         self.throttle.yielded = 1.0 - share;
     }
 
-    /// Whether data is moving to or from this node, or for any move in the cluster.
+    /// Whether data is moving to, from or within this node, or for any move in the cluster.
     #[must_use]
     pub fn is_data_moving(&self) -> bool {
         self.snapshots
@@ -121,9 +141,12 @@ impl<L: OrderedStore> Node<L> {
             .chain(self.snapshots.outgoing())
             .next()
             .is_some()
-            || self
-                .meta()
-                .is_some_and(|meta| !meta.rebalancing().moves.is_empty())
+            || self.meta().is_some_and(|meta| {
+                !meta.rebalancing().moves.is_empty()
+                    || meta
+                        .repack_candidates()
+                        .any(|group| self.repacks.is_unfinished(group))
+            })
     }
 
     fn calibrated_rate(&self) -> f64 {
@@ -144,13 +167,10 @@ impl<L: OrderedStore> Node<L> {
         let Some((meta, node)) = self.meta().zip(self.id()) else {
             return [1.0; 2];
         };
-        let copies = meta
+        let others = meta
             .rebalancing()
-            .moves
-            .iter()
-            .filter(|(_, running)| running.is_copying());
-        let others = copies
-            .filter_map(|(group, _)| Some(meta.group(*group)?.leader))
+            .copies()
+            .filter_map(|change| Some(meta.group(change.group)?.leader))
             .filter(|leader| *leader != node);
         let neighbours = others
             .clone()
@@ -173,14 +193,29 @@ impl<L: OrderedStore> Node<L> {
         )
     }
 
+    /// Every replica does the work of a repack, so a group gets its share of the machine that repacks the most replicas.
+    pub(super) fn repack_rate(&self, meta: &Meta, id: GroupId) -> u64 {
+        let running = meta
+            .repack_candidates()
+            .filter(|group| meta.transfer_of(*group).is_none() || self.repacks.is_unfinished(*group));
+        let busy: Vec<_> = running.flat_map(|group| meta.kernels(group)).collect();
+        let sharing = meta
+            .kernels(id)
+            .map(|kernel| busy.iter().filter(|other| **other == kernel).count());
+        let rate = self.calibrated_rate().min(MAX_REPACK_RATE as f64) * (1.0 - self.throttle.yielded);
+        (rate as u64 / sharing.fold(1, usize::max) as u64).max(1)
+    }
+
     /// This node's share of the bandwidth; `None` before apply version 2, when nothing is throttled.
     pub(super) fn fetch_rate(&self) -> Option<u64> {
         let rebalancing = self
             .meta()
             .filter(|meta| meta.supports_rebalancing())?
             .rebalancing();
-        let copies = rebalancing.moves.values().filter(|running| running.is_copying());
-        let elsewhere = copies.filter(|running| running.change.to != self.id()).count() as u64;
+        let elsewhere = rebalancing
+            .copies()
+            .filter(|change| change.to != self.id())
+            .count() as u64;
         let here = self.snapshots.incoming().count().max(1) as u64;
         let share = rebalancing.limits.bandwidth / (here + elsewhere) * here;
         Some(if self.throttle.yielded > 0.0 {
@@ -233,26 +268,7 @@ impl<L: OrderedStore> Node<L> {
         let Some(running) = running.filter(|_| !has(SeededBug::TransferIgnoresClose)) else {
             return true;
         };
-        // A wall clock that is slow, or is set back, must not extend the permit.
-        let wall_ms = now.wall_ms.max(running.started_ms);
-        let Some(permit) = meta.permit().filter(|permit| permit.is_open(wall_ms)) else {
-            return false;
-        };
-        let Some(closes_ms) = permit.closes_ms else {
-            return true;
-        };
-        let key = (running.id, closes_ms);
-        let mut deadline = now.monotonic.after(Duration::from_millis(closes_ms - wall_ms));
-        if let Some((_, earlier)) = self
-            .throttle
-            .deadlines
-            .get(&id)
-            .filter(|(known, _)| *known == key)
-        {
-            deadline = deadline.min(*earlier);
-        }
-        self.throttle.deadlines.insert(id, (key, deadline));
-        now.monotonic < deadline
+        self.throttle.is_permitted(now, &meta, running)
     }
 }
 

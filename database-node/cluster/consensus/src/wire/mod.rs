@@ -5,9 +5,11 @@ pub mod raft;
 mod tests;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use pliantdb_core::{GroupId, Timestamp};
+use pliantdb_storage::shard::SegmentStatus;
 use serde::{Deserialize, Serialize};
 
 use crate::group::config::GroupConfig;
@@ -21,7 +23,7 @@ pub const WIRE_VERSION: u8 = 1;
 
 /// The message level that this release supports. It increases when message types are added, here or to the
 /// requests between servers.
-pub const MESSAGE_LEVEL: u16 = 7;
+pub const MESSAGE_LEVEL: u16 = 8;
 
 /// The node attribute that announces a node's [`MESSAGE_LEVEL`]. The driver sets it at startup, and updates the meta
 /// state when it changes. A node without it has level 1.
@@ -118,6 +120,30 @@ pub enum Message {
     FetchAhead { fetch: Fetch, bytes: u32, chunks: u32 },
     /// The bytes per second at which the sender expects to move its shards, for the meta leader.
     MoveRate(u64),
+    /// The segments of groups that the sender leads, for the meta leader.
+    Segments(Vec<SegmentReport>),
+    /// A voter's progress in a repack, for the group's leader.
+    RepackAck(RepackAck),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SegmentReport {
+    pub group: GroupId,
+    pub incarnation: Incarnation,
+    /// The log index at which the group has these segments.
+    pub applied: u64,
+    pub segments: Arc<SegmentStatus>,
+    /// Why the last repack failed, until the leader would try again.
+    pub failure: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RepackAck {
+    pub group: GroupId,
+    /// The sender's applied index.
+    pub applied: u64,
+    /// Whether the sender's disk still accepts all writes.
+    pub has_space: bool,
 }
 
 /// The latest timestamp that a leader or its predecessors may have promised to readers.
@@ -161,6 +187,7 @@ impl Message {
             Self::Slots(_) => 5,
             Self::Promised(..) => 6,
             Self::FetchAhead { .. } | Self::MoveRate(_) => 7,
+            Self::Segments(_) | Self::RepackAck(_) => 8,
         }
     }
 }

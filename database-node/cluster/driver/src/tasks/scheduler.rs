@@ -10,7 +10,7 @@ use std::{mem, vec};
 use pliantdb_cluster::Applier;
 use pliantdb_cluster::applier::{BulkJob, PendingSync, Started, Task, TaskResult};
 use pliantdb_core::GroupId;
-use pliantdb_storage::shard::Entry;
+use pliantdb_storage::shard::{Entry, ShardOperation};
 use pliantdb_storage::store::{OrderedStore, StoreError};
 
 /// The longest that a snapshot write is postponed. A move must finish even if foreground writes alone keep the store busy.
@@ -19,6 +19,18 @@ pub(super) const MAX_BACKOFF: Duration = Duration::from_millis(250);
 /// A task with more entries is a backlog.
 const MAX_ENTRIES: usize = 128;
 const SLICE_ENTRIES: usize = 32;
+
+/// One entry of a repack takes as long as many writes, so it ends a slice, and two make a backlog.
+fn is_repack(entry: &Entry) -> bool {
+    entry
+        .shard_command
+        .as_ref()
+        .is_some_and(|command| matches!(command.operation, ShardOperation::Repack(_)))
+}
+
+fn is_backlog(entries: &[Entry]) -> bool {
+    entries.len() > MAX_ENTRIES || entries.iter().filter(|entry| is_repack(entry)).count() > 1
+}
 
 pub(super) struct Scheduler<S: OrderedStore> {
     applier: Applier<S>,
@@ -129,7 +141,11 @@ impl<S: OrderedStore> Scheduler<S> {
         let Some((group, mut rest)) = self.backlogs.pop_front() else {
             return;
         };
-        let entries = rest.by_ref().take(SLICE_ENTRIES).collect();
+        let repack = rest.as_slice().iter().take(SLICE_ENTRIES).position(is_repack);
+        let entries = rest
+            .by_ref()
+            .take(repack.map_or(SLICE_ENTRIES, |index| index + 1))
+            .collect();
         let done = self.applier.run(Task::Apply { group, entries });
         if rest.len() > 0 && matches!(done, Some(TaskResult::Applied { .. })) {
             self.backlogs.push_back((group, rest));
@@ -141,7 +157,7 @@ impl<S: OrderedStore> Scheduler<S> {
 
     fn start(&mut self, task: Task) {
         let task = match task {
-            Task::Apply { group, entries } if entries.len() > MAX_ENTRIES => {
+            Task::Apply { group, entries } if is_backlog(&entries) => {
                 self.blocked.insert(group);
                 return self.backlogs.push_back((group, entries.into_iter()));
             }

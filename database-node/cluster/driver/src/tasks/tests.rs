@@ -4,6 +4,7 @@ use std::sync::mpsc::channel;
 use pliantdb_core::sync::Mutex;
 use pliantdb_core::{APPLY_VERSION, SlotCount};
 use pliantdb_storage::group::{Chunk, GroupState, LogEntry, Position, Shard};
+use pliantdb_storage::shard::{Entry, RepackOperation, ShardCommand, ShardOperation};
 use pliantdb_storage::store::{
     Batch, BatchNumber, Durability, Fault, Holds, MemorySnapshot, MemoryStore, StoreError,
 };
@@ -100,6 +101,7 @@ fn create(group: GroupId) -> Task {
         group,
         shard: shard(group),
         position: Position::default(),
+        is_packed: true,
     }
 }
 
@@ -362,4 +364,35 @@ fn other_groups_are_applied_between_the_slices_of_a_backlog() {
         results,
         expected.map(|(group, index)| format!("applied {group} at {index}"))
     );
+}
+
+#[test]
+fn other_groups_are_applied_between_the_steps_of_a_repack() {
+    let now = Instant::now();
+    let (mut scheduler, _store) = scheduler(now);
+    let step = |index| Entry {
+        log: LogEntry {
+            index,
+            term: 1,
+            command: None,
+            config: None,
+        },
+        shard_command: Some(Box::new(ShardCommand {
+            version: pliantdb_core::SEGMENTS_VERSION,
+            timestamp: pliantdb_core::Timestamp::at_millis(index),
+            operation: ShardOperation::Repack(RepackOperation::Step { bytes: 1 }),
+        })),
+    };
+    scheduler.submit(
+        Task::Apply {
+            group: MOVING,
+            entries: vec![step(1), step(2)],
+        },
+        now,
+    );
+    scheduler.apply_slice();
+    scheduler.submit(apply(NEIGHBOUR, 1), now);
+    scheduler.apply_slice();
+    let results: Vec<_> = scheduler.results().map(|done| describe(&done)).collect();
+    assert_eq!(results, ["applied 1 at 1", "applied 2 at 1", "applied 1 at 2"]);
 }

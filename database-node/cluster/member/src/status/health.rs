@@ -95,7 +95,7 @@ impl ObservedGroup<'_> {
         GroupHealth {
             database: shard.map(|shard| shard.database.clone()),
             slots: shard
-                .map(|shard| display::slots(shard.first_slot, shard.end_slot.saturating_sub(1)))
+                .map(|shard| display::slots(&shard.range()))
                 .unwrap_or_default(),
             has_quorum,
             has_leader: has_quorum && self.record.unconfirmed().is_none() && self.reports.iter().any(leads),

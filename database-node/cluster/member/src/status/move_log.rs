@@ -40,7 +40,15 @@ fn log_changes(before: &Meta, after: &Meta) {
             let (change, database) = (running.change, shard.database.as_str());
             let (from, to) = (change.from.and_then(name), change.to.and_then(name));
             let slots = after.slot_range(*group);
-            if has_started {
+            if change.is_repack() {
+                if has_started {
+                    tracing::info!(database, slots, bytes = change.bytes, "Repack started");
+                } else if new.suspended.contains_key(group) {
+                    tracing::info!(database, slots, "Repack suspended");
+                } else {
+                    tracing::info!(database, slots, "Repack ended");
+                }
+            } else if has_started {
                 tracing::info!(database, slots, from, to, kind = ?change.kind, reason = ?change.reason, bytes = change.bytes, "Move started");
             } else if new.suspended.contains_key(group) {
                 tracing::info!(database, slots, from, to, "Move suspended");

@@ -29,9 +29,12 @@ const CONTINUE_GAIN_PERCENT: u64 = 1;
 /// How far a node may exceed the mean without counting as too full.
 const TOLERANCE_PERCENT: u64 = 20;
 
+/// Returns where a range is divided, strictly within it, or `None` if it cannot be.
+pub type SplitPoint<'a> = &'a dyn Fn(&Range<u16>) -> Option<u16>;
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Database {
-    /// The index and the slots of each shard, in slot order.
+    /// The index and the subslots of each shard, in order. Subslots are numbered from zero.
     pub shards: Vec<(usize, Range<u16>)>,
     pub min_shards: usize,
     pub max_shards: usize,
@@ -97,7 +100,12 @@ fn limits(cluster: &Cluster, shard: usize, shard_size: u64) -> (usize, u64) {
 }
 
 /// Plans a database's splits, and applies them to both arguments, so that moves can be planned for the result.
-pub fn splits(cluster: &mut Cluster, database: &mut Database, shard_size: u64) -> Vec<Split> {
+pub fn splits(
+    cluster: &mut Cluster,
+    database: &mut Database,
+    shard_size: u64,
+    point: SplitPoint<'_>,
+) -> Vec<Split> {
     let Some(&(first, _)) = database.shards.first() else {
         return Vec::new();
     };
@@ -108,15 +116,15 @@ pub fn splits(cluster: &mut Cluster, database: &mut Database, shard_size: u64) -
         () if shard.load > SPLIT_LOAD && count < nodes => Some(SplitReason::Load),
         () => (count < minimum).then_some(SplitReason::Count),
     };
-    let mut splits: Vec<_> = from_fn(|| split_widest(cluster, database, required)).collect();
+    let mut splits: Vec<_> = from_fn(|| split_widest(cluster, database, point, required)).collect();
     if database
         .shards
         .iter()
         .any(|(shard, _)| cluster.shards[*shard].bytes > limit)
     {
         let for_balance = |shard: &Shard, _| (shard.bytes > limit).then_some(SplitReason::Balance);
-        let count = useful_splits(cluster.clone(), database.clone(), for_balance);
-        splits.extend(from_fn(|| split_widest(cluster, database, for_balance)).take(count));
+        let count = useful_splits(cluster.clone(), database.clone(), point, for_balance);
+        splits.extend(from_fn(|| split_widest(cluster, database, point, for_balance)).take(count));
     }
     splits
 }
@@ -125,6 +133,7 @@ pub fn splits(cluster: &mut Cluster, database: &mut Database, shard_size: u64) -
 fn useful_splits(
     mut cluster: Cluster,
     mut database: Database,
+    point: SplitPoint<'_>,
     reason: impl Fn(&Shard, usize) -> Option<SplitReason>,
 ) -> usize {
     let shards = database.shards.iter().map(|(shard, _)| &cluster.shards[*shard]);
@@ -134,7 +143,7 @@ fn useful_splits(
     let rule = cluster.shards[database.shards[0].0].rule;
     let mut excesses = vec![excess_after_moves(&cluster, rule)];
     while excesses.last() > Some(&(CONTINUE_GAIN_PERCENT * percent))
-        && split_widest(&mut cluster, &mut database, &reason).is_some()
+        && split_widest(&mut cluster, &mut database, point, &reason).is_some()
     {
         excesses.push(excess_after_moves(&cluster, rule));
     }
@@ -175,6 +184,7 @@ fn excess_after_moves(cluster: &Cluster, rule: usize) -> u64 {
 fn split_widest(
     cluster: &mut Cluster,
     database: &mut Database,
+    point: SplitPoint<'_>,
     reason: impl Fn(&Shard, usize) -> Option<SplitReason>,
 ) -> Option<Split> {
     let count = database.shards.len();
@@ -184,17 +194,18 @@ fn split_widest(
         .enumerate()
         .filter_map(|(position, (index, slots))| {
             let shard = &cluster.shards[*index];
-            let can_split = count < database.max_shards && !shard.is_pinned && slots.len() > 1;
+            let can_split = count < database.max_shards && !shard.is_pinned;
             Some((
                 (slots.len(), shard.bytes),
                 position,
                 reason(shard, count).filter(|_| can_split)?,
+                point(slots)?,
             ))
         });
-    let (_, position, reason) = candidates.max_by_key(|(size, ..)| *size)?;
+    let (_, position, reason, middle) = candidates.max_by_key(|(size, ..)| *size)?;
     let (shard, slots) = database.shards[position].clone();
-    let (middle, child) = (slots.start.midpoint(slots.end), cluster.shards.len());
-    let upper = |total: u64| total / slots.len() as u64 * u64::from(slots.end - middle);
+    let child = cluster.shards.len();
+    let upper = |total: u64| total.saturating_mul((slots.end - middle).into()) / slots.len() as u64;
     let mut new = cluster.shards[shard].clone();
     (new.bytes, new.load) = (upper(new.bytes), upper(new.load));
     cluster.shards[shard].bytes -= new.bytes;

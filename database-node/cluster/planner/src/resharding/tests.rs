@@ -42,8 +42,12 @@ fn fixture(nodes: u32, shards: &[(u64, u64)]) -> (Cluster, Database) {
     )
 }
 
+fn middle(range: &Range<u16>) -> Option<u16> {
+    (range.len() > 1).then(|| range.start.midpoint(range.end))
+}
+
 fn reasons((mut cluster, mut database): (Cluster, Database)) -> Vec<SplitReason> {
-    splits(&mut cluster, &mut database, SIZE)
+    splits(&mut cluster, &mut database, SIZE, &middle)
         .iter()
         .map(|split| split.reason)
         .collect()
@@ -61,7 +65,7 @@ fn oversized_shard_is_halved_until_every_part_fits() {
     assert_eq!(reasons(fixture(3, &[(SIZE, 0)])), []);
     assert_eq!(reasons(fixture(3, &[(3 * SIZE, 0)])), [SplitReason::Size; 3]);
     let (mut cluster, mut database) = fixture(3, &[(3 * SIZE, 0)]);
-    splits(&mut cluster, &mut database, SIZE);
+    splits(&mut cluster, &mut database, SIZE, &middle);
     assert_eq!(database.shards, [(0, 0..4), (3, 4..8), (1, 8..12), (2, 12..16)]);
     assert!(
         cluster
@@ -154,7 +158,7 @@ fn planning_again_after_splits_gives_nothing() {
             for (load, min_shards) in [(0, 1), (0, 3), (SPLIT_LOAD + 1, 1), (7 * SPLIT_LOAD, 5)] {
                 let mut result = fixture(nodes, &[(bytes, load)]);
                 result.1.min_shards = min_shards;
-                splits(&mut result.0, &mut result.1, SIZE);
+                splits(&mut result.0, &mut result.1, SIZE, &middle);
                 assert_eq!(merged(&result), [], "{result:?}");
                 assert_eq!(reasons(result), []);
             }
@@ -176,7 +180,7 @@ fn merged_shard_is_not_split_again() {
 
 /// Plans until nothing changes. Returns the number of shards, and the fullest node's bytes in percent of the mean.
 fn settle((mut cluster, mut database): (Cluster, Database)) -> (usize, u64) {
-    splits(&mut cluster, &mut database, SIZE);
+    splits(&mut cluster, &mut database, SIZE, &middle);
     for planned in balancing_moves(&cluster).moves {
         if let Action::MoveReplica { from, to } = planned.action {
             let shard = &mut cluster.shards[planned.shard];
@@ -185,7 +189,11 @@ fn settle((mut cluster, mut database): (Cluster, Database)) -> (usize, u64) {
             shard.leader = to;
         }
     }
-    assert_eq!(splits(&mut cluster, &mut database, SIZE), [], "{cluster:?}");
+    assert_eq!(
+        splits(&mut cluster, &mut database, SIZE, &middle),
+        [],
+        "{cluster:?}"
+    );
     let held = (0..cluster.nodes.len()).map(|node| {
         cluster
             .shards

@@ -235,6 +235,10 @@ fn estimated_size(message: &Message) -> usize {
             Message::Usage(report) => {
                 (report.sizes.len() + report.transfers.len()) * 2 * std::mem::size_of::<u64>()
             }
+            Message::Segments(reports) => reports
+                .iter()
+                .map(|report| FIXED + size_of_val(report.segments.boundaries.as_slice()))
+                .sum(),
             Message::Report(report) => report.replicas.len() * FIXED,
             Message::Join(join) => {
                 let attributes = join.attributes.iter();

@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use pliantdb_core::admin::rebalance::{Approval, MoveKind, MoveReason, MoveState};
+use pliantdb_core::admin::rebalance::{Approval, MoveReason, MoveState};
 use pliantdb_core::{DatabaseName, GroupId};
 
 use super::{
     Move, MoveEnd, MoveLimits, Permit, Plan, PlanEnd, PlannedNode, RebalanceCommand, RunningMove, Step,
+    StepKind,
 };
 use crate::ids::{Epoch, NodeId};
 use crate::meta::{GroupRecord, Meta, MetaRejection, Mode, NodeState, Policy, ZONE};
@@ -296,7 +297,7 @@ impl Meta {
                 if !self.permit().is_some_and(is_allowed) {
                     return invalid(format!("plan {plan} has no open permit"));
                 }
-                if matches!(change.kind, MoveKind::Split | MoveKind::Merge) {
+                if matches!(change.kind, StepKind::Split | StepKind::Merge) {
                     return self.start_transfer_step(&change, (plan, index), now_ms, id);
                 }
                 let plan = self.current_plan(plan)?;
@@ -323,7 +324,7 @@ impl Meta {
             previous: None,
         };
         self.rebalancing.moves.insert(change.group, running);
-        if change.copy_target().is_none() {
+        if !change.copies_data() {
             self.promote(change.group);
         }
         Ok(())
@@ -372,13 +373,14 @@ impl Meta {
         let is_active = |node: NodeId| state(node) == Some(NodeState::Active);
         let can_receive = |node: NodeId| is_active(node) && policy.allows(node) && !votes(node);
         match (change.kind, change.from, change.to) {
-            (MoveKind::MoveReplica, Some(from), Some(to)) => {
+            (StepKind::MoveReplica, Some(from), Some(to)) => {
                 let was_undrained = change.reason == MoveReason::Drain && is_active(from);
                 votes(from) && can_receive(to) && !was_undrained
             }
-            (MoveKind::AddReplica, None, Some(to)) => can_receive(to) && record.voters.len() < desired,
-            (MoveKind::RemoveReplica, Some(from), None) => votes(from) && record.voters.len() > desired,
-            (MoveKind::TransferLeader, Some(_), Some(to)) => votes(to) && is_active(to),
+            (StepKind::AddReplica, None, Some(to)) => can_receive(to) && record.voters.len() < desired,
+            (StepKind::RemoveReplica, Some(from), None) => votes(from) && record.voters.len() > desired,
+            (StepKind::TransferLeader, Some(_), Some(to)) => votes(to) && is_active(to),
+            (StepKind::Repack, None, None) => self.supports_segments() && !self.is_restoring_group(record),
             _ => false,
         }
     }
@@ -388,18 +390,18 @@ impl Meta {
             .rebalancing
             .moves
             .get_mut(&group)
-            .filter(|running| running.is_copying());
+            .filter(|running| running.is_copying() && !running.change.is_repack());
         let (Some(running), Some(record)) = (running, self.groups.get(&group)) else {
             return;
         };
         running.previous = Some((record.voters.clone(), record.leader));
         let Move { kind, from, to, .. } = running.change;
         let mut voters = record.voters.clone();
-        if kind != MoveKind::TransferLeader {
+        if kind != StepKind::TransferLeader {
             voters.retain(|node| Some(*node) != from);
             voters.extend(to);
         }
-        let leader = if kind != MoveKind::TransferLeader && voters.contains(&record.leader) {
+        let leader = if kind != StepKind::TransferLeader && voters.contains(&record.leader) {
             Some(record.leader)
         } else {
             to.or(voters.first().copied())
@@ -422,7 +424,7 @@ impl Meta {
             end == MoveEnd::Done || record.is_settled() || voters.iter().any(is_released)
         };
         let promoted = self.groups.get(&group).zip(running.previous.as_ref());
-        let is_done = promoted.is_some_and(is_final);
+        let is_done = promoted.is_some_and(is_final) || (running.change.is_repack() && end == MoveEnd::Done);
         if let Some((voters, leader)) = running.previous.filter(|_| !is_done) {
             self.set_voters(group, voters, leader);
         }
@@ -438,8 +440,20 @@ impl Meta {
             step.state = MoveState::Done;
         } else if step.failures >= MAX_FAILURES {
             step.state = MoveState::Failed;
+            if running.change.is_repack() {
+                self.skip_steps_of(group);
+            }
         } else if has(SeededBug::PausedMoveNeverResumes) {
             step.state = MoveState::Copying;
+        }
+    }
+
+    /// After a failed repack, the splits would repack again outside the permit, and the moves would copy more than planned.
+    fn skip_steps_of(&mut self, group: GroupId) {
+        for step in self.rebalancing.plan.iter_mut().flat_map(|plan| &mut plan.steps) {
+            if step.change.group == group && step.state == MoveState::Pending {
+                step.state = MoveState::Skipped;
+            }
         }
     }
 

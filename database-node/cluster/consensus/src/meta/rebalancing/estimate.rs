@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use pliantdb_core::DatabaseName;
 use pliantdb_core::admin::rebalance::AUTOMATIC_MOVES;
+use pliantdb_core::{DatabaseName, GroupId};
 
 use super::Move;
 use crate::ids::NodeId;
@@ -14,6 +14,8 @@ use crate::meta::Meta;
 pub const KERNEL: &str = "pliantdb.dev/kernel";
 /// The bytes per second of a node that has too little data to measure its rate.
 const UNCALIBRATED_RATE: u64 = 32 << 20;
+/// The most bytes per second that one machine repacks. It does so on the threads that apply its clients' writes.
+pub(crate) const MAX_REPACK_RATE: u64 = 32 << 20;
 /// By default, a node sends and receives at most this many moves at once.
 pub(crate) const MOVES_PER_NODE: usize = 2;
 /// The seconds that a split, or the membership changes of a move, are assumed to take.
@@ -26,6 +28,12 @@ impl Meta {
     /// A node without the attribute counts as its own machine.
     pub(crate) fn kernel(&self, node: NodeId) -> Result<&str, NodeId> {
         self.attribute(node, KERNEL).ok_or(node)
+    }
+
+    /// The machine of each voter of a group.
+    pub(crate) fn kernels(&self, group: GroupId) -> impl Iterator<Item = Result<&str, NodeId>> {
+        let voters = self.group(group).into_iter().flat_map(|record| &record.voters);
+        voters.map(|node| self.kernel(*node))
     }
 
     /// The expected running time of moves in this order, which is that of their tightest bottleneck.
@@ -53,6 +61,16 @@ impl Meta {
                     0.0,
                 )
             });
+            if change.is_repack() {
+                let seconds = change.bytes as f64 / (*rate).min(MAX_REPACK_RATE) as f64;
+                for kernel in self.kernels(change.group) {
+                    *machines.entry(kernel).or_insert(0.0) += seconds;
+                }
+                targets.entry(Some(*sender)).or_insert(0.0);
+                *sequence += seconds + STEP_SECONDS;
+                (steps, total) = (steps + STEP_SECONDS, total + seconds);
+                continue;
+            }
             let seconds = change.bytes as f64 / (*rate).min(limits.bandwidth) as f64;
             *machines.entry(self.kernel(*sender)).or_insert(0.0) += seconds;
             *targets.entry(change.to).or_insert(0.0) += seconds / MOVES_PER_NODE as f64;

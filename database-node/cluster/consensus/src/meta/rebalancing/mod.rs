@@ -13,6 +13,8 @@
 //! desired voters, and the group's leader gets there by joint consensus. Moves that copy nothing start in `Finishing`.
 //!
 //! `End(Suspended)` also returns a move to `Pending`, but its learner stays, so that the next `Start` continues the copy.
+//!
+//! A repack changes no membership, so it ends from `Copying`. While it is suspended, its shard keeps the unfinished segments.
 
 mod apply;
 mod command;
@@ -28,8 +30,8 @@ use pliantdb_core::{DatabaseName, GroupId};
 use serde::{Deserialize, Serialize};
 
 pub use command::{MoveEnd, RebalanceCommand};
-pub(crate) use estimate::MOVES_PER_NODE;
 pub use estimate::{KERNEL, MoveRates};
+pub(crate) use estimate::{MAX_REPACK_RATE, MOVES_PER_NODE};
 
 use super::{Meta, Mode, Policy};
 use crate::ids::NodeId;
@@ -64,6 +66,14 @@ pub struct Rebalancing {
 }
 
 impl Rebalancing {
+    /// The running moves that send a snapshot.
+    pub(crate) fn copies(&self) -> impl Iterator<Item = &Move> + Clone {
+        let copying = self.moves.values().filter(|running| running.is_copying());
+        copying
+            .map(|running| &running.change)
+            .filter(|change| !change.is_repack())
+    }
+
     /// An upgraded cluster keeps its limits, because its owner may have chosen them.
     pub(super) fn of_new_cluster(apply_version: u16) -> Self {
         let mut new = Self::default();
@@ -121,12 +131,41 @@ impl Permit {
     }
 }
 
-/// One change to a group's replicas or leader.
+/// What a move changes. It extends [`MoveKind`], which is public and exhaustive. The order of variants is the encoding.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StepKind {
+    MoveReplica,
+    AddReplica,
+    RemoveReplica,
+    TransferLeader,
+    Split,
+    Merge,
+    /// Rewrites a shard's segments on each of its replicas. From apply version 11.
+    Repack,
+}
+
+impl StepKind {
+    /// `None` for a repack.
+    #[must_use]
+    pub fn move_kind(self) -> Option<MoveKind> {
+        match self {
+            Self::MoveReplica => Some(MoveKind::MoveReplica),
+            Self::AddReplica => Some(MoveKind::AddReplica),
+            Self::RemoveReplica => Some(MoveKind::RemoveReplica),
+            Self::TransferLeader => Some(MoveKind::TransferLeader),
+            Self::Split => Some(MoveKind::Split),
+            Self::Merge => Some(MoveKind::Merge),
+            Self::Repack => None,
+        }
+    }
+}
+
+/// One change to a group's replicas, leader, slots or segments.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Move {
     pub group: GroupId,
     /// What changes.
-    pub kind: MoveKind,
+    pub kind: StepKind,
     /// The node that gives up its replica or the leadership.
     pub from: Option<NodeId>,
     /// The node that receives it.
@@ -138,10 +177,21 @@ pub struct Move {
 }
 
 impl Move {
+    #[must_use]
+    pub fn is_repack(&self) -> bool {
+        self.kind == StepKind::Repack
+    }
+
+    /// Whether it copies the shard, to another node or within each replica.
+    #[must_use]
+    pub fn copies_data(&self) -> bool {
+        self.is_repack() || self.copy_target().is_some()
+    }
+
     /// The node that receives a new replica.
     #[must_use]
     pub fn copy_target(&self) -> Option<NodeId> {
-        self.to.filter(|_| self.kind != MoveKind::TransferLeader)
+        self.to.filter(|_| self.kind != StepKind::TransferLeader)
     }
 
     /// Whether it may run only under a permit.
@@ -175,7 +225,7 @@ pub struct RunningMove {
 }
 
 impl RunningMove {
-    /// Whether the target is still only a learner.
+    /// Whether the target is still only a learner. A repack is copying until it ends.
     #[must_use]
     pub fn is_copying(&self) -> bool {
         self.previous.is_none()

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use pliantdb_core::admin::rebalance::{MoveKind, MoveState};
-use pliantdb_core::{DatabaseName, GroupId};
+use pliantdb_core::admin::rebalance::MoveState;
+use pliantdb_core::{DatabaseName, GroupId, Subslot};
 use pliantdb_storage::group::Shard;
 
-use super::{MIN_SHARD_SIZE, ReshardCommand, StepShard, Transfer, TransferPhase, split_point};
-use crate::meta::{Force, Layout, META, Meta, MetaRejection, Mode, Move, PlanEnd};
+use super::{MIN_SHARD_SIZE, ReshardCommand, StepShard, Transfer, TransferPhase};
+use crate::meta::{Force, META, Meta, MetaRejection, Mode, Move, PlanEnd, StepKind};
 
 type Applied<T = ()> = Result<T, MetaRejection>;
 
@@ -98,7 +98,7 @@ impl Meta {
         let layout = self
             .layout(database)
             .ok_or_else(|| MetaRejection::UnknownDatabase(database.clone()))?;
-        Ok(Layout::most_shards(layout.slots()))
+        Ok(self.most_shards(layout.slots()))
     }
 
     fn set_limits(&mut self, database: &DatabaseName, minimum: u16, maximum: Option<u16>) -> Applied {
@@ -134,7 +134,7 @@ impl Meta {
         u16::try_from(shards.filter(|shard| shard.database == *database).count()).unwrap_or(u16::MAX)
     }
 
-    fn split_by_hand(&mut self, database: &DatabaseName, at: u16, id: u64) -> Applied {
+    fn split_by_hand(&mut self, database: &DatabaseName, at: Subslot, id: u64) -> Applied {
         let most = self.max_shards(database)?;
         if self.is_restoring(database) {
             return invalid(format!(
@@ -155,19 +155,16 @@ impl Meta {
             ));
         }
         if self.group_count(database) >= most {
+            let fix = if self.supports_segments() {
+                "put further data into another database"
+            } else {
+                "upgrade all nodes to raise it"
+            };
             return invalid(format!(
-                "database {database} has reached its limit of {most} shards; import it into a database with more slots"
+                "database {database} has reached its limit of {most} shards; {fix}"
             ));
         }
-        let Some((group, ..)) = self
-            .shards_of(database)
-            .find(|(_, _, shard)| shard.first_slot < at && at < shard.end_slot)
-        else {
-            let last = self.layout(database).map_or(0, |layout| layout.slots().get() - 1);
-            return invalid(format!(
-                "the slot to split at is {at}; choose a slot of database {database} from 1 to {last} that is not the first of its shard"
-            ));
-        };
+        let group = self.shard_to_split(database, at)?;
         if !self.is_idle(group) {
             return invalid(format!(
                 "the shard of database {database} with slot {at} is being moved, split or merged; retry when that has finished, or cancel the plan"
@@ -204,15 +201,15 @@ impl Meta {
         else {
             return false;
         };
-        let slots = shard.slots();
-        let is_as_planned = planned.slots.clone().unwrap_or(0..shard.entry.slots.get()) == slots;
-        match (change.kind, planned.recipient.filter(|_| is_as_planned)) {
-            (MoveKind::Split, Some(child))
-                if slots.len() > 1 && self.is_idle(change.group) && !self.groups.contains_key(&child) =>
+        let (range, slots) = (shard.range(), shard.entry.slots);
+        let recipient = planned.recipient.filter(|_| planned.range(slots) == range);
+        match (change.kind, recipient, self.split_point(&range, slots)) {
+            (StepKind::Split, Some(child), Some(at))
+                if self.is_idle(change.group) && !self.groups.contains_key(&child) =>
             {
-                self.start_split(change.group, split_point(&slots), child, Some(step), id);
+                self.start_split(change.group, at, child, Some(step), id);
             }
-            (MoveKind::Merge, Some(recipient)) if self.can_merge(change.group, recipient) => {
+            (StepKind::Merge, Some(recipient), _) if self.can_merge(change.group, recipient) => {
                 self.start_merge(change.group, recipient, Some(step), id);
             }
             _ => return false,
@@ -223,7 +220,7 @@ impl Meta {
     fn start_split(
         &mut self,
         donor: GroupId,
-        at: u16,
+        at: Subslot,
         recipient: GroupId,
         step: Option<(u64, usize)>,
         id: u64,
@@ -234,14 +231,7 @@ impl Meta {
         else {
             return;
         };
-        let (slots, empty) = (
-            at..shard.end_slot,
-            Shard {
-                first_slot: at,
-                end_slot: at,
-                ..shard.clone()
-            },
-        );
+        let (slots, empty) = (at..shard.range().end, shard.with_range(at..at));
         let placement = (record.voters.clone(), record.leader);
         self.add_group_on(recipient, Some(empty), Some(placement));
         self.resharding
@@ -253,7 +243,7 @@ impl Meta {
         if let Some(slots) = self
             .group(donor)
             .and_then(|record| record.shard.as_ref())
-            .map(Shard::slots)
+            .map(Shard::range)
         {
             self.resharding
                 .transfers
@@ -266,8 +256,8 @@ impl Meta {
             TransferPhase::Preparing => TransferPhase::HandingOver,
             TransferPhase::HandingOver => {
                 let Range { start, end } = transfer.slots;
-                self.set_end_slot(transfer.donor, start);
-                self.set_end_slot(transfer.recipient, end);
+                self.set_end(transfer.donor, start);
+                self.set_end(transfer.recipient, end);
                 TransferPhase::Settling
             }
             TransferPhase::Settling => return self.end_transfer(id, MoveState::Done),
@@ -275,7 +265,7 @@ impl Meta {
         self.resharding.transfers.insert(id, transfer);
     }
 
-    fn set_end_slot(&mut self, group: GroupId, end_slot: u16) {
+    fn set_end(&mut self, group: GroupId, end: Subslot) {
         if let Some(shard) = self
             .groups
             .get_mut(&group)
@@ -284,9 +274,9 @@ impl Meta {
             self.resharding
                 .initial_slots
                 .entry(group)
-                .or_insert(shard.slots());
+                .or_insert(shard.range());
             self.resharding.sharded.entry(shard.database.clone()).or_default();
-            shard.end_slot = end_slot;
+            *shard = shard.with_range(shard.range().start..end);
         }
     }
 
@@ -297,7 +287,7 @@ impl Meta {
         };
         for group in transfer.groups() {
             if let Some(record) = self.groups.get(&group)
-                && let Some(shard) = record.shard.as_ref().filter(|shard| shard.slots().is_empty())
+                && let Some(shard) = record.shard.as_ref().filter(|shard| shard.range().is_empty())
             {
                 // Positions contain the database's sum, which must never fall.
                 if let Some(forced) = self
@@ -357,7 +347,7 @@ impl Meta {
                 .map(move |(index, step)| (plan.id, index, step))
         });
         let splits = steps
-            .filter(|(_, _, step)| step.state == MoveState::Pending && step.change.kind == MoveKind::Split);
+            .filter(|(_, _, step)| step.state == MoveState::Pending && step.change.kind == StepKind::Split);
         splits
             .filter_map(|(plan, index, _)| self.step_shard(plan, index)?.recipient)
             .collect()
@@ -374,6 +364,9 @@ impl Meta {
         resharding
             .initial_slots
             .retain(|group, _| groups.contains_key(group));
+        resharding
+            .initially_packed
+            .retain(|group| groups.contains_key(group));
         let plans = || {
             rebalancing
                 .plan

@@ -11,16 +11,20 @@
 //!     └─> cancelled                └── forced failover ──┘
 //! ```
 //!
-//! The groups' own logs move the slots (`node::handover`). The shard map changes on entering `Settling`.
+//! The groups' own logs move the slots (`node::handover`). The shard map changes on entering `Settling`. A donor
+//! that lacks the segment boundary first repacks (`node::repack`).
 
 mod apply;
+mod boundaries;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use pliantdb_core::{DatabaseName, GroupId};
+use pliantdb_core::{DatabaseName, GroupId, SlotCount, Subslot};
 use pliantdb_storage::group::Shard;
 use serde::{Deserialize, Serialize};
+
+pub use boundaries::{min_width, width};
 
 use super::{Meta, Move, PlannedNode};
 use crate::ids::{Epoch, NodeId};
@@ -40,7 +44,7 @@ pub struct Resharding {
     /// The databases that have had several shards, with the forced failovers of their deleted groups.
     pub(super) sharded: BTreeMap<DatabaseName, u32>,
     /// The slots that a group's log starts with, if it has others now.
-    initial_slots: BTreeMap<GroupId, Range<u16>>,
+    initial_slots: BTreeMap<GroupId, Range<Subslot>>,
     /// By the log index of the command that started each. A group is in at most one.
     pub transfers: BTreeMap<u64, Transfer>,
     /// The shard of each step of the current plan and of those in the history, by plan id.
@@ -48,13 +52,16 @@ pub struct Resharding {
     /// The `maxShards` of the databases that have one. A checkpoint encodes it separately.
     #[serde(skip)]
     pub(crate) maximums: BTreeMap<DatabaseName, u16>,
+    /// The groups whose log starts with one packed segment. A checkpoint encodes it separately.
+    #[serde(skip)]
+    pub(crate) initially_packed: BTreeSet<GroupId>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transfer {
     pub donor: GroupId,
     pub recipient: GroupId,
-    pub slots: Range<u16>,
+    pub slots: Range<Subslot>,
     pub phase: TransferPhase,
     /// The plan's id and the step's index in it.
     step: Option<(u64, usize)>,
@@ -75,7 +82,7 @@ pub enum TransferPhase {
 pub struct StepShard {
     pub database: DatabaseName,
     /// `None` for all slots.
-    pub slots: Option<Range<u16>>,
+    pub slots: Option<Range<Subslot>>,
     /// For a split, the group that it creates. For a merge, the group that receives the slots.
     pub recipient: Option<GroupId>,
 }
@@ -91,7 +98,7 @@ pub enum ReshardCommand {
     /// Starts a new shard at a slot, without a permit. It also raises the database's minimum, so that it is not undone.
     Split {
         database: DatabaseName,
-        at: u16,
+        at: Subslot,
     },
     /// Like [`super::RebalanceCommand::Propose`]. It reserves the ids of the groups that its splits create.
     Propose {
@@ -139,7 +146,7 @@ impl Resharding {
 }
 
 impl Transfer {
-    fn new(donor: GroupId, recipient: GroupId, slots: Range<u16>, step: Option<(u64, usize)>) -> Self {
+    fn new(donor: GroupId, recipient: GroupId, slots: Range<Subslot>, step: Option<(u64, usize)>) -> Self {
         Self {
             donor,
             recipient,
@@ -155,10 +162,12 @@ impl Transfer {
     }
 }
 
-/// The slot at which a planned split divides a shard.
-#[must_use]
-pub fn split_point(slots: &Range<u16>) -> u16 {
-    slots.start.midpoint(slots.end)
+impl StepShard {
+    /// Its subslots in a database with these slots.
+    #[must_use]
+    pub fn range(&self, slots: SlotCount) -> Range<Subslot> {
+        self.slots.clone().unwrap_or(slots.subslots())
+    }
 }
 
 impl Meta {
@@ -169,6 +178,10 @@ impl Meta {
 
     pub(crate) fn restore_resharding(&mut self, resharding: Resharding) {
         self.resharding = resharding;
+    }
+
+    pub(crate) fn restore_initially_packed(&mut self, groups: BTreeSet<GroupId>) {
+        self.resharding.initially_packed = groups;
     }
 
     /// The size above which a shard is split.
@@ -235,18 +248,14 @@ impl Meta {
 
     /// The shard with which the log of a group starts.
     pub(crate) fn initial_shard(&self, group: GroupId) -> Option<Shard> {
-        let shard = self.group(group)?.shard.clone()?;
+        let shard = self.group(group)?.shard.as_ref()?;
         let slots = self
             .resharding
             .initial_slots
             .get(&group)
             .cloned()
-            .unwrap_or(shard.slots());
-        Some(Shard {
-            first_slot: slots.start,
-            end_slot: slots.end,
-            ..shard
-        })
+            .unwrap_or(shard.range());
+        Some(shard.with_range(slots))
     }
 
     /// The group of the shard that ends where this group's begins.
@@ -255,7 +264,7 @@ impl Meta {
         let shard = self.group(group)?.shard.as_ref()?;
         let mut others = self.shards_of(&shard.database);
         others
-            .find(|(_, _, other)| other.end_slot == shard.first_slot)
+            .find(|(_, _, other)| other.range().end == shard.range().start)
             .map(|(group, ..)| group)
     }
 

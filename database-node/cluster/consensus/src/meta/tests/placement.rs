@@ -1,7 +1,7 @@
 //! The first voters of a group under apply version 2, and the format of the new state.
 
 use expect_test::expect_file;
-use pliantdb_core::admin::rebalance::{Approval, MoveKind, MoveReason};
+use pliantdb_core::admin::rebalance::{Approval, MoveReason};
 use pliantdb_fuzzing::lines;
 
 use super::*;
@@ -111,7 +111,7 @@ fn a_move_is_not_rolled_back_to_a_source_that_has_released_its_replica() {
     cluster.apply(MetaCommand::Rebalance(RebalanceCommand::Start {
         change: Move {
             group,
-            kind: MoveKind::MoveReplica,
+            kind: StepKind::MoveReplica,
             from: Some(node(1)),
             to: Some(node(4)),
             reason: MoveReason::Drain,
@@ -136,7 +136,7 @@ fn commands_and_state_of_version_2_keep_their_encoding() {
     let mut cluster = in_zones("aaaa");
     let change = Move {
         group: SHARD,
-        kind: MoveKind::MoveReplica,
+        kind: StepKind::MoveReplica,
         from: Some(node(1)),
         to: Some(node(4)),
         reason: MoveReason::ByteBalance,
@@ -195,10 +195,10 @@ fn commands_and_state_of_version_2_keep_their_encoding() {
         encoded.push(postcard::to_stdvec(cluster.meta.rebalancing()).unwrap());
     }
     let kinds = [
-        MoveKind::MoveReplica,
-        MoveKind::AddReplica,
-        MoveKind::RemoveReplica,
-        MoveKind::TransferLeader,
+        StepKind::MoveReplica,
+        StepKind::AddReplica,
+        StepKind::RemoveReplica,
+        StepKind::TransferLeader,
     ];
     let reasons = {
         use MoveReason::*;

@@ -1,6 +1,6 @@
 //! Databases with several shards.
 
-use pliantdb_core::DatabaseName;
+use pliantdb_core::{DatabaseName, SEGMENTS_VERSION, Subslot};
 
 use super::*;
 
@@ -38,10 +38,10 @@ fn layout_has_defaults_and_errors_name_the_range() {
         (Some(17), None, "17 of 64"),
         (Some(64), Some(256), "64 of 256"),
         (None, Some(1), "1 of 1"),
-        (Some(0), None, "shards is 0; choose 1 to 64"),
-        (Some(65), None, "shards is 65; choose 1 to 64"),
-        (Some(65_537), None, "shards is 65537; choose 1 to 64"),
-        (Some(4), Some(3), "slots is 3; choose 4 to 256"),
+        (Some(0), None, "shards is 0; choose 1 to 256"),
+        (Some(257), None, "shards is 257; choose 1 to 256"),
+        (Some(65_537), None, "shards is 65537; choose 1 to 256"),
+        (Some(4), Some(3), "4 of 3"),
         (None, Some(257), "slots is 257; choose 1 to 256"),
     ] {
         assert_eq!(layout(shards, slots), expected);
@@ -62,7 +62,7 @@ fn every_slot_belongs_to_exactly_one_shard() {
         let mut next = 0;
         for (group, _, shard) in meta.shards_of(&name) {
             assert!(shard.first_slot == next && shard.end_slot > next, "{shard:?}");
-            assert!((next..shard.end_slot).all(|slot| map.group_at(slot) == group));
+            assert!((next..shard.end_slot).all(|slot| map.group_of(slot.into()) == group));
             next = shard.end_slot;
         }
         assert_eq!(next, map.entry.slots.get());
@@ -169,7 +169,7 @@ fn only_unsafe_recovery_skips_the_preparation_of_a_transfer() {
         let mut cluster = with_orders(3, 1);
         cluster.apply(MetaCommand::Reshard(ReshardCommand::Split {
             database: orders(),
-            at: 8,
+            at: 8.into(),
         }));
         let groups = cluster
             .meta
@@ -204,5 +204,84 @@ fn voters_and_leaders_spread_evenly() {
             assert_even(|record, node| record.voters.contains(&node));
             assert_even(|record, node| record.leader == node);
         }
+    }
+}
+
+fn enable_segments(cluster: &mut Cluster) {
+    for node in [1, 2, 3].map(node) {
+        cluster.apply(MetaCommand::SetApplyVersion {
+            node,
+            apply_version: SEGMENTS_VERSION,
+        });
+    }
+}
+
+#[test]
+fn more_shards_than_slots_need_version_11_and_start_packed() {
+    let mut cluster = with_orders(3, 1);
+    let refusal = cluster.refused(sharded("wide", 100)).to_string();
+    assert!(
+        refusal.contains("more than 64 need apply version 11"),
+        "{refusal}"
+    );
+    enable_segments(&mut cluster);
+    cluster.apply(sharded("wide", 100));
+    let (_, map) = cluster.meta.shard_maps().pop().unwrap();
+    let slots = map.entry.slots;
+    assert_eq!(map.groups().count(), 100);
+    for (range, group) in map.ranges() {
+        assert!((2..=3).contains(&width(&range, slots)) && cluster.meta.is_initially_packed(group));
+        assert!(
+            (range.start.index(slots)..range.end.index(slots))
+                .all(|index| map.group_of(slots.subslot(index)) == group)
+        );
+    }
+    assert!(!cluster.meta.is_initially_packed(SHARD));
+}
+
+#[test]
+fn halving_reaches_256_shards_and_keeps_the_split_points_of_older_versions() {
+    let mut cluster = with_orders(3, 1);
+    let old = cluster.meta.clone();
+    enable_segments(&mut cluster);
+    for count in [1, 3, 16, 255, 257, 513, 1_025, 4_095, 4_096] {
+        let slots = SlotCount::try_from(count).unwrap();
+        let (mut pending, mut shards) = (vec![slots.subslots()], 0);
+        while let Some(range) = pending.pop() {
+            let at = cluster.meta.split_point(&range, slots);
+            assert_eq!(old.split_point(&range, slots), at.filter(|at| at.is_whole()));
+            if let Some(at) = at {
+                assert_eq!(at.slot(), range.start.slot().midpoint(range.end.slot()));
+                pending.extend([range.start..at, at..range.end]);
+            } else {
+                assert!(512 * width(&range, slots) >= slots.subslot_count());
+                shards += 1;
+            }
+        }
+        assert!(shards >= MAX_SHARDS, "{count} slots: {shards}");
+    }
+}
+
+#[test]
+fn split_refuses_boundaries_that_the_database_cannot_have() {
+    let mut cluster = with_orders(3, 2);
+    enable_segments(&mut cluster);
+    let (name, slots) = ("fine".parse().unwrap(), 4_096.try_into().unwrap());
+    cluster.apply(MetaCommand::CreateDatabase { name, slots });
+    for (database, at, expected) in [
+        ("orders", Subslot::from_code(8), "from 0.0625 to 15.9375"),
+        ("orders", Subslot::from_code(16), "from 0.0625 to 15.9375"),
+        (
+            "orders",
+            SlotCount::try_from(1).unwrap().subslot(1),
+            "a multiple of 0.0625",
+        ),
+        ("fine", Subslot::from_code(7), "at least 8 slots"),
+    ] {
+        let database = database.parse().unwrap();
+        let refusal = cluster
+            .refused(MetaCommand::Reshard(ReshardCommand::Split { database, at }))
+            .to_string();
+        assert!(refusal.contains(expected), "{refusal}");
     }
 }

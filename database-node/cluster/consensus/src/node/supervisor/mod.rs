@@ -281,6 +281,7 @@ impl<L: OrderedStore> Node<L> {
             let exists = |group: GroupId| !checkpoint.meta.is_deleted(group);
             supervisor.replicas.retain(|(group, _), _| exists(*group));
             supervisor.stopped_since.retain(|group, _| exists(*group));
+            supervisor.rebalancer.segments.retain(|group, _| exists(*group));
             supervisor.proposed.retain(|proposal, _| match proposal {
                 Proposal::Settled(group, _)
                 | Proposal::Confirm(group)

@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use pliantdb_core::GroupId;
+use pliantdb_core::{GroupId, Subslot};
 use pliantdb_storage::store::OrderedStore;
 
+use super::rebalancer::DonorState;
 use super::{Proposal, Supervisor};
 use crate::group::Group;
 use crate::ids::{EntryId, NodeId, ReplicaId};
@@ -14,7 +15,7 @@ use crate::node::Node;
 use crate::timing::{Instant, Now};
 use crate::wire::SlotReport;
 
-/// A transfer whose replicas have not all caught up after this long is cancelled.
+/// A transfer whose replicas have not all caught up after this long is cancelled. Progress of its repack restarts the time.
 const PREPARE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The most entries by which a replica may lag when the handover starts.
 const MAX_LAG: u64 = 4_096;
@@ -22,7 +23,8 @@ const MAX_LAG: u64 = 4_096;
 /// What the meta leader has observed of each transfer.
 #[derive(Default)]
 pub(super) struct Transfers {
-    first_seen: BTreeMap<u64, Instant>,
+    /// The bytes that the donor has repacked, and since when.
+    progress: BTreeMap<u64, (u64, Instant)>,
     /// The index that every replica of the donor must apply before the handover.
     catch_up_to: BTreeMap<u64, u64>,
     reports: BTreeMap<(u64, GroupId, NodeId), SlotReport>,
@@ -74,7 +76,8 @@ impl Supervisor {
     /// released slots, so a forced failover to its node would lose them.
     ///
     /// Nodes keep the donor's log once they know of the transfer. It is therefore enough to reach what any had applied by then.
-    fn can_follow_release(&mut self, meta: &Meta, id: u64, donor: GroupId) -> bool {
+    /// They must also reach `cut_at`, so that no replica is still repacking during the handover.
+    fn can_follow_release(&mut self, meta: &Meta, id: u64, donor: GroupId, cut_at: u64) -> bool {
         let applied = meta.group(donor).into_iter().flat_map(|record| {
             let reports = meta
                 .assigned_replicas(record)
@@ -86,7 +89,7 @@ impl Supervisor {
             .transfers
             .catch_up_to
             .entry(id)
-            .or_insert(applied.last().copied().unwrap_or(0));
+            .or_insert(applied.last().copied().unwrap_or(0).max(cut_at));
         applied.first() >= Some(target)
     }
 
@@ -95,12 +98,23 @@ impl Supervisor {
         meta: &Meta,
         id: u64,
         transfer: &Transfer,
-        now: Instant,
+        now: Now,
     ) -> Option<ReshardCommand> {
-        let first_seen = *self.transfers.first_seen.entry(id).or_insert(now);
-        let is_prepared =
-            transfer.phase == TransferPhase::Preparing && self.is_prepared(meta, id, transfer, now);
-        if !is_prepared {
+        let donor =
+            (transfer.phase == TransferPhase::Preparing).then(|| self.donor_state(meta, id, transfer, now));
+        let now = now.monotonic;
+        let progress = self.transfers.progress.entry(id).or_insert((0, now));
+        if let Some(DonorState::Repacking(bytes)) = donor
+            && bytes != progress.0
+        {
+            *progress = (bytes, now);
+        }
+        let has_timed_out = now.since(progress.1) >= PREPARE_TIMEOUT;
+        let cut_at = match donor {
+            Some(DonorState::Ready(index)) if self.is_prepared(meta, id, transfer, now) => Some(index),
+            _ => None,
+        };
+        if cut_at.is_none() {
             self.transfers.catch_up_to.remove(&id);
         }
         let is_final = |group, has_slots| {
@@ -108,10 +122,12 @@ impl Supervisor {
                 .all(|report| report.is_some_and(|report| report.has_slots == has_slots && report.is_durable))
         };
         let is_due = match transfer.phase {
-            TransferPhase::Preparing if now.since(first_seen) >= PREPARE_TIMEOUT => {
+            TransferPhase::Preparing if has_timed_out || donor == Some(DonorState::Blocked) => {
                 return Some(ReshardCommand::Cancel { id });
             }
-            TransferPhase::Preparing => is_prepared && self.can_follow_release(meta, id, transfer.donor),
+            TransferPhase::Preparing => {
+                cut_at.is_some_and(|index| self.can_follow_release(meta, id, transfer.donor, index))
+            }
             TransferPhase::HandingOver => {
                 let is_confirmed = |group| {
                     meta.group(group)
@@ -130,6 +146,13 @@ impl Supervisor {
             from: transfer.phase,
             as_of: meta.epoch_of(transfer),
         })
+    }
+
+    /// Whether a replica of a transfer's donor has reported that it lacks the slots.
+    pub(super) fn has_released(&self, meta: &Meta, id: u64, donor: GroupId) -> bool {
+        self.slot_reports(meta, id, donor)
+            .flatten()
+            .any(|report| !report.has_slots)
     }
 
     /// Whether a replica of a transfer's recipient has reported that it has the slots.
@@ -198,7 +221,7 @@ impl<L: OrderedStore> Node<L> {
         let transfers = &meta.resharding().transfers;
         supervisor
             .transfers
-            .first_seen
+            .progress
             .retain(|id, _| transfers.contains_key(id));
         supervisor
             .transfers
@@ -210,7 +233,7 @@ impl<L: OrderedStore> Node<L> {
             .retain(|(id, ..), _| transfers.contains_key(id));
         let mut commands = Vec::new();
         for (id, transfer) in transfers {
-            let command = supervisor.next_transfer_command(meta, *id, transfer, now.monotonic);
+            let command = supervisor.next_transfer_command(meta, *id, transfer, now);
             commands.extend(
                 command.filter(|_| {
                     supervisor.may_propose(Proposal::Transfer(*id, transfer.phase), now.monotonic)
@@ -219,7 +242,10 @@ impl<L: OrderedStore> Node<L> {
         }
         if meta.target_mode() != Mode::Quorum {
             let mut paired = BTreeSet::new();
-            for (group, ..) in meta.shards().filter(|(_, _, shard)| shard.first_slot > 0) {
+            for (group, ..) in meta
+                .shards()
+                .filter(|(_, _, shard)| shard.range().start > Subslot::ZERO)
+            {
                 let is_free = |recipient: &GroupId| {
                     !paired.contains(&group)
                         && !paired.contains(recipient)

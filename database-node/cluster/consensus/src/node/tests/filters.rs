@@ -9,7 +9,10 @@ fn unsafe_recovery_merges_shards_and_copies_none_to_an_excluded_node() {
     cluster.write(cluster.leader(GROUP).unwrap(), GROUP);
     cluster.restrict(GROUP, [0, 1, 2]);
     let database = cluster.database_of(GROUP);
-    cluster.change(MetaCommand::Reshard(ReshardCommand::Split { database, at: 2 }));
+    cluster.change(MetaCommand::Reshard(ReshardCommand::Split {
+        database,
+        at: 2.into(),
+    }));
     cluster.add_nodes(1);
     cluster.advance(100);
     assert_eq!(cluster.meta().shards().count(), 2);

@@ -7,7 +7,7 @@ use crate::wire::UsageReport;
 fn split(cluster: &mut Cluster) {
     cluster.change(MetaCommand::Reshard(ReshardCommand::Split {
         database: "database-0".parse().unwrap(),
-        at: 2,
+        at: 2.into(),
     }));
 }
 
@@ -34,6 +34,9 @@ fn recipient_waits_for_a_lagging_donor_instead_of_being_replaced() {
     let mut cluster = Cluster::quiescent(3, 1, true);
     let lagging = (cluster.leader(GROUP).unwrap() + 1) % 3;
     split(&mut cluster);
+    cluster.until(10, |cluster| {
+        cluster.segments(lagging, GROUP).unwrap().count() == 2
+    });
     cluster.blocked_group = Some((lagging, GROUP));
 
     cluster.until(100, |cluster| {

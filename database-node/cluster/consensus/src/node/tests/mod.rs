@@ -11,6 +11,7 @@ mod outcomes;
 mod promises;
 mod quiescence;
 mod rebalancing;
+mod repack;
 mod shutdown;
 mod snapshots;
 mod space;
@@ -156,7 +157,10 @@ impl Cluster {
             apply_version: self.hosts[host].apply_version,
             seed: self.starts,
             timing: Timing::default(),
-            limits: Limits::default(),
+            limits: Limits {
+                repack_step_bytes: 4_096,
+                ..Limits::default()
+            },
         };
         let now = self.now();
         let machine = &mut self.hosts[host];

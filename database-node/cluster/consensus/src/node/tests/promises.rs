@@ -11,7 +11,7 @@ fn sharded(version: u16) -> (Cluster, usize) {
     let mut cluster = Cluster::quiescent_at(version, 3, 1, true);
     cluster.change(MetaCommand::Reshard(ReshardCommand::Split {
         database: "database-0".parse().unwrap(),
-        at: 2,
+        at: 2.into(),
     }));
     cluster.advance(200);
     let leader = cluster.leader(GROUP).unwrap();

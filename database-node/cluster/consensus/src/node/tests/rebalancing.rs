@@ -9,7 +9,7 @@ use crate::meta::{Consent, Permit, Plan, PlanEnd, Policy, RebalanceCommand, Rule
 use crate::wire::ChunkData;
 
 /// The logical size of a database after `fill`.
-const SIZE: u64 = 200_000;
+pub(super) const SIZE: u64 = 200_000;
 const BANDWIDTH: u64 = 20_000;
 
 impl Cluster {
@@ -42,7 +42,7 @@ impl Cluster {
         self.meta().rebalancing().plan.as_ref()
     }
 
-    fn progress(&self) -> RebalanceProgress {
+    pub(super) fn progress(&self) -> RebalanceProgress {
         self.node(self.leader(META).unwrap())
             .rebalance_progress(self.now())
             .unwrap()
@@ -87,7 +87,7 @@ impl Cluster {
     }
 
     /// Writes about `SIZE` bytes to a database.
-    fn fill(&mut self, group: GroupId) {
+    pub(super) fn fill(&mut self, group: GroupId) {
         self.fill_with(group, SIZE / 2_000, 1_900);
     }
 
@@ -184,7 +184,7 @@ impl Cluster {
         transferred
     }
 
-    fn until_plan_ends(&mut self) -> PlanEnd {
+    pub(super) fn until_plan_ends(&mut self) -> PlanEnd {
         self.until(1_500, |cluster| cluster.plan().is_none());
         self.meta().rebalancing().history.last().unwrap().1
     }

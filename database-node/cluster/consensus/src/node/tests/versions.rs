@@ -5,7 +5,7 @@ use pliantdb_core::{Command, Timestamp};
 use super::*;
 use crate::group::payload::Payload;
 
-fn upgrade(cluster: &mut Cluster, host: usize, apply_version: u16) {
+pub(super) fn upgrade(cluster: &mut Cluster, host: usize, apply_version: u16) {
     cluster.stop(host);
     cluster.hosts[host].apply_version = apply_version;
     cluster.start(host);
@@ -191,4 +191,13 @@ fn checkpoint_keeps_max_shards() {
     let encoded = postcard::to_stdvec(&checkpoint).unwrap();
     assert_eq!(checkpoint.record_version(), 5);
     assert_eq!(postcard::from_bytes(&encoded), Ok(checkpoint));
+}
+
+#[test]
+fn checkpoint_keeps_the_groups_that_started_packed() {
+    let cluster = Cluster::quiescent(1, 1, false);
+    let encoded = postcard::to_stdvec(cluster.node(0).meta.as_ref().unwrap()).unwrap();
+    let decoded: Checkpoint = postcard::from_bytes(&encoded).unwrap();
+    assert!(decoded.meta.is_initially_packed(GROUP));
+    assert_eq!(cluster.segments(0, GROUP).unwrap().count(), 1);
 }

@@ -15,7 +15,7 @@ use crate::wire::ReplicaReport;
 /// A move is rolled back when its target has been unreachable this long. A restarted pod returns sooner, and resumes.
 const TARGET_TIMEOUT: Duration = Duration::from_secs(30);
 /// A move ends when it has made no progress for this long.
-const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a membership change may wait for an unreachable voter before the next move of its group can start.
 const DEGRADED_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a target that has installed its snapshot may catch up after the permit has closed.
@@ -38,6 +38,8 @@ pub(super) enum Activity {
     CatchingUp(u64, u64),
     /// The move with this id is changing the membership.
     Finishing(u64),
+    /// The repack with this id has copied some bytes.
+    Repacking(u64, Option<u64>),
 }
 
 impl View<'_> {
@@ -46,6 +48,9 @@ impl View<'_> {
         if !running.is_copying() {
             return Activity::Finishing(running.id);
         }
+        if change.is_repack() {
+            return Activity::Repacking(running.id, self.repacked_bytes(change.group));
+        }
         if self.transfer(change).is_some() {
             return Activity::Transferring(running.id, self.now.monotonic);
         }
@@ -53,7 +58,7 @@ impl View<'_> {
         Activity::CatchingUp(running.id, target.map_or(0, |target| target.applied))
     }
 
-    fn idle_for(self, running: &RunningMove) -> Duration {
+    pub(super) fn idle_for(self, running: &RunningMove) -> Duration {
         let activity = self.supervisor.rebalancer.activity.get(&running.change.group);
         activity.map_or(Duration::ZERO, |(_, since)| self.now.monotonic.since(*since))
     }
@@ -64,6 +69,7 @@ impl View<'_> {
         let commands = moves.filter_map(|(&group, running)| {
             let (id, record) = (running.id, self.meta.group(group)?);
             let end = match running.is_copying() {
+                true if running.change.is_repack() => self.end_of_repack(running),
                 true if self.is_ready_to_vote(&running.change) => {
                     return Some(RebalanceCommand::Promote { group, id });
                 }
@@ -87,6 +93,10 @@ impl View<'_> {
     }
 
     fn is_worth_keeping(self, suspended: &RunningMove) -> bool {
+        let is_recent = self.now.wall_ms.saturating_sub(suspended.started_ms) < MAX_SUSPENSION_MS;
+        if suspended.change.is_repack() {
+            return is_recent && !self.has_repack_failed(suspended.change.group);
+        }
         let Some(to) = suspended.change.to else {
             return false;
         };
@@ -96,7 +106,7 @@ impl View<'_> {
         (has_data || self.idle_for(suspended) < TARGET_TIMEOUT)
             && self.time_since_contact(to) < STALL_TIMEOUT
             && !self.supervisor.has_full_disk(to, self.now.monotonic)
-            && self.now.wall_ms.saturating_sub(suspended.started_ms) < MAX_SUSPENSION_MS
+            && is_recent
     }
 
     pub(super) fn is_ready_to_vote(self, change: &Move) -> bool {
@@ -240,6 +250,10 @@ impl View<'_> {
                     as_of: record.epoch,
                     now_ms: self.now.wall_ms,
                 });
+                // The next step must see the space that this one reserves.
+                if change.is_repack() {
+                    break;
+                }
             }
         }
         commands
@@ -306,6 +320,11 @@ impl View<'_> {
                 "Database {database} waits for unreachable node {}",
                 self.node_name(node)
             ));
+        }
+        if change.is_repack()
+            && let Some(shortage) = self.repack_shortage(change.group)
+        {
+            return Some(format!("Database {database} {shortage}"));
         }
         if !self.has_space_for(change) {
             return Some(format!(

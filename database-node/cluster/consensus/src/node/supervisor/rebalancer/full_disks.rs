@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use pliantdb_core::GroupId;
-use pliantdb_core::admin::rebalance::{MoveKind, MoveReason};
+use pliantdb_core::admin::rebalance::MoveReason;
 
 use super::view::View;
 use crate::ids::NodeId;
-use crate::meta::{GroupRecord, Move, NodeState};
+use crate::meta::{GroupRecord, Move, NodeState, StepKind};
 use crate::node::supervisor::Supervisor;
 use crate::timing::Instant;
 
@@ -57,7 +57,7 @@ impl View<'_> {
         };
         let transfers = targets.into_iter().flatten().filter(is_active).map(|to| Move {
             group,
-            kind: MoveKind::TransferLeader,
+            kind: StepKind::TransferLeader,
             from,
             to: Some(to),
             reason: MoveReason::Repair,

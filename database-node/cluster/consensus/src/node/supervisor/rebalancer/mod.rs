@@ -5,6 +5,7 @@
 //! - `view`: what the leader knows at one point in time
 //! - `planning`, `resharding`: the planner's input and output
 //! - `executor`: when a move starts, is promoted and ends
+//! - `repacks`: the same for repacks
 //! - `full_disks`: leadership transfers away from full disks
 //! - `progress`, `shard_usage`: the status for users
 
@@ -12,6 +13,7 @@ mod executor;
 mod full_disks;
 mod planning;
 mod progress;
+mod repacks;
 mod resharding;
 mod shard_usage;
 mod view;
@@ -24,6 +26,7 @@ use pliantdb_core::admin::rebalance::Blocked;
 use pliantdb_storage::store::OrderedStore;
 
 pub use progress::RebalanceProgress;
+pub(super) use repacks::DonorState;
 pub use shard_usage::ShardUsage;
 use view::View;
 
@@ -31,10 +34,11 @@ use super::{Supervisor, UNREACHABLE_AFTER};
 use crate::ids::NodeId;
 use crate::meta::{
     Meta, MetaCommand, Move, MoveRates, RebalanceCommand, ReshardCommand, SHARDING_VERSION, TransferPhase,
+    width,
 };
 use crate::node::Node;
 use crate::timing::{Instant, Now};
-use crate::wire::UsageReport;
+use crate::wire::{SegmentReport, UsageReport};
 
 /// How often the planner runs while the meta group does not change.
 const PLANNING_INTERVAL: Duration = Duration::from_secs(2);
@@ -50,6 +54,7 @@ const STALE_SIZE: Duration = Duration::from_secs(2);
 pub(super) struct Rebalancer {
     usage: BTreeMap<NodeId, UsageReport>,
     sizes: BTreeMap<GroupId, u64>,
+    pub(super) segments: BTreeMap<GroupId, SegmentReport>,
     rates: MoveRates,
     /// Each group's last log index, and its average writes per second.
     load: BTreeMap<GroupId, (u64, f64)>,
@@ -125,7 +130,7 @@ impl Rebalancer {
             let slots = |group| {
                 meta.group(group)
                     .and_then(|record| record.shard.as_ref())
-                    .map_or(0.0, |shard| shard.slots().len() as f64)
+                    .map_or(0.0, |shard| f64::from(width(&shard.range(), shard.entry.slots)))
             };
             let per_slot = (load(transfer.donor) + load(transfer.recipient))
                 / (slots(transfer.donor) + slots(transfer.recipient));

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use pliantdb_core::GroupId;
 use pliantdb_core::admin::display;
-use pliantdb_core::admin::rebalance::{Blocked, MoveKind, MoveReason, MoveState};
+use pliantdb_core::admin::rebalance::{Blocked, MoveReason, MoveState};
 use pliantdb_planner as planner;
 
 use super::STABLE_FOR;
 use super::resharding::{Resharded, Steps};
 use super::view::View;
 use crate::ids::NodeId;
-use crate::meta::{GroupRecord, Move, NodeState, PlanEnd, PlannedNode, Policy};
+use crate::meta::{GroupRecord, Move, NodeState, PlanEnd, PlannedNode, Policy, StepKind};
 
 /// The most moves in one plan, which every node keeps in memory. The next plan continues the work.
 const MAX_PLAN_MOVES: usize = 1_000;
@@ -35,13 +35,13 @@ pub(super) struct Model {
 impl Model {
     fn to_move(&self, planned: &planner::Move) -> Option<Move> {
         let (kind, from, to) = match planned.action {
-            planner::Action::MoveReplica { from, to } => (MoveKind::MoveReplica, Some(from), Some(to)),
-            planner::Action::AddReplica { to } => (MoveKind::AddReplica, None, Some(to)),
-            planner::Action::RemoveReplica { from } => (MoveKind::RemoveReplica, Some(from), None),
-            planner::Action::TransferLeader { from, to } => (MoveKind::TransferLeader, Some(from), Some(to)),
+            planner::Action::MoveReplica { from, to } => (StepKind::MoveReplica, Some(from), Some(to)),
+            planner::Action::AddReplica { to } => (StepKind::AddReplica, None, Some(to)),
+            planner::Action::RemoveReplica { from } => (StepKind::RemoveReplica, Some(from), None),
+            planner::Action::TransferLeader { from, to } => (StepKind::TransferLeader, Some(from), Some(to)),
         };
         let node = |index: Option<usize>| self.nodes.get(index?).copied();
-        let copies = matches!(kind, MoveKind::MoveReplica | MoveKind::AddReplica);
+        let copies = matches!(kind, StepKind::MoveReplica | StepKind::AddReplica);
         Some(Move {
             group: *self.groups.get(planned.shard)?,
             kind,
@@ -206,6 +206,7 @@ impl View<'_> {
         });
         let Resharded {
             mut steps,
+            repacks,
             shards,
             blocked: oversized,
             is_merging,
@@ -218,6 +219,7 @@ impl View<'_> {
                     .into_iter()
                     .filter_map(|change| Some((change, shards.get(&change.group)?.clone()))),
             );
+            steps.extend(repacks);
         }
         let nodes = self.bytes_by_node().into_iter().map(|(node, bytes_before)| {
             let total = |end: fn(&Move) -> Option<NodeId>| -> u64 {
@@ -276,7 +278,8 @@ impl View<'_> {
             return Some("Waiting for the space of moved replicas to be reclaimed".to_owned());
         }
         let is_unmeasured = |(group, _): &(GroupId, _)| {
-            (self.size(*group).is_none() || rebalancer.estimated.contains(group))
+            let lacks_segments = self.meta.supports_segments() && self.segments(*group).is_none();
+            (self.size(*group).is_none() || lacks_segments || rebalancer.estimated.contains(group))
                 && self.leader(*group).is_some()
         };
         let (group, _) = self.shards().find(is_unmeasured)?;
@@ -316,8 +319,8 @@ impl View<'_> {
         let done = plan.steps.iter().filter(|step| step.state == MoveState::Done);
         let added = done
             .map(|step| {
-                isize::from(step.change.kind == MoveKind::Split)
-                    - isize::from(step.change.kind == MoveKind::Merge)
+                isize::from(step.change.kind == StepKind::Split)
+                    - isize::from(step.change.kind == StepKind::Merge)
             })
             .sum();
         let has_drifted = drift > (planned_bytes / 4).max(MIN_DRIFT_BYTES)
@@ -331,10 +334,16 @@ impl View<'_> {
             .iter()
             .enumerate()
             .filter(|(_, step)| step.state == MoveState::Pending);
+        // The space that a repack frees shows only after a while.
+        let last_move = self.supervisor.rebalancer.last_move;
+        let is_reclaimed = last_move.is_none_or(|at| self.now.monotonic.since(at) >= RECLAMATION_DELAY);
         let is_stuck = pending.any(|(index, step)| {
             let record = self.meta.group(step.change.group);
             step.change.to.is_some_and(|to| self.has_failed(to))
                 || record.is_some_and(|record| self.has_failed_voter(record))
+                || (step.change.is_repack()
+                    && is_reclaimed
+                    && self.repack_shortage(step.change.group).is_some())
                 || (self.has_planned_slots(plan.id, index, step.change.group)
                     && !self.has_space_for(&self.remeasured(step.change)))
         });

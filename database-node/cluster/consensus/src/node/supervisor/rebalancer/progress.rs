@@ -31,7 +31,7 @@ pub struct RebalanceProgress {
     pub bytes_per_second: u64,
     /// The required moves that have not started.
     pub required: Vec<Move>,
-    /// Shards for which no node qualifies, or which cannot be split.
+    /// Shards for which no node qualifies, or which cannot be split or repacked.
     pub blocked: Vec<Blocked>,
     /// Why steps of the plan cannot start under its permit, by index.
     pub obstacles: BTreeMap<usize, String>,
@@ -105,7 +105,7 @@ impl View<'_> {
             None if !rebalancer.is_balanced || !is_current => (PlannerState::Waiting, "Planning"),
             None if is_blocked => (
                 PlannerState::Blocked,
-                "Some shards need a move for which no node qualifies, or are too large and cannot be split",
+                "Some shards need a move for which no node qualifies, or cannot be split or repacked",
             ),
             None => match self.shards().find(|(group, _)| self.leader(*group).is_none()) {
                 Some((group, _)) => {

@@ -20,6 +20,12 @@ pub struct ShardUsage {
     pub bytes: Option<u64>,
     /// The moving average of log entries per second.
     pub writes_per_second: Option<f64>,
+    /// The number of segments. This field and the next are sent after the rest, where older releases ignore them.
+    #[serde(skip)]
+    pub segments: Option<u16>,
+    /// The bytes that an unfinished repack has copied.
+    #[serde(skip)]
+    pub repacked_bytes: Option<u64>,
 }
 
 impl<L: OrderedStore> Node<L> {
@@ -39,6 +45,10 @@ impl<L: OrderedStore> Node<L> {
                 leader: view.leader(group).map(|leader| leader.replica.node()),
                 bytes: view.size(group).filter(|_| is_measured),
                 writes_per_second: load.filter(|_| is_measured).map(|(_, average)| *average),
+                segments: view
+                    .segments(group)
+                    .and_then(|segments| segments.count().try_into().ok()),
+                repacked_bytes: view.repacked_bytes(group),
             }
         };
         Some(view.shards().map(|(group, _)| (group, usage(group))).collect())

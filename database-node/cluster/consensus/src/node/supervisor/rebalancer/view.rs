@@ -72,12 +72,12 @@ impl<'a> View<'a> {
         let shard = self.meta.group(group).and_then(|record| record.shard.as_ref());
         planned
             .zip(shard)
-            .is_none_or(|(planned, shard)| planned == shard.slots())
+            .is_none_or(|(planned, shard)| planned == shard.range())
     }
 
     /// A move with its latest size.
     pub(super) fn remeasured(self, change: Move) -> Move {
-        let size = self.size(change.group).filter(|_| change.copy_target().is_some());
+        let size = self.size(change.group).filter(|_| change.copies_data());
         Move {
             bytes: size.unwrap_or(change.bytes),
             ..change
@@ -94,6 +94,9 @@ impl<'a> View<'a> {
     /// The bytes that a move has copied, at most its size.
     pub(super) fn copied(self, running: &RunningMove) -> u64 {
         let change = self.remeasured(running.change);
+        if change.is_repack() {
+            return self.repacked_bytes(change.group).unwrap_or(0).min(change.bytes);
+        }
         let target = change.to.and_then(|to| self.replica(change.group, to));
         if !running.is_copying() || target.is_some_and(|target| target.applied > 0) {
             change.bytes
@@ -102,7 +105,7 @@ impl<'a> View<'a> {
         }
     }
 
-    /// A node's free space, minus what the running moves still need there.
+    /// A node's free space, minus what the running moves and repacks still need there.
     pub(super) fn free_bytes(self, node: NodeId) -> Option<u64> {
         let reported = self.supervisor.rebalancer.usage.get(&node)?.free_bytes?;
         let moves = self.meta.rebalancing().moves.values();
@@ -111,7 +114,11 @@ impl<'a> View<'a> {
             pliantdb_planner::space_needed(self.remeasured(running.change).bytes)
                 .saturating_sub(self.copied(running))
         });
-        Some(reported.saturating_sub(reserved.sum()))
+        Some(
+            reported
+                .saturating_sub(reserved.sum())
+                .saturating_sub(self.reserved_for_repacks(node)),
+        )
     }
 
     pub(super) fn has_space_for(self, change: &Move) -> bool {
