@@ -94,7 +94,7 @@ async fn work(app: Arc<App>, storage: Storage) {
         match &result {
             Ok(bytes) => tracing::info!(%database, bytes, "Repacked the database"),
             Err(error) => {
-                tracing::warn!(%database, %error, "Repack did not finish; run `pliant-node repack` again")
+                tracing::warn!(%database, %error, "Repack did not finish; run `pliant-node repack` again");
             }
         }
         app.repacks.lock().finish(result);

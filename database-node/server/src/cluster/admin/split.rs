@@ -77,7 +77,9 @@ impl Cluster {
             Some(at) => parse_boundary(&meta, database, at)?,
             None => default_boundary(&meta, database)?,
         };
-        if running_split(&meta, database, at).is_some_and(|transfer| transfer.step.is_none()) {
+        // A plan's split does not raise the minimum, so a merge could undo it.
+        let is_kept = usize::from(meta.minimum_shards(database)) > meta.shards_of(database).count();
+        if is_kept && running_split(&meta, database, at).is_some() {
             return Ok(StartedSplit { at, index: 0 });
         }
         let is_ready = |meta: &Meta, _| {
