@@ -79,10 +79,22 @@ pub enum SeededBug {
     PromiseBeforeApply,
     /// A short read combines the results of shards although they share no timestamp.
     ReadsNotValidated,
+    /// A put during a repack does not reach the outputs.
+    MirrorSkipsPuts,
+    /// A delete during a repack does not reach the outputs.
+    MirrorSkipsDeletes,
+    /// A repack commits without the intents of prepared transactions.
+    RepackDropsIntents,
+    /// A repack copies request outcomes and decisions to only one of the outputs.
+    OutcomesToFirstOutput,
+    /// A repack leaves the records of its inputs behind.
+    RepackKeepsInputs,
+    /// A planned repack continues after its permit has closed.
+    RepackIgnoresClose,
 }
 
 impl SeededBug {
-    pub const ALL: [Self; 37] = [
+    pub const ALL: [Self; 43] = [
         Self::AcknowledgeBeforeSync,
         Self::LeaseWithoutDrift,
         Self::OneStepChange,
@@ -120,6 +132,12 @@ impl SeededBug {
         Self::SuccessorIgnoresPromises,
         Self::PromiseBeforeApply,
         Self::ReadsNotValidated,
+        Self::MirrorSkipsPuts,
+        Self::MirrorSkipsDeletes,
+        Self::RepackDropsIntents,
+        Self::OutcomesToFirstOutput,
+        Self::RepackKeepsInputs,
+        Self::RepackIgnoresClose,
     ];
 
     /// Whether the bug affects only databases with several shards.
@@ -140,6 +158,12 @@ impl SeededBug {
                 | Self::SuccessorIgnoresPromises
                 | Self::PromiseBeforeApply
                 | Self::ReadsNotValidated
+                | Self::MirrorSkipsPuts
+                | Self::MirrorSkipsDeletes
+                | Self::RepackDropsIntents
+                | Self::OutcomesToFirstOutput
+                | Self::RepackKeepsInputs
+                | Self::RepackIgnoresClose
         )
     }
 }
@@ -166,6 +190,11 @@ mod injection {
             Some(SeededBug::SnapshotIgnoresIntents) => Some(storage::SeededBug::SnapshotIgnoresIntents),
             Some(SeededBug::ObservationIgnoresIntents) => Some(storage::SeededBug::ObservationIgnoresIntents),
             Some(SeededBug::DeleteSharesLocks) => Some(storage::SeededBug::DeleteSharesLocks),
+            Some(SeededBug::MirrorSkipsPuts) => Some(storage::SeededBug::MirrorSkipsPuts),
+            Some(SeededBug::MirrorSkipsDeletes) => Some(storage::SeededBug::MirrorSkipsDeletes),
+            Some(SeededBug::RepackDropsIntents) => Some(storage::SeededBug::RepackDropsIntents),
+            Some(SeededBug::OutcomesToFirstOutput) => Some(storage::SeededBug::OutcomesToFirstOutput),
+            Some(SeededBug::RepackKeepsInputs) => Some(storage::SeededBug::RepackKeepsInputs),
             _ => None,
         });
     }

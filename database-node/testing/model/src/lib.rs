@@ -5,7 +5,7 @@
 //! ([`shard`]). The meta group is a single history ([`meta`]). Its orders may reach a shard arbitrarily late, which
 //! models a stale supervisor. The results are in docs/decisions/0008-cluster-model.md.
 //!
-//! [`transfer`] is a separate model, of splits and merges.
+//! [`transfer`] is a separate model, of splits and merges. [`repack`] is one of rewriting segments.
 
 pub mod actions;
 pub mod bound;
@@ -15,6 +15,7 @@ pub mod log;
 pub mod meta;
 pub mod node;
 pub mod properties;
+pub mod repack;
 pub mod scenarios;
 pub mod shard;
 pub mod state;

@@ -4,6 +4,7 @@ mod admin;
 mod clocks;
 mod moves;
 mod rebalancing;
+mod repacks;
 mod resharding;
 mod shutdown;
 mod targeted;
@@ -142,7 +143,7 @@ impl Faults {
         if self.scenario.is_sharding {
             world.schedule(0, action_event(FaultAction::Reshard));
         }
-        if self.scenario.version == Version::Raised {
+        if matches!(self.scenario.version, Version::Raised | Version::BeforeSegments) {
             self.schedule_action(world, SECOND..60 * SECOND, FaultAction::RaiseVersion);
         }
         self.schedule_fault(world);

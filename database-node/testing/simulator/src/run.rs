@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use pliantdb_cluster::node::Event;
 use pliantdb_cluster::seeded_bugs::{SeededBug, inject};
 use pliantdb_cluster::{Meta, Mode};
+use pliantdb_core::SEGMENTS_VERSION;
 
 use crate::bank::ledger::WriteResult;
 use crate::bank::{Bank, shard_map};
@@ -14,7 +15,7 @@ use crate::clients::{self, Clients, Database};
 use crate::faults::{Faults, Participant};
 use crate::history::ForcedFailover;
 use crate::invariants::liveness::{self, Stuck};
-use crate::invariants::{Evidence, Violation, check, clocks, guarantee, panics, sharding};
+use crate::invariants::{Evidence, Violation, check, clocks, guarantee, panics, repacks, sharding};
 use crate::scenario::{Clocks, Scenario, Version};
 use crate::states::{inspect, states};
 use crate::steps::Step;
@@ -78,6 +79,17 @@ pub enum ShardingEvent {
     RecoveredIntent,
     /// A forced failover lost entries of the bank, so its data was not checked.
     LossyRun,
+    /// A split inside a slot.
+    FractionalSplit,
+    /// A repack committed.
+    Repack,
+    RepackOfOriginals,
+    RepackWithIntents,
+    AbortedRepack,
+    /// A suspended repack started again.
+    ResumedRepack,
+    /// A replica installed a snapshot with an unfinished repack.
+    InstallDuringRepack,
 }
 
 /// Runs a seed, optionally with a seeded bug enabled.
@@ -180,9 +192,12 @@ impl Run {
     fn new(scenario: &Scenario, bug: Option<SeededBug>, is_verbose: bool) -> Self {
         let mut world = World::new(scenario.seed, scenario.nodes, scenario.drift_ppm);
         world.is_verbose = is_verbose;
-        if scenario.version != Version::Newest {
-            world.max_apply_version = 1;
-        }
+        world.repack_step_bytes = scenario.repack_step_bytes;
+        world.max_apply_version = match scenario.version {
+            Version::Newest => u16::MAX,
+            Version::HeldBack | Version::Raised => 1,
+            Version::BeforeSegments => SEGMENTS_VERSION - 1,
+        };
         if scenario.clocks == Clocks::Drifting {
             world.start_clock_drift();
         }
@@ -237,6 +252,8 @@ impl Run {
         if self.scenario.is_sharding {
             violations.extend(self.check_bank());
         }
+        violations.extend(repacks::check(&self.world, stuck.is_ok()));
+        self.sharding.append(&mut self.world.repacks.events);
         let operations = &self.clients.history.operations;
         RunReport {
             seed: self.scenario.seed,

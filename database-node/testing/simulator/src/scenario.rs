@@ -25,6 +25,8 @@ pub enum Version {
     HeldBack,
     /// Version 1 at first, and the newest after a rolling restart.
     Raised,
+    /// The last version without segments at first, and the newest after a rolling restart.
+    BeforeSegments,
 }
 
 /// The shape of a simulated cluster, its workload and its faults. Everything is derived from the seed.
@@ -60,6 +62,10 @@ pub struct Scenario {
     pub is_rebalancing: bool,
     /// Whether the cluster also has the bank, whose database the admin keeps splitting and merging.
     pub is_sharding: bool,
+    /// The number of the bank's slots.
+    pub slots: u16,
+    /// The size of a repack's steps. It is tiny, so that faults and writes fall between them.
+    pub repack_step_bytes: u32,
     /// Whether the faults follow the script of [`Scenario::lagging_donor`] instead of being random.
     pub has_lagging_donor: bool,
 }
@@ -95,6 +101,8 @@ impl Scenario {
             },
             is_rebalancing: false,
             is_sharding: false,
+            slots: 8,
+            repack_step_bytes: 2_000,
             has_lagging_donor: false,
         };
         // A move needs a node that has no replica.
@@ -106,7 +114,7 @@ impl Scenario {
         scenario
     }
 
-    /// Derives the sharding scenario from a seed. Clock drift and old apply versions are left to [`Scenario::from_seed`].
+    /// Derives the sharding scenario from a seed. Clock drift and apply version 1 are left to [`Scenario::from_seed`].
     #[must_use]
     pub fn sharding(seed: u64) -> Self {
         let mut rng = StdRng::seed_from_u64(seed ^ 0x7368_6172);
@@ -120,9 +128,15 @@ impl Scenario {
             has_manual_failover: rng.random_bool(if nodes == 5 { 0.7 } else { 0.4 }),
             fault_interval: Duration::from_millis(rng.random_range(3_000..12_000)),
             clocks: Clocks::Bounded,
-            version: Version::Newest,
             is_rebalancing: nodes > 3 && rng.random_bool(0.3),
             is_sharding: true,
+            version: if rng.random_bool(0.4) {
+                Version::BeforeSegments
+            } else {
+                Version::Newest
+            },
+            slots: [1, 3, 8, 8][rng.random_range(0..4)],
+            repack_step_bytes: [100, 400, 2_000][rng.random_range(0..3)],
             ..Self::from_seed(seed)
         }
     }
@@ -133,6 +147,8 @@ impl Scenario {
         Self {
             nodes: 5,
             has_lagging_donor: true,
+            version: Version::Newest,
+            slots: 8,
             ..Self::sharding(seed)
         }
     }
@@ -142,6 +158,12 @@ impl Scenario {
     pub fn for_bug(bug: SeededBug, seed: u64) -> Self {
         if bug == SeededBug::DonorLogCompacted {
             Self::lagging_donor(seed)
+        } else if bug == SeededBug::RepackIgnoresClose {
+            Self {
+                is_rebalancing: true,
+                nodes: 4,
+                ..Self::sharding(seed)
+            }
         } else if bug.needs_shards() {
             Self::sharding(seed)
         } else {

@@ -75,6 +75,14 @@ pub enum Step {
     TransactionPrepared,
     /// A transaction has committed at home, and its intents are not resolved yet.
     TransactionCommitted,
+    /// A replica has created the outputs of a repack.
+    RepackBegun,
+    /// A replica has copied some records to them.
+    RepackCopying,
+    /// A replica has copied the last record.
+    RepackCopied,
+    RepackCommitted,
+    RepackAborted,
 }
 
 impl Step {
@@ -117,6 +125,15 @@ impl Step {
         Self::TransferEnded,
         Self::TransactionPrepared,
         Self::TransactionCommitted,
+    ];
+
+    /// Only the sharding scenario injects faults after these. They are not in [`Step::ALL`].
+    pub const REPACK_PHASES: [Self; 5] = [
+        Self::RepackBegun,
+        Self::RepackCopying,
+        Self::RepackCopied,
+        Self::RepackCommitted,
+        Self::RepackAborted,
     ];
 
     pub const MOVE_PHASES: [Self; 7] = [

@@ -1,6 +1,7 @@
 //! Checks that the protocols hold within the small bounds, and that the checker finds each seeded bug.
 
 mod invariants;
+mod repack;
 mod seeded_bugs;
 mod transfer;
 

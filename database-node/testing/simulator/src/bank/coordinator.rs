@@ -8,7 +8,7 @@ use pliantdb_cluster::coordinator::{OnLock, TransactionHost, coordinate};
 use pliantdb_cluster::meta::ShardMap;
 use pliantdb_cluster::node::{Freshness, NodeRequest, NodeResponse};
 use pliantdb_cluster::routing::{Access, Failure};
-use pliantdb_core::{GroupId, Operation, Outcome, Rejection, RequestId, ViewId};
+use pliantdb_core::{GroupId, Operation, Outcome, Rejection, RequestId, Subslot, ViewId};
 use pliantdb_storage::DatabaseState;
 use pliantdb_storage::shard::{
     Decision, Plan, SHARED_LOCKS_VERSION, ShardOperation, ShardOutcome, StoredKeys, TransactionId,
@@ -25,17 +25,15 @@ use crate::world::{MS, SECOND};
 const CONFLICT_TIMEOUT: u64 = 3 * SECOND;
 
 impl Context {
-    /// Routes a write to its home shard. An operation without documents goes to the shard of `fallback_slot`.
-    pub(super) async fn write(self, operation: Operation, fallback_slot: u16) -> Result<Outcome, Failure> {
+    /// Routes a write to its home shard. An operation without documents goes to the shard of the subslot with the index `fallback`.
+    pub(super) async fn write(self, operation: Operation, fallback: u16) -> Result<Outcome, Failure> {
         let access = match operation {
             Operation::Once { id, .. } => Access::Write(Some(id)),
             _ => Access::Idempotent,
         };
         let home = |map: &ShardMap| {
-            Some(
-                operation_slot(&DatabaseState::from(map.entry), &operation)
-                    .map_or(map.group_at(fallback_slot), |slot| map.group_of(slot)),
-            )
+            let slot = operation_slot(&DatabaseState::from(map.entry), &operation);
+            Some(map.group_of(slot.unwrap_or(map.entry.slots.subslot(fallback))))
         };
         self.route(access, home, |leader, group| {
             leader.execute(group, operation.clone())
@@ -52,7 +50,7 @@ impl Context {
             self.wait_for_status(&monitor, |status| status.locks.transactions().next().is_none())
                 .await?;
         }
-        let result = if !shard.is_whole() && needs_coordination(&operation, &state, &shard.slots()) {
+        let result = if !shard.is_whole() && needs_coordination(&operation, &state, &shard.range()) {
             let deadline = self.now() + CONFLICT_TIMEOUT;
             coordinate(
                 &Host {
@@ -78,9 +76,8 @@ impl Context {
     async fn plan(&self, group: GroupId, operation: &Operation) -> Result<Plan, Failure> {
         let map = self.map()?;
         let (shard, state) = self.replica(group, |state| (state.shard().clone(), state.state()))?;
-        let is_home =
-            operation_slot(&state, operation).is_none_or(|slot| shard.slots().contains(&slot.get()));
-        if !is_home || !map.ranges().contains(&(shard.slots(), group)) {
+        let is_home = operation_slot(&state, operation).is_none_or(|slot| shard.range().contains(&slot));
+        if !is_home || !map.ranges().contains(&(shard.range(), group)) {
             return Err(moved());
         }
         let mut stored = BTreeMap::new();
@@ -163,7 +160,7 @@ impl Context {
     }
 
     async fn recover(&self, group: GroupId, transaction: TransactionId) -> Result<Option<Decision>, Failure> {
-        let home = only(self.map()?.group_at(transaction.home));
+        let home = only(self.map()?.group_of(transaction.home));
         let outcome = self.route(Access::LeaderRead, home, |leader, home| async move {
             leader.clone().wait_for(home, Freshness::Linearizable).await?;
             // Safety must not depend on this check, because leadership can move and return during a transaction.
@@ -231,12 +228,17 @@ impl TransactionHost for Host<'_> {
         self.node.plan(self.home, operation).await
     }
 
-    fn begin(&self, home: u16) -> Result<TransactionId, Failure> {
+    fn begin(&self, home: Subslot) -> Result<TransactionId, Failure> {
         let (node, process) = (self.node, self.node.process_id());
         let wall_ms = node.world(|world| world.hosts[process.0].clock.now(world.now()).wall_ms);
         let log_ms = node.replica(self.home, |state| state.position().timestamp.millis())?;
+        // A coordinator may learn of the upgrade only after its shard has been repacked.
+        let is_outdated = node.random(0..10) == 0
+            && node.replica(self.home, |state| state.shard().range().contains(&home.floor()))?;
+        let is_exact =
+            !is_outdated && node.local(|process| Some(process.node.meta()?.supports_segments()))?;
         let transaction = TransactionId {
-            home,
+            home: if is_exact { home } else { home.floor() },
             id: RequestId::new(log_ms.max(wall_ms), node.random(0..u64::MAX).into()),
         };
         node.state(|state| state.coordinating.insert((process, transaction)));

@@ -30,7 +30,6 @@ pub(crate) use workload::{RECEIPT, list};
 
 /// The name of the bank's database.
 pub(crate) const NAME: &str = "bank";
-pub(crate) const SLOTS: u16 = 8;
 /// The collections of accounts and users, which are also the prefixes of their ids.
 pub(crate) const ACCOUNT: &str = "account";
 pub(crate) const USER: &str = "user";

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use pliantdb_cluster::meta::ShardMap;
 use pliantdb_cluster::node::Freshness;
 use pliantdb_cluster::routing::{Access, Failure};
-use pliantdb_core::{CollectionName, DocumentId, GroupId, Request, Response, Timestamp};
+use pliantdb_core::{CollectionName, DocumentId, GroupId, Request, Response, Subslot, Timestamp};
 use pliantdb_storage::shard::{
     Bounds, Merged, Monitor, ShardOperation, ShardOutcome, ShardRead, ShardResponse, ShardSnapshot, merge,
 };
@@ -32,7 +32,7 @@ impl Context {
         collection: CollectionName,
         id: DocumentId,
     ) -> Result<Option<Record>, Failure> {
-        let slot = self.map()?.entry.slots.slot_of(id.as_str().as_bytes());
+        let slot = self.map()?.entry.slots.subslot_of(id.as_str().as_bytes());
         let read = |local: Self, group| {
             let (collection, ids) = (collection.clone(), vec![id.clone()]);
             async move {
@@ -42,8 +42,8 @@ impl Context {
                 let response = local.replica(group, |state| {
                     state
                         .shard()
-                        .slots()
-                        .contains(&slot.get())
+                        .range()
+                        .contains(&slot)
                         .then(|| state.handle_read(&request))
                 })?;
                 match response.ok_or_else(moved)?? {
@@ -114,7 +114,7 @@ impl Context {
         Ok((at, merged.collect::<Result<_, _>>()?))
     }
 
-    async fn open(&self, slots: Range<u16>, group: GroupId) -> Result<Part, Failure> {
+    async fn open(&self, slots: Range<Subslot>, group: GroupId) -> Result<Part, Failure> {
         let choose = |map: &ShardMap| map.ranges().contains(&(slots.clone(), group)).then_some(group);
         let open = |local: Self, group| {
             let slots = slots.clone();
@@ -122,7 +122,7 @@ impl Context {
                 local.barrier(group).await?;
                 local.wait_for_locks(group, None).await?;
                 let snapshot = local.replica(group, |state| {
-                    (state.shard().slots() == slots).then(|| state.open_shard_snapshot())
+                    (state.shard().range() == slots).then(|| state.open_shard_snapshot())
                 })?;
                 Ok(Part {
                     process: local.process_id(),

@@ -27,7 +27,7 @@ impl Context {
             let reads = step.iter().map(|id| {
                 let group = shards
                     .1
-                    .group_of(shards.1.entry.slots.slot_of(id.as_str().as_bytes()));
+                    .group_of(shards.1.entry.slots.subslot_of(id.as_str().as_bytes()));
                 (
                     group,
                     ShardRead::Request(Request::Get {
@@ -81,7 +81,7 @@ impl Shards<'_> {
             async move {
                 node.barrier(group).await?;
                 let monitor = node.replica(group, |state| {
-                    (state.shard().slots() == slots).then(|| Arc::clone(state.monitor()))
+                    (state.shard().range() == slots).then(|| Arc::clone(state.monitor()))
                 })?;
                 observe_settled(
                     &Replica {

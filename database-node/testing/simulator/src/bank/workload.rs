@@ -12,13 +12,15 @@ use pliantdb_core::{
 
 use super::executor::{Context, join_all};
 use super::ledger::{Audit, PointRead, Record, Snapshot, Write, WriteResult, unique_key};
-use super::{ACCOUNT, NAME, SLOTS, USER, name};
+use super::{ACCOUNT, NAME, USER, name};
 use crate::world::{MS, SECOND, Time};
 
 const ACCOUNTS: u64 = 10;
 const NOTES: u64 = 4;
 const USERS: u64 = 6;
 const UNIQUE_KEYS: u64 = 5;
+/// Enough documents to reach every slot.
+const PROBES: u64 = 128;
 const NOTE: &str = "note";
 pub(crate) const RECEIPT: &str = "receipt";
 /// How long a client waits for a node before it retries on another.
@@ -201,12 +203,9 @@ impl Context {
                 )],
                 93..98 => vec![(id(USER, self.random(0..USERS)), Precondition::None, None)],
                 _ => {
-                    let (operation, slot) = (
-                        schema(self.random(1..1 << 20)),
-                        self.random(0..SLOTS.into()) as u16,
-                    );
+                    let (operation, subslot) = (schema(self.random(1..1 << 20)), self.random(0..256) as u16);
                     // The audit compares the schemas of the shards, whatever the result.
-                    let _ = self.on_any_host(|node| node.write(operation, slot)).await;
+                    let _ = self.on_any_host(|node| node.write(operation, subslot)).await;
                     continue;
                 }
             };
@@ -289,6 +288,12 @@ impl Context {
                 Err(_) => {}
             }
         }
+        // A late retry must find the outcome, wherever repacks and splits have moved it.
+        if matches!(write.result, WriteResult::Committed { .. }) && self.random(0..12) == 0 {
+            self.spawn(None, self.random(0..10 * SECOND), |client| async move {
+                let _ = client.on_any_host(|node| node.write(operation, 0)).await;
+            });
+        }
         self.log(|| format!("{write:?}"));
         self.state(|state| state.ledger.writes.insert(receipt, write));
     }
@@ -370,8 +375,7 @@ impl Context {
                 Err(error) => return self.log(|| format!("the audit's claim failed: {error}")),
             };
         }
-        let everywhere =
-            (0..16 * u64::from(SLOTS)).map(|number| (id("probe", number), Precondition::None, Some(0)));
+        let everywhere = (0..PROBES).map(|number| (id("probe", number), Precondition::None, Some(0)));
         if self
             .write_persistently(transaction(everywhere.collect(), None, self.request_id()))
             .await

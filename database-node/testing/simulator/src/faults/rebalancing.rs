@@ -14,7 +14,7 @@ use super::{FaultAction, Faults};
 use crate::world::{MS, SECOND, World};
 
 impl Faults {
-    fn command(&mut self, world: &mut World, command: RebalanceCommand) {
+    pub(super) fn command(&mut self, world: &mut World, command: RebalanceCommand) {
         world.log(|| format!("the admin sends {command:?}"));
         self.send_to_meta_leader(world, NodeRequest::Change(MetaCommand::Rebalance(command)));
     }

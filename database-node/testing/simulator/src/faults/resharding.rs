@@ -3,17 +3,24 @@
 use pliantdb_cluster::Mode;
 use pliantdb_cluster::meta::{Layout, MetaCommand, ReshardCommand};
 use pliantdb_cluster::node::NodeRequest;
-use pliantdb_core::GroupId;
+use pliantdb_core::{GroupId, SlotCount, Subslot};
 use rand::RngExt;
 use rand::seq::{IteratorRandom, SliceRandom};
 
 use super::{FaultAction, Faults};
-use crate::bank::{NAME, SLOTS, name, shard_map};
+use crate::bank::{NAME, name, shard_map};
+use crate::scenario::Version;
 use crate::world::{MS, SECOND, World};
 
 impl Faults {
     pub(crate) fn create_bank(&mut self, world: &mut World) {
-        if let Ok(layout) = Layout::new(Some(world.rng.random_range(1..=4)), Some(SLOTS.into())) {
+        let slots = self.scenario.slots;
+        let most = if self.scenario.version == Version::Newest {
+            4
+        } else {
+            slots.min(4)
+        };
+        if let Ok(layout) = Layout::new(Some(world.rng.random_range(1..=most).into()), Some(slots.into())) {
             let name = name(NAME);
             self.send_to_meta_leader(
                 world,
@@ -56,8 +63,19 @@ impl Faults {
         );
     }
 
+    /// The start of a subslot of the bank, and often of a slot.
+    pub(super) fn random_boundary(&self, world: &mut World) -> Subslot {
+        let slots = SlotCount::try_from(self.scenario.slots).unwrap_or_default();
+        let at = slots.subslot(world.rng.random_range(1..slots.subslot_count()));
+        if at.slot() > 0 && world.rng.random_bool(0.5) {
+            at.floor()
+        } else {
+            at
+        }
+    }
+
     fn split(&mut self, world: &mut World) {
-        let at = world.rng.random_range(1..SLOTS);
+        let at = self.random_boundary(world);
         self.reshard(
             world,
             ReshardCommand::Split {

@@ -23,7 +23,8 @@ impl Faults {
             return;
         }
         // Only the bank's database has a workload and invariants for these steps.
-        if Step::SHARDING.contains(&step) && !self.scenario.is_sharding {
+        let is_of_bank = Step::SHARDING.contains(&step) || Step::REPACK_PHASES.contains(&step);
+        if is_of_bank && !self.scenario.is_sharding {
             return;
         }
         if step == Step::SnapshotMarked {
@@ -33,8 +34,18 @@ impl Faults {
         if step == Step::TransferEnded {
             self.split_again(world);
         }
+        if let (Step::TransferHandingOver | Step::SlotsReleased, Some(donor)) = (step, group)
+            && world.rng.random_bool(0.05)
+        {
+            let groups = world
+                .known_meta()
+                .and_then(|meta| Some(meta.transfer_of(donor)?.groups()));
+            for group in groups.into_iter().flatten() {
+                self.send_stale_repack_entry(world, group);
+            }
+        }
         // The sharding scenario has many groups, and would otherwise spend its time in the faults of other steps.
-        let is_damped = self.scenario.is_sharding && !Step::SHARDING.contains(&step);
+        let is_damped = self.scenario.is_sharding && !is_of_bank;
         if !world
             .rng
             .random_bool(fault_probability(step) * if is_damped { 0.2 } else { 1.0 })
@@ -49,6 +60,9 @@ impl Faults {
             }
             (_, Some(group), _) if Step::SHARDING.contains(&step) => {
                 self.inject_into_sharding(world, host, group);
+            }
+            (_, Some(group), _) if Step::REPACK_PHASES.contains(&step) => {
+                self.inject_into_repack(world, host, group);
             }
             (Step::HandedOver, Some(group), Some(to)) if world.rng.random_bool(0.7) => {
                 self.drop_incoming(world, clients, group, host, to);
@@ -199,6 +213,8 @@ fn fault_probability(step: Step) -> f64 {
         Step::SwitchAborted | Step::NodeDrained => 0.03,
         Step::Forced | Step::ForceConfirmed | Step::NodeAdded | Step::NodeRemoved => 0.1,
         Step::SnapshotMarked => 1.0,
+        Step::RepackBegun | Step::RepackCopied | Step::RepackCommitted | Step::RepackAborted => 0.03,
+        Step::RepackCopying => 0.001,
         Step::TransferStarted => 0.01,
         Step::TransferHandingOver | Step::TransferSettling | Step::TransferEnded => 0.03,
         Step::SlotsReleased | Step::SlotsAdopted => 0.05,

@@ -9,7 +9,7 @@ use pliantdb_cluster::node::RebalanceProgress;
 use pliantdb_core::GroupId;
 use pliantdb_core::admin::rebalance::PlannerState;
 
-use super::{Evidence, Replica};
+use super::{Evidence, Replica, repacks};
 use crate::clients::Clients;
 use crate::faults::Faults;
 use crate::scenario::Clocks;
@@ -50,6 +50,7 @@ pub(crate) fn is_cluster_settled(world: &World, clients: &Clients, faults: &Faul
             && is_in_place
             && meta.resharding().transfers.is_empty()
             && has_finished_rebalancing(world, &meta)
+            && repacks::have_ended(world, &meta)
     });
     is_settled && clients.are_idle() && !faults.is_replacing()
 }
@@ -161,16 +162,9 @@ fn describe(problem: &str, world: &World) -> String {
                 members.learners,
                 report.halted.unwrap_or_default()
             ));
-            if let Some(state) = process
-                .applier
-                .state(report.group)
-                .filter(|state| world.bank_groups.contains(&state.group()))
-            {
+            if let Some(state) = process.applier.state(report.group) {
                 let intents: Vec<_> = state.monitor().status().locks.transactions().collect();
-                details.push(format!(
-                    "    slots {:?} intents {intents:?}",
-                    state.shard().slots()
-                ));
+                details.push(format!("    {:?} intents {intents:?}", state.segments()));
             }
         }
     }

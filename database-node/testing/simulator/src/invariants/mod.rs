@@ -12,6 +12,8 @@ pub(crate) mod liveness;
 pub(crate) mod panics;
 pub(crate) mod permits;
 pub(crate) mod redundancy;
+pub(crate) mod repacks;
+pub(crate) mod segments;
 pub(crate) mod sharding;
 
 use std::collections::BTreeMap;

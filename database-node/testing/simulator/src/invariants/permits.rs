@@ -21,6 +21,8 @@ const TRANSFER_GRACE: Time = SECOND;
 /// The ticks for which one meta leader may leave a move copying after the close. It waits up to 3 s for reports, lets an
 /// installation finish, and then has to commit the rollback.
 const ROLLBACK_TICKS: u32 = 150;
+/// How many steps of a repack may be applied without a permit: the one in flight, and stale ones.
+const LATE_REPACK_STEPS: u32 = 3;
 
 pub(super) fn check(evidence: &Evidence<'_>) -> Result<(), String> {
     evidence.moves.permits.violation.clone().map_or(Ok(()), Err)
@@ -28,10 +30,11 @@ pub(super) fn check(evidence: &Evidence<'_>) -> Result<(), String> {
 
 /// Whether a move needs a permit.
 pub(crate) fn is_planned(running: &RunningMove) -> bool {
-    matches!(
-        running.change.reason,
-        MoveReason::Placement | MoveReason::ByteBalance | MoveReason::LeaderBalance
-    )
+    running.change.is_repack()
+        || matches!(
+            running.change.reason,
+            MoveReason::Placement | MoveReason::ByteBalance | MoveReason::LeaderBalance
+        )
 }
 
 /// The permit in force. This repeats the documented rule rather than asking the code under test.
@@ -62,6 +65,8 @@ pub(crate) struct PermitMonitor {
     late_since: BTreeMap<(GroupId, ReplicaId, Option<u64>), Time>,
     /// For how many ticks a move has been copying after the close, by move id and meta term.
     overdue: BTreeMap<(u64, u64), u32>,
+    /// How many consecutive steps of a repack a leader has applied without a permit, by group and term.
+    late_steps: BTreeMap<(GroupId, u64), u32>,
 }
 
 impl PermitMonitor {
@@ -164,6 +169,36 @@ impl PermitMonitor {
             local.monotonic >= *earliest
         });
         wall_ms >= permit.not_before_ms.unwrap_or(0) && !has_closed
+    }
+
+    /// A host has applied a step of a repack from `term`. The leader of that term needs a permit or a transfer.
+    pub(crate) fn repacked(&mut self, machine: &Host, group: GroupId, term: u64, now: Time) {
+        let node = machine.process.as_ref().map(|process| &process.node);
+        let leader = node.filter(|node| {
+            node.leads(group)
+                && node
+                    .leader_in_term(group)
+                    .is_some_and(|(_, current)| current == term)
+        });
+        let Some(meta) = leader.and_then(|node| node.meta()) else {
+            return;
+        };
+        let is_open = permit(meta).is_some_and(|permit| {
+            permit
+                .closes_ms
+                .is_none_or(|closes_ms| machine.clock.now(now).wall_ms < closes_ms)
+        });
+        let is_allowed =
+            meta.transfer_of(group).is_some() || (is_open && meta.rebalancing().moves.contains_key(&group));
+        let steps = self.late_steps.entry((group, term)).or_default();
+        *steps = if is_allowed { 0 } else { *steps + 1 };
+        if *steps > LATE_REPACK_STEPS {
+            self.violation.get_or_insert(format!(
+                "group {group} is still repacking at {} ms under {:?}",
+                now / MS,
+                permit(meta)
+            ));
+        }
     }
 
     /// A host has ticked. If it leads the meta group, it must roll back the moves whose permit has closed.

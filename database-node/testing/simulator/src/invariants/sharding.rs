@@ -11,7 +11,7 @@ use pliantdb_storage::store::MemoryStore;
 
 use super::Violation;
 use crate::bank::ledger::{Audit, Ledger, Record, WriteResult};
-use crate::bank::{ACCOUNT, SLOTS, USER, shard_map};
+use crate::bank::{ACCOUNT, USER, shard_map};
 use crate::faults::Faults;
 use crate::world::{Time, World};
 
@@ -24,7 +24,7 @@ pub(crate) fn check(world: &World, ledger: &Ledger) -> Vec<Violation> {
         return Vec::new();
     };
     let mut results = vec![
-        ("every slot is in exactly one shard", check_slots(world)),
+        ("every subslot is in exactly one shard", check_slots(world)),
         (
             "a transfer ends only once it is durable",
             world.handovers.violation.clone().map_or(Ok(()), Err),
@@ -90,18 +90,22 @@ fn check_slots(world: &World) -> Result<(), String> {
     let shards: BTreeMap<GroupId, _> = meta
         .shards()
         .filter(|(group, ..)| world.bank_groups.contains(group))
-        .map(|(group, _, shard)| (group, shard.slots()))
+        .map(|(group, _, shard)| (group, shard.range()))
         .collect();
-    let mut slots: Vec<u16> = shards.values().cloned().flatten().collect();
-    slots.sort_unstable();
-    if shard_map(&meta).is_none() || !slots.into_iter().eq(0..SLOTS) {
+    let slots = shard_map(&meta).ok_or("the bank has no shard map")?.entry.slots;
+    let mut indexes: Vec<u16> = shards
+        .values()
+        .flat_map(|range| range.start.index(slots)..range.end.index(slots))
+        .collect();
+    indexes.sort_unstable();
+    if !indexes.into_iter().eq(0..slots.subslot_count()) {
         return Err(format!("the shard map is {shards:?}"));
     }
-    match replicas(world).find(|(_, state)| shards.get(&state.group()) != Some(&state.shard().slots())) {
+    match replicas(world).find(|(_, state)| shards.get(&state.group()) != Some(&state.shard().range())) {
         Some((host, state)) => Err(format!(
             "group {} has slots {:?} on host {host}, but the shard map is {shards:?}",
             state.group(),
-            state.shard().slots()
+            state.shard().range()
         )),
         None => Ok(()),
     }

@@ -38,8 +38,13 @@ impl Run {
         let before = self.receipts(survivor, &[donor]);
 
         let database = name(NAME);
-        self.faults
-            .reshard(&mut self.world, ReshardCommand::Split { database, at: 1 });
+        self.faults.reshard(
+            &mut self.world,
+            ReshardCommand::Split {
+                database,
+                at: 1.into(),
+            },
+        );
         self.wait_for("the handover", MS / 2, |run| {
             run.transfer(donor, TransferPhase::HandingOver)
         })?;
@@ -68,7 +73,7 @@ impl Run {
         self.world.start(survivor);
         self.wait_for("the release on the lagging host", MS, |run| {
             let state = run.world.hosts[survivor].process.as_ref()?.applier.state(donor)?;
-            (state.shard().end_slot == transfer.slots.start).then_some(())
+            (state.shard().range().end == transfer.slots.start).then_some(())
         })?;
         for host in others {
             self.world.crash(host);

@@ -118,6 +118,7 @@ impl World {
             return;
         };
         self.record_applied(host, &task);
+        let segments = self.segments_before(host, &task);
         let Some(process) = self.process(host) else {
             return;
         };
@@ -143,6 +144,7 @@ impl World {
             }
             self.record_effects(host, &values, &done);
             self.observe_done(host, &done);
+            self.observe_segments(host, segments.as_deref(), &done);
             self.step(host, Input::Done(done));
         }
         self.start_next_task(host);

@@ -11,13 +11,14 @@ impl World {
     pub fn start(&mut self, host: usize) {
         let seed = self.rng.random();
         let now = self.now;
+        let limits = limits(self.max_apply_version, self.repack_step_bytes);
         let Some(machine) = self.hosts.get_mut(host) else {
             return;
         };
         if machine.process.is_some() {
             return;
         }
-        if let Err(error) = machine.start(now, seed, self.timing.clone(), limits(self.max_apply_version)) {
+        if let Err(error) = machine.start(now, seed, self.timing.clone(), limits) {
             self.log(|| format!("host {host} failed to start: {error}"));
             return;
         }
@@ -130,7 +131,7 @@ impl World {
 }
 
 /// Small limits, so that runs exercise snapshots.
-fn limits(max_apply_version: u16) -> Limits {
+fn limits(max_apply_version: u16, repack_step_bytes: u32) -> Limits {
     Limits {
         flush_entries: 40,
         flush_bytes: 20_000,
@@ -138,6 +139,7 @@ fn limits(max_apply_version: u16) -> Limits {
         committed_queue_bytes: 400,
         tail_entries: 20,
         chunk_bytes: 2_000,
+        repack_step_bytes,
         max_apply_version,
     }
 }

@@ -10,6 +10,7 @@ mod lifecycle;
 mod moves;
 mod network;
 mod observations;
+mod repacks;
 mod usage;
 
 use std::cmp::Reverse;
@@ -35,6 +36,7 @@ pub(crate) use moves::started;
 pub use moves::{MoveEvent, Moves};
 pub use network::Network;
 use observations::Observations;
+use repacks::Repacks;
 
 /// Nanoseconds of true time since the start of the simulation.
 pub type Time = u64;
@@ -96,6 +98,8 @@ pub struct World {
     pub moves: Moves,
     /// The highest apply version that processes announce from their next start.
     pub max_apply_version: u16,
+    pub(crate) repack_step_bytes: u32,
+    pub(crate) repacks: Repacks,
     pub(crate) handovers: HandoverMonitor,
     observations: Observations,
     decision_tracker: DecisionTracker,
@@ -141,6 +145,8 @@ impl World {
             effects: Effects::new(),
             moves: Moves::default(),
             max_apply_version: u16::MAX,
+            repack_step_bytes: pliantdb_storage::shard::STEP_BYTES,
+            repacks: Repacks::default(),
             observations: Observations::default(),
             decision_tracker: DecisionTracker::default(),
             drift_ppm,

@@ -79,7 +79,11 @@ impl Moves {
     fn compare(&mut self, before: &Meta, after: &Meta) -> Vec<(Step, GroupId)> {
         let (old, new) = (before.rebalancing(), after.rebalancing());
         let mut steps = Vec::new();
-        for (group, running) in &old.moves {
+        for (group, running) in old
+            .moves
+            .iter()
+            .filter(|(_, running)| !running.change.is_repack())
+        {
             match new.moves.get(group).filter(|now| now.id == running.id) {
                 Some(now) if running.is_copying() && !now.is_copying() => {
                     steps.push((Step::MovePromoted, *group));
@@ -95,7 +99,7 @@ impl Moves {
                 }
             }
         }
-        for running in started(before, after) {
+        for running in started(before, after).filter(|running| !running.change.is_repack()) {
             self.count(if is_planned(running) {
                 MoveEvent::PlannedStart
             } else {
@@ -167,6 +171,7 @@ impl World {
             .permits
             .applied((previous, &before), (index, &after), self.now);
         moves.redundancy.applied(&before, &after, self.now);
+        self.repacks.applied(&before, &after);
         for (step, group) in moves.compare(&before, &after) {
             self.log(|| {
                 let running = self.moves.latest.get(&group);

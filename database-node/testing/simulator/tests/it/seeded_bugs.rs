@@ -71,4 +71,10 @@ seeded_bug_tests! {
     detects_successor_that_ignores_promises: SuccessorIgnoresPromises in 400,
     detects_promise_before_earlier_entries: PromiseBeforeApply in 150,
     detects_short_read_without_validation: ReadsNotValidated in 150,
+    detects_put_missing_from_a_repack: MirrorSkipsPuts in 150,
+    detects_delete_missing_from_a_repack: MirrorSkipsDeletes in 150,
+    detects_repack_that_drops_intents: RepackDropsIntents in 150,
+    detects_outcomes_copied_to_one_output: OutcomesToFirstOutput in 150,
+    detects_repack_that_keeps_its_inputs: RepackKeepsInputs in 150,
+    detects_repack_after_permit_closes: RepackIgnoresClose in 150,
 }

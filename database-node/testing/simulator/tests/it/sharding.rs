@@ -25,20 +25,28 @@ fn invariants_hold_during_splits_and_merges() {
             report.seed
         );
     }
-    for (event, per_seed) in [
-        (ShardingEvent::Split, 2),
-        (ShardingEvent::Merge, 2),
-        (ShardingEvent::Commit, 100),
-        (ShardingEvent::Snapshot, 20),
-        (ShardingEvent::RecoveredIntent, 5),
+    for (event, per_ten_seeds) in [
+        (ShardingEvent::Split, 20),
+        (ShardingEvent::Merge, 20),
+        (ShardingEvent::Commit, 1_000),
+        (ShardingEvent::Snapshot, 200),
+        (ShardingEvent::RecoveredIntent, 50),
+        (ShardingEvent::FractionalSplit, 5),
+        (ShardingEvent::Repack, 20),
+        (ShardingEvent::RepackOfOriginals, 1),
+        (ShardingEvent::RepackWithIntents, 2),
+        (ShardingEvent::AbortedRepack, 2),
     ] {
         let times: u64 = reports
             .iter()
             .filter_map(|report| report.sharding.get(&event))
             .sum();
-        assert!(times >= per_seed * count, "{event:?} occurred only {times} times");
+        assert!(
+            times >= per_ten_seeds * count / 10,
+            "{event:?} occurred only {times} times"
+        );
     }
-    for step in Step::SHARDING {
+    for step in Step::SHARDING.into_iter().chain(Step::REPACK_PHASES) {
         let faults: u64 = reports
             .iter()
             .filter_map(|report| report.faults_after_step.get(&step))
