@@ -230,19 +230,12 @@ impl<S: OrderedStore> StateMachine<S> {
     /// Writes one view's node-local, rebuildable data. This is not a command, and a crash may lose it.
     ///
     /// # Errors
-    /// [`StorageError::ViewGone`] if the view was removed, because the data would never be cleaned up. Also
-    /// [`StorageError::Commit`].
-    pub(crate) fn write_local(&self, batch: &Batch) -> Result<(), StorageError> {
+    /// Those of [`Catalog::check_local_write`], and [`StorageError::Commit`].
+    pub(crate) fn write_local(&self, batch: &Batch, generation: u64) -> Result<(), StorageError> {
         let Some(first) = batch.change(0) else {
             return Ok(());
         };
-        let catalog = self.catalog.read();
-        let view_exists =
-            keys::view_of(first.key()).is_some_and(|(database, view)| catalog.has_view(database, view));
-        drop(catalog);
-        if !view_exists {
-            return Err(StorageError::ViewGone);
-        }
+        self.catalog.read().check_local_write(first.key(), generation)?;
         let written = self.store.write(batch, Durability::Buffered);
         written.map(|_| ()).map_err(StorageError::Commit)
     }

@@ -1,5 +1,8 @@
 //! The full `Database` API on top of a replica.
 
+mod conversion;
+mod segments;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

@@ -225,6 +225,7 @@ impl<S: OrderedStore> Run<S> {
 }
 
 /// Returns the number of commits.
+#[expect(clippy::print_stdout, reason = "a failure shows its seed")]
 fn run<S: OrderedStore>(seed: u8, store: S, crash: fn(&S)) -> usize {
     println!("seed {seed}");
     let mut run = Run {
