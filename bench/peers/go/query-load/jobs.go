@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math"
 	"math/rand/v2"
+	"sync/atomic"
 	"time"
 
 	"pliantdb/bench/peers/internal/closedloop"
@@ -18,7 +19,9 @@ type job struct {
 // timed runs a query for random order numbers. It must return count orders, starting at that number.
 func timed(name string, documents, count int, query func(target database, client, number int) ([]order, error)) job {
 	return job{name, func(target database) (map[string]float64, error) {
+		var queries atomic.Int64
 		result, err := closedloop.Measure(*clients, time.Duration(*milliseconds)*time.Millisecond, func(client int) error {
+			queries.Add(1)
 			number := rand.N(documents - count)
 			found, err := query(target, client, number)
 			if err != nil {
@@ -29,7 +32,7 @@ func timed(name string, documents, count int, query func(target database, client
 			}
 			return nil
 		})
-		return map[string]float64{"per_s": result.PerSecond, "p99_us": result.P99}, err
+		return map[string]float64{"per_s": result.PerSecond, "p99_us": result.P99, "queries": float64(queries.Load())}, err
 	}}
 }
 

@@ -32,7 +32,9 @@ var (
 	milliseconds = flag.Int("milliseconds", 3000, "duration of a timed run")
 	subscribers  = flag.Int("subscribers", 0, "instead of the comparison, measure a live endpoint with this many subscribers")
 	adminURL     = flag.String("admin", "", "HOST:PORT of the node's admin listener, for -subscribers")
-	pliantPID    = flag.Int("pid", 0, "the node's process id, for -subscribers")
+	pliantPID    = flag.Int("pid", 0, "the node's process id, for its memory and CPU time")
+	mongoPID     = flag.Int("mongodb-pid", 0, "MongoDB's process id, for its CPU time")
+	postgresPID  = flag.Int("postgres-pid", 0, "PostgreSQL's process id, for its CPU time")
 )
 
 type customer struct {

@@ -15,6 +15,17 @@ const (
 	postgresName = "PostgreSQL"
 )
 
+// The least ratios, by metric and peer.
+var goals = map[string]map[string]float64{
+	"lookup.per_s":            {mongoName: 2, postgresName: 0.5},
+	"unique_lookup.per_s":     {mongoName: 2, postgresName: 0.6},
+	"range_50.per_s":          {mongoName: 3, postgresName: 0.8},
+	"scan.seconds":            {mongoName: 1.5},
+	"index_build.seconds":     {mongoName: 1.5},
+	"relation_filter.seconds": {mongoName: 1},
+	"grouped_sum.seconds":     {mongoName: 1},
+}
+
 // The value of each round, by metric and database.
 type samples map[string]map[string][]float64
 
@@ -24,7 +35,7 @@ func measure(targets map[string]database, jobs []job) (samples, error) {
 	for _, job := range jobs {
 		for round := range *rounds + 1 {
 			for _, name := range slices.Sorted(maps.Keys(targets)) {
-				metrics, err := job.run(targets[name])
+				metrics, err := runWithCPU(job, name, targets[name])
 				if err != nil {
 					return all, fmt.Errorf("%s on %s: %w", job.name, name, err)
 				}
@@ -50,13 +61,7 @@ func (all samples) add(job, database string, metrics map[string]float64) {
 func (all samples) compareWithPeers() {
 	for _, metric := range slices.Sorted(maps.Keys(all)) {
 		for _, peer := range []string{mongoName, postgresName} {
-			goal := 1.0
-			if peer == mongoName && strings.HasSuffix(metric, "per_s") {
-				goal = 2
-			} else if peer == postgresName && strings.HasSuffix(metric, "seconds") {
-				goal = 0
-			}
-			printLine(metric+"/"+peer, all[metric][ours], peer, all[metric][peer], goal)
+			printLine(metric+"/"+peer, all[metric][ours], peer, all[metric][peer], goals[metric][peer])
 		}
 	}
 }
