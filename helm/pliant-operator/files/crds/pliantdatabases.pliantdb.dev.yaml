@@ -230,7 +230,7 @@ spec:
                   that has more is merged in the next maintenance windows. Removing this field
                   removes the limit.
                 format: int32
-                maximum: 64.0
+                maximum: 256.0
                 minimum: 1.0
                 nullable: true
                 type: integer
@@ -289,14 +289,15 @@ spec:
                   shard, and the minimum applies from the next switch to Quorum mode. If omitted,
                   a new database starts with one shard, and an existing one keeps its minimum.
                 format: int32
-                maximum: 64.0
+                maximum: 256.0
                 minimum: 1.0
                 nullable: true
                 type: integer
               slots:
                 description: >-
-                  The number of hash slots that the shards divide among them. Defaults to 16, or
-                  to 64 for more than 16 shards. Immutable.
+                  The number of hash slots. From apply version 11 it does not limit the shards,
+                  because they can divide a slot. Defaults to 16, or to 64 for more than 16 shards.
+                  Immutable.
                 format: int32
                 maximum: 256.0
                 minimum: 1.0
@@ -316,8 +317,6 @@ spec:
               rule: >-
                 has(self.slots) == has(oldSelf.slots) && (!has(self.slots) || self.slots ==
                 oldSelf.slots)
-            - message: shards must not exceed slots, because every shard needs a slot
-              rule: "!has(self.shards) || !has(self.slots) || self.shards <= self.slots"
             - message: shards must not exceed maxShards
               rule: "!has(self.shards) || !has(self.maxShards) || self.shards <= self.maxShards"
           status:

@@ -103,7 +103,7 @@ spec:
               moves:
                 description: "The moves, in order. A plan with more than 100 lists 100: running ones first, then failed and pending ones."
                 items:
-                  description: One change to the replicas, the leader or the slots of a shard.
+                  description: One change to the replicas, the leader, the slots or the segments of a shard.
                   properties:
                     bytes:
                       description: The bytes to copy.
@@ -121,7 +121,9 @@ spec:
                       nullable: true
                       type: string
                     kind:
-                      description: MoveReplica, AddReplica, RemoveReplica, TransferLeader, Split or Merge.
+                      description: >-
+                        MoveReplica, AddReplica, RemoveReplica, TransferLeader, Split, Merge or Repack,
+                        which rewrites each replica on its node.
                       type: string
                     message:
                       description: Why a pending move cannot start, and the fix.
@@ -134,8 +136,8 @@ spec:
                       type: string
                     slots:
                       description: >-
-                        The shard's slots when the move starts, such as 4-7. Absent if it is the whole
-                        database.
+                        The shard's slots when the move starts, such as 4-7 or 3.25..3.5. Absent if it
+                        is the whole database.
                       nullable: true
                       type: string
                     state:
