@@ -3,6 +3,7 @@
 use std::sync::Weak;
 use std::time::{Duration, Instant};
 
+use pliantdb_cluster::meta::TransferPhase;
 use pliantdb_cluster_driver::{Handle, MetaView};
 use pliantdb_storage::StateStore;
 use pliantdb_storage::store::Workload;
@@ -56,8 +57,12 @@ pub(crate) async fn maintain_files(
     }
 }
 
+/// A repack, which a preparing transfer may include, does not count. It writes through the memtable, and so needs compaction.
 fn is_moving(view: &MetaView) -> bool {
-    view.meta
-        .as_ref()
-        .is_some_and(|meta| !meta.rebalancing().moves.is_empty() || !meta.resharding().transfers.is_empty())
+    view.meta.as_ref().is_some_and(|meta| {
+        let mut moves = meta.rebalancing().moves.values();
+        let mut transfers = meta.resharding().transfers.values();
+        moves.any(|running| !running.change.is_repack())
+            || transfers.any(|transfer| transfer.phase != TransferPhase::Preparing)
+    })
 }
