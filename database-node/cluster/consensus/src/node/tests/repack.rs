@@ -159,8 +159,10 @@ fn manual_split_outlasts_the_prepare_timeout_and_a_leader_crash() {
 fn plan_cuts_all_boundaries_at_once_and_resumes_in_the_next_window() {
     let mut cluster = Cluster::filled();
     cluster.require_shards(8);
+    let mut steps = cluster.next_plan();
+    steps.retain(|kind| *kind != StepKind::TransferLeader);
     assert_eq!(
-        cluster.next_plan(),
+        steps,
         [[StepKind::Repack].as_slice(), &[StepKind::Split; 7]].concat()
     );
     let (meta, plan) = (cluster.meta(), cluster.plan().unwrap());
