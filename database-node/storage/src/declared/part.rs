@@ -7,8 +7,9 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::store::{Cursor, KeyRange, Snapshot, StoreError};
 
-/// Ids use few of the possible bytes, so most stripes are empty.
-const STRIPES: u64 = 64;
+/// A stripe has the keys with one prefix. The prefix grows until there are this many stripes, by at most this many bytes.
+const MIN_STRIPES: usize = 8;
+const MAX_DEPTH: usize = 4;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Part {
@@ -46,48 +47,40 @@ impl Part {
         let Some((first, last)) = ends else {
             return Ok(Vec::new());
         };
-        let (mut stripes, mut rest) = (Vec::new(), range);
-        rest.start.clone_from(&first);
-        for boundary in interpolate(&first, &last) {
-            if boundary > rest.start {
+        let shared = first
+            .iter()
+            .zip(&last)
+            .take_while(|(one, other)| one == other)
+            .count();
+        let mut stripes = Vec::new();
+        for length in shared + 1..=shared + MAX_DEPTH {
+            stripes.clear();
+            let mut rest = range.clone();
+            while let Some(key) = first_key(&rest, Order::Ascending)? {
+                let end = match key.get(..length) {
+                    Some(prefix) => KeyRange::prefixed(prefix).end,
+                    None => Some([key.as_slice(), &[0]].concat()),
+                };
+                let Some(end) = end.filter(|end| *end <= last) else {
+                    break;
+                };
                 stripes.push(KeyRange {
-                    start: std::mem::replace(&mut rest.start, boundary.clone()),
-                    end: Some(boundary.clone()),
+                    start: key,
+                    end: Some(end.clone()),
                 });
-                rest.start = first_key(&rest, Order::Ascending)?.unwrap_or(boundary);
+                rest.start = end;
+            }
+            stripes.push(rest);
+            if stripes.len() >= MIN_STRIPES {
+                break;
             }
         }
-        stripes.push(rest);
         Ok(stripes
             .into_iter()
             .skip(self.number)
             .step_by(self.count)
             .collect())
     }
-}
-
-/// Evenly spaced keys up to `last`.
-fn interpolate<'k>(first: &'k [u8], last: &'k [u8]) -> impl Iterator<Item = Vec<u8>> + 'k {
-    let shared = first
-        .iter()
-        .zip(last)
-        .take_while(|(one, other)| one == other)
-        .count();
-    let number = |key: &[u8]| {
-        u64::from_be_bytes(std::array::from_fn(|at| {
-            key.get(shared + at).copied().unwrap_or(0)
-        }))
-    };
-    let (low, step) = (number(first), (number(last) - number(first)) / STRIPES);
-    let key = move |stripe: u64| {
-        first
-            .iter()
-            .copied()
-            .take(shared)
-            .chain((low + stripe * step).to_be_bytes())
-            .collect::<Vec<_>>()
-    };
-    (1..STRIPES).map(key).filter(move |key| **key <= *last)
 }
 
 #[cfg(test)]
