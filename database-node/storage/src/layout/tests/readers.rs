@@ -31,7 +31,7 @@ collections:
 endpoints:
   equal: {from: orders, where: doc.total == 7}
   above: {from: orders, where: doc.total > 36}
-  history: {from: orders, where: doc.customer == 'c1'}
+  history: {from: orders, where: doc.customer == 'c1', fallback: {scan: {maxDocuments: 100}}}
 ";
 
 /// A database in 16 original segments, with two orders for each of 20 customers.

@@ -216,8 +216,8 @@ version: 1
 collections:
   orders: {shardBy: customer, fields: {customer: {type: string, required: true}}}
 endpoints:
-  up: {from: orders, where: \"doc.customer in ['c2', 'c1', 'c10']\", sort: [id], limit: 3}
-  down: {from: orders, where: \"doc.customer in ['c2', 'c1', 'c10']\", sort: [-id], limit: 3}
+  up: {from: orders, where: \"doc.customer in ['c2', 'c1', 'c10']\", sort: [id], limit: 3, fallback: {scan: {maxDocuments: 100}}}
+  down: {from: orders, where: \"doc.customer in ['c2', 'c1', 'c10']\", sort: [-id], limit: 3, fallback: {scan: {maxDocuments: 100}}}
 ";
     database.apply_schema(source).unwrap();
     let mut expected = ["c10:a", "c10:b", "c1:a", "c1:b", "c2:a", "c2:b"];
