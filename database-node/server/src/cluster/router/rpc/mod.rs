@@ -14,7 +14,9 @@ use pliantdb_cluster::node::LogPosition;
 use pliantdb_cluster::routing::Failure;
 use pliantdb_cluster::wire::ChunkData;
 use pliantdb_cluster_transport::Pool;
-use pliantdb_core::{Error, GroupId, Message, Operation, Outcome, Position, Rejection, Request, Timestamp};
+use pliantdb_core::{
+    Error, GroupId, Message, Operation, Outcome, Position, Rejection, Request, Subslot, Timestamp,
+};
 use pliantdb_storage::DatabaseMetadata;
 use pliantdb_storage::recovery::protocol::WrappedKey;
 use pliantdb_storage::shard::{ArchiveRead, ShardRead, ShardResponse};
@@ -101,16 +103,16 @@ rpcs! {
     /// Like [`Queue`], for a request that waits for a task.
     21, LongPoll: AwaitTask { request: QueueRequest } -> [14] QueueResponse;
     /// Opens a shard's part of an export. This and the following are sent only from apply version 10 on.
-    22, Bulk: OpenExportPart { group: GroupId, slots: Range<u16>, key: Option<WrappedKey> } -> [15] OpenedPart;
+    22, Bulk: OpenExportPart { group: GroupId, slots: Range<Subslot>, key: Option<WrappedKey> } -> [15] OpenedPart;
     23, Bulk: SealExportPart { number: u64, at: Timestamp } -> [16] DatabaseMetadata;
     /// Reads the block after a cursor. Returns `None` if the part no longer exists.
-    24, Bulk: ReadExportPart { number: u64, slot: u16, after: Vec<u8> } -> [17] Option<SealedPage>;
+    24, Bulk: ReadExportPart { number: u64, slot: Subslot, after: Vec<u8> } -> [17] Option<SealedPage>;
     /// Renews or ends a part's lease. Returns whether the part existed.
     25, Control: HoldExportPart { number: u64, release: bool } -> [2] bool;
     /// Reads archived writes from a shard. The inner error says why they no longer exist.
     26, Bulk: ReadArchivePart { group: GroupId, read: ArchiveRead, key: Option<WrappedKey> } -> [18] Result<SealedPage, String>;
-    /// Counts the restored blocks of each slot of a shard.
-    27, Bulk: LoadedBlocks { group: GroupId, slots: Range<u16> } -> [19] Vec<u64>;
+    /// Counts the restored blocks of each segment of a shard.
+    27, Bulk: LoadedBlocks { group: GroupId, slots: Range<Subslot> } -> [19] Vec<u64>;
     /// With `after`, it first waits briefly for the node's replica of that group to catch up.
     28, Bulk: MeasureSpace { after: Option<GroupId> } -> [20] FreeSpace;
     /// Returns `None` if the node has no master key.
