@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::cluster::{Cluster, node_name};
 use super::commands::{Process, Store, parse_time};
-use super::data::{DOCUMENTS, contents, fill, shop};
+use super::data::{DOCUMENT_BYTES, DOCUMENTS, contents, fill, shop};
 use super::gate::Gate;
 use super::{between_writes, request, wait_for};
 use crate::cluster::nodes::{is_settled, until};
@@ -181,11 +181,16 @@ fn retention_keeps_what_recoverable_times_and_running_restores_need() {
     assert_eq!(contents(target.http(), "copy"), expired);
     target.delete("copy");
 
-    let objects = [store.objects("files"), store.objects("archive")];
+    let objects = ["files", "archive"].map(|folder| {
+        let objects = store.objects(folder).into_iter();
+        Vec::from_iter(objects.filter_map(|object| Some((object.metadata().ok()?.len(), object))))
+    });
     wait_for(|| store.prune(), |report| report["deferred"] == false);
     for objects in objects {
+        let deleted = objects.iter().filter(|(_, object)| !object.exists());
+        let bytes: u64 = deleted.map(|(bytes, _)| bytes).sum();
         assert!(
-            objects.iter().filter(|object| !object.exists()).count() >= 16,
+            bytes > (DOCUMENTS * DOCUMENT_BYTES * 9 / 10) as u64,
             "{objects:?}"
         );
     }
