@@ -161,7 +161,7 @@ pub(super) fn destinations<'s>(
     };
     chosen.ok_or_else(|| {
         format!(
-            "the record \"{}\" is malformed or in the wrong segment; run `pliant-node check`",
+            "the record \"{}\" is malformed or in the wrong segment; run `pliant-node check-data`",
             key.escape_ascii()
         )
     })

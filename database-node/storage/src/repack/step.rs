@@ -116,7 +116,7 @@ impl<S: Snapshot> Step<'_, S> {
                 } else if owner(self.state, &input.range(), &key, value) != Some(Owner::All) {
                     let key = key.escape_ascii();
                     progress.failure = Some(format!(
-                        "the record \"{key}\" exists in several segments; run `pliant-node check`"
+                        "the record \"{key}\" exists in several segments; run `pliant-node check-data`"
                     ));
                     return Ok(false);
                 }
