@@ -174,25 +174,28 @@ impl<S: OrderedStore> Applier<'_, S> {
         prepared: Option<&Prepared>,
         time: Timestamp,
     ) -> Result<ShardOutcome, StorageError> {
-        let Some(home) = self
-            .shard_segments()?
+        let segments = self.shard_segments()?;
+        let Some(home) = segments
             .get(transaction.home)
             .filter(|_| !has_expired(transaction, time))
         else {
             return Ok(ShardOutcome::Conflict);
         };
         let decision_key = keys::dated(extent.database.id, home, Space::Decisions, transaction.id);
-        // A coordinator that has not seen apply version 11 names only the slot, but a retry looks in the first document's segment.
-        let first = part.actions.first().zip(self.database(&part.database).ok());
-        let segment = first.and_then(|((_, action), state)| {
-            let slot = action.slot(&state);
-            state
-                .segments
-                .get(slot)
-                .filter(|_| slot.floor() == transaction.home)
-        });
-        let request_key =
-            request.map(|id| keys::dated(extent.database.id, segment.unwrap_or(home), Space::Requests, id));
+        // A retry looks in the segment of its first document. A coordinator that has not seen apply version 11 names only that
+        // document's slot, so a whole home stands for all segments of its slot.
+        let request_keys: Vec<_> = segments
+            .iter()
+            .filter(|segment| *segment == home || segment.range().start.floor() == transaction.home)
+            .filter_map(|segment| {
+                Some(keys::dated(
+                    extent.database.id,
+                    segment,
+                    Space::Requests,
+                    request?,
+                ))
+            })
+            .collect();
         if let Some(id) = request.filter(|id| id.millis().abs_diff(time.millis()) > DEDUP_WINDOW_MS) {
             let rejection = Rejection::RequestExpired {
                 id,
@@ -200,10 +203,18 @@ impl<S: OrderedStore> Applier<'_, S> {
             };
             return Ok(ShardOutcome::Rejected { number: 0, rejection });
         }
-        if let Some(key) = &request_key
-            && let Some(outcome) = self.pending.get(key, records::decode_outcome)?
+        for key in &request_keys {
+            if let Some(outcome) = self.pending.get(key, records::decode_outcome)? {
+                return Ok(ShardOutcome::Duplicate(outcome));
+            }
+        }
+        // Since the prepare, a split of that slot may have given the document to another shard.
+        if request.and(prepared).is_some()
+            && part.actions.is_empty()
+            && extent.range().end.floor() == transaction.home
+            && !self.locks.has_first_change(transaction)
         {
-            return Ok(ShardOutcome::Duplicate(outcome));
+            return Ok(ShardOutcome::Conflict);
         }
         let is_decided = self.pending.get(&decision_key, |_| Ok(()))?.is_some();
         if (is_decided && !has(SeededBug::CommitIgnoresAbort))
@@ -232,7 +243,7 @@ impl<S: OrderedStore> Applier<'_, S> {
             decision_key,
             records::encode("decision", &Decision::Committed(time))?,
         );
-        if let Some(key) = request_key {
+        for key in request_keys {
             self.pending.put(key, records::encode_outcome(&outcome)?);
         }
         Ok(ShardOutcome::Committed { at: time, outcome })

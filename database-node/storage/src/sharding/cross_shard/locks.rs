@@ -63,6 +63,7 @@ impl Mode {
 struct Lock {
     prepared_at: Timestamp,
     is_exclusive: bool,
+    has_first_change: bool,
     segment: Segment,
     /// The subslots of its actions.
     subslots: BTreeSet<Subslot>,
@@ -134,6 +135,7 @@ impl Locks {
         let lock = Lock {
             prepared_at: *prepared_at,
             is_exclusive: part.is_exclusive(),
+            has_first_change: matches!(part.actions.first(), Some((0, Action::Change { .. }))),
             segment: database.segments.segment_of(slot),
             subslots: part
                 .actions
@@ -165,6 +167,11 @@ impl Locks {
     /// The segment of each of a transaction's intents.
     pub(crate) fn segments(&self, transaction: TransactionId) -> impl Iterator<Item = Segment> + '_ {
         self.of(transaction).map(|(_, lock)| lock.segment)
+    }
+
+    /// Whether a transaction has prepared its first document in this shard.
+    pub(crate) fn has_first_change(&self, transaction: TransactionId) -> bool {
+        self.of(transaction).any(|(_, lock)| lock.has_first_change)
     }
 
     /// Whether a transaction has already prepared its actions in this subslot.

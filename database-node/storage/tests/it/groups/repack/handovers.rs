@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use pliantdb_core::{APPLY_VERSION, GroupId, Timestamp};
+use pliantdb_core::{APPLY_VERSION, GroupId, RequestId, Timestamp};
 use pliantdb_storage::group::{GroupState, Handover, HandoverCommand, Position, hand_over, released_to};
-use pliantdb_storage::shard::{Decision, RepackOperation, ShardOperation};
+use pliantdb_storage::shard::{Decision, Prepared, RepackOperation, ShardOperation, ShardOutcome};
 
-use super::{Replica, begin, boundaries, filled, id_in, subslot, transaction};
+use super::{Replica, begin, boundaries, filled, id_in, part, put, subslot, transaction, write};
 use crate::groups::{GROUP, read_all, shard};
 use crate::store::everything;
 
@@ -124,4 +124,42 @@ fn parts_that_were_planned_for_several_shards_stay_apart_in_one_segment() {
         [10, 20, 200].map(|index| replica.has(&id_in(index))),
         [true, true, false]
     );
+}
+
+/// Commits a request whose parts are all prepared, and whose home names only the first slot.
+fn commit_prepared(replica: &mut Replica, number: u128) -> ShardOutcome {
+    replica.propose(ShardOperation::Commit {
+        transaction: transaction(number),
+        part: part(&[]),
+        request: Some(RequestId::new(0, 9)),
+        prepared: Some(Prepared::default()),
+    })
+}
+
+#[test]
+fn prepared_retry_with_a_whole_home_finds_the_outcome() {
+    let mut replica = filled();
+    replica.repack(&[0, 16, 256]);
+    let request = write(vec![put(&id_in(24))], Some(RequestId::new(0, 9)));
+    let outcome = replica.command(request).unwrap();
+    replica.prepare(1, &[24]);
+    assert_eq!(commit_prepared(&mut replica, 1), ShardOutcome::Duplicate(outcome));
+}
+
+#[test]
+fn request_commits_only_in_the_shard_of_its_first_document() {
+    let mut left = filled();
+    let mut moved = part(&[24, 8]);
+    moved.actions[0].0 = 0;
+    left.propose(ShardOperation::Prepare {
+        transaction: transaction(1),
+        part: moved,
+    });
+    left.prepare(2, &[0, 25]);
+    left.split(16);
+    assert_eq!(commit_prepared(&mut left, 1), ShardOutcome::Conflict);
+    assert!(matches!(
+        commit_prepared(&mut left, 2),
+        ShardOutcome::Committed { .. }
+    ));
 }
