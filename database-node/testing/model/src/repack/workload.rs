@@ -20,7 +20,11 @@ pub enum Key {
 impl Key {
     /// The subslot in whose segment it is looked up.
     pub fn home(self) -> u8 {
-        self.owner().unwrap_or(1)
+        match self {
+            Self::Document(subslot) | Self::Intent(subslot) => subslot,
+            Self::Outcome => TARGET.home(),
+            Self::Decision => 2,
+        }
     }
 
     /// The subslot that a repack can derive from the record alone.

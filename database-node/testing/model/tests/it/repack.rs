@@ -118,7 +118,7 @@ fn each_seeded_bug_violates_its_property() {
         (SeededBug::RangeDeletionNotMirrored, WRITES, SAME_DATA),
         (SeededBug::CursorKeyNotMirrored, WRITES, SAME_DATA),
         (SeededBug::FirstOutputOnly, REQUESTS, SAME_DATA),
-        (SeededBug::StepSkipsEqualKeys, REQUESTS, SAME_DATA),
+        (SeededBug::StepSkipsEqualKeys, TRANSACTIONS, SAME_DATA),
         (SeededBug::StepIgnoresBatch, FOLLOWER, REPLICAS_AGREE),
         (SeededBug::EarlyCommit, WRITES, SAME_DATA),
         (SeededBug::CommitKeepsInputs, WRITES, PLACED),

@@ -25,7 +25,7 @@ impl From<&Document> for Record {
 }
 
 pub(super) fn unique_key(value: i64) -> Vec<u8> {
-    value.to_be_bytes().to_vec()
+    pliantdb_core::Key::encoded(&value)
 }
 
 /// How a write ended for its client.

@@ -25,7 +25,7 @@ impl Faults {
         }
     }
 
-    fn close_permit(&mut self, world: &mut World) {
+    pub(super) fn close_permit(&mut self, world: &mut World) {
         if let Some(plan) = Self::meta(world).and_then(|(_, meta)| Some(meta.rebalancing().plan.as_ref()?.id))
         {
             let permit = Some(Permit {

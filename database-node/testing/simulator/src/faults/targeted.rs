@@ -22,6 +22,10 @@ impl Faults {
         if self.stopped || !self.started {
             return;
         }
+        // Planned repacks are rare and short, so a permit would hardly ever close during one by chance.
+        if step == Step::RepackBegun && self.scenario.is_rebalancing && world.rng.random_bool(0.3) {
+            self.close_permit(world);
+        }
         // Only the bank's database has a workload and invariants for these steps.
         let is_of_bank = Step::SHARDING.contains(&step) || Step::REPACK_PHASES.contains(&step);
         if is_of_bank && !self.scenario.is_sharding {

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use pliantdb_simulator::faults::Participant;
+use pliantdb_simulator::run::ShardingEvent;
 use pliantdb_simulator::scenario::Version;
 use pliantdb_simulator::steps::Step;
 use pliantdb_simulator::world::MoveEvent;
@@ -122,6 +123,11 @@ fn assert_moves_are_exercised(reports: &[RunReport]) {
         println!("{event:?}: {times} times");
         assert!(times >= count / 20, "{event:?} occurred only {times} times");
     }
+    let resumed: u64 = reports
+        .iter()
+        .filter_map(|report| report.sharding.get(&ShardingEvent::ResumedRepack))
+        .sum();
+    assert!(resumed >= count / 500, "only {resumed} repacks were resumed");
     let faults_after = |step: Step, participant: Participant| -> u64 {
         let counts = reports
             .iter()

@@ -46,6 +46,13 @@ fn invariants_hold_during_splits_and_merges() {
             "{event:?} occurred only {times} times"
         );
     }
+    let installs = reports
+        .iter()
+        .filter(|report| report.sharding.contains_key(&ShardingEvent::InstallDuringRepack));
+    assert!(
+        installs.count() as u64 >= count / 30,
+        "too few snapshots during repacks"
+    );
     for step in Step::SHARDING.into_iter().chain(Step::REPACK_PHASES) {
         let faults: u64 = reports
             .iter()
