@@ -6,7 +6,7 @@ use std::time::Duration;
 use pliantdb_core::admin::rebalance::AUTOMATIC_MOVES;
 use pliantdb_core::{DatabaseName, GroupId};
 
-use super::Move;
+use super::{Move, StepKind};
 use crate::ids::NodeId;
 use crate::meta::Meta;
 
@@ -20,6 +20,14 @@ pub(crate) const MAX_REPACK_RATE: u64 = 32 << 20;
 pub(crate) const MOVES_PER_NODE: usize = 2;
 /// The seconds that a split, or the membership changes of a move, are assumed to take.
 const STEP_SECONDS: f64 = 1.0;
+
+/// A plan pauses a database's splits and merges after this many.
+pub(crate) const TRANSFERS_PER_BURST: usize = 16;
+
+/// The length of that pause, in which a read of all shards should finish.
+pub(crate) fn transfer_cooldown(shards: usize) -> Duration {
+    Duration::from_millis(1_000 + 20 * shards as u64)
+}
 
 /// The bytes per second at which each node expects to move its shards.
 pub type MoveRates = BTreeMap<NodeId, u64>;
@@ -46,7 +54,16 @@ impl Meta {
         let limits = self.rebalancing.limits;
         let (mut shards, mut machines, mut targets) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
         let (mut steps, mut bytes, mut total) = (0.0, 0.0, 0.0);
+        let mut transfers = BTreeMap::<&DatabaseName, (usize, Duration)>::new();
         for (change, database) in moves {
+            if matches!(change.kind, StepKind::Split | StepKind::Merge) {
+                let (count, paused) = transfers.entry(database).or_default();
+                if *count > 0 && count.is_multiple_of(TRANSFERS_PER_BURST) {
+                    let added = if change.kind == StepKind::Split { *count } else { 0 };
+                    *paused += transfer_cooldown(self.shards_of(database).count() + added);
+                }
+                *count += 1;
+            }
             let (sender, rate, sequence) = shards.entry(change.group).or_insert_with(|| {
                 // A shard that a split has yet to create starts on the nodes of an existing one.
                 let record = self
@@ -94,6 +111,8 @@ impl Meta {
             .into_values()
             .map(|(.., sequence)| sequence)
             .fold(copying + steps / parallel, f64::max);
-        Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX)
+        let paused = transfers.into_values().map(|(_, paused)| paused).max();
+        Duration::try_from_secs_f64(seconds + paused.unwrap_or_default().as_secs_f64())
+            .unwrap_or(Duration::MAX)
     }
 }

@@ -318,3 +318,17 @@ fn unsafe_recovery_finishes_the_repack_that_its_handover_needs() {
         [Subslot::ZERO, fraction()]
     );
 }
+
+#[test]
+fn long_series_of_splits_pauses_for_reads_of_all_shards() {
+    let mut cluster = Cluster::quiescent(3, 1, true);
+    cluster.measure(1_000, 1 << 30);
+    cluster.require_shards(32);
+    let mut ticks = BTreeMap::<usize, u32>::new();
+    cluster.until(1_000, |cluster| {
+        let shards = cluster.meta().shards().count();
+        *ticks.entry(shards).or_default() += 1;
+        shards == 32
+    });
+    assert!(ticks.range(17..).any(|(_, ticks)| *ticks >= 13), "{ticks:?}");
+}

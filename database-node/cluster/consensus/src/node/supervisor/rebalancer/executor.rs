@@ -207,13 +207,16 @@ impl View<'_> {
         let is_resharding = |change: &Move, step: Option<(u64, usize)>| match step {
             None => self.meta.transfer_blocks(change),
             Some((plan, index)) => {
-                let recipient = self
-                    .meta
-                    .step_shard(plan, index)
+                let shard = self.meta.step_shard(plan, index);
+                let cooldowns = &self.supervisor.rebalancer.cooldowns;
+                let recipient = shard
                     .and_then(|shard| shard.recipient)
                     .filter(|recipient| self.meta.group(*recipient).is_some());
                 self.meta.transfer_of(change.group).is_some()
                     || recipient.is_some_and(|recipient| !self.meta.is_idle(recipient))
+                    || shard.is_some_and(|shard| {
+                        shard.recipient.is_some() && cooldowns.is_active(&shard.database)
+                    })
             }
         };
         let remaining = |running: &RunningMove| {

@@ -6,9 +6,11 @@
 //! - `planning`, `resharding`: the planner's input and output
 //! - `executor`: when a move starts, is promoted and ends
 //! - `repacks`: the same for repacks
+//! - `cooldown`: pauses between splits and merges
 //! - `full_disks`: leadership transfers away from full disks
 //! - `progress`, `shard_usage`: the status for users
 
+mod cooldown;
 mod executor;
 mod full_disks;
 mod planning;
@@ -56,6 +58,7 @@ pub(super) struct Rebalancer {
     sizes: BTreeMap<GroupId, u64>,
     pub(super) segments: BTreeMap<GroupId, SegmentReport>,
     rates: MoveRates,
+    cooldowns: cooldown::Cooldowns,
     /// Each group's last log index, and its average writes per second.
     load: BTreeMap<GroupId, (u64, f64)>,
     /// When each group was last seen with newly transferred slots.
@@ -113,6 +116,7 @@ impl Rebalancer {
             this.last_move = Some(now.monotonic);
         }
         this.observe_transfers(meta, now.monotonic);
+        this.cooldowns.observe(meta, now.monotonic);
         if this.reachable.0 != reachable {
             this.reachable = (reachable, now.monotonic);
         }
