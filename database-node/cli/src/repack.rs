@@ -124,7 +124,9 @@ fn describe(repack: &DatabaseRepack) -> String {
     match repack.state {
         RepackState::Pending => format!("waiting to repack database {database}"),
         RepackState::Running => format!("repacking database {database} ({bytes} rewritten)"),
-        RepackState::Done if repack.bytes_repacked == 0 => format!("database {database} needs no rewriting"),
+        RepackState::Done if repack.bytes_repacked == 0 => {
+            format!("database {database} is packed (no records to rewrite)")
+        }
         RepackState::Done => format!("repacked database {database} ({bytes} rewritten)"),
         RepackState::Failed => {
             let reason = repack.message.as_deref().unwrap_or_default();

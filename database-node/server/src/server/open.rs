@@ -166,6 +166,14 @@ impl Prepared {
                 Databases::Remote(remote)
             }
             Backend::Storage(storage) => {
+                if member_options
+                    .max_apply_version
+                    .is_some_and(|version| version < pliantdb_core::APPLY_VERSION)
+                {
+                    tracing::warn!(
+                        "A standalone node ignores --max-apply-version; creating or repacking a database prevents a rollback"
+                    );
+                }
                 schemas.define_all(&storage).map_err(StartError::Schemas)?;
                 collectors::register_standalone(&metrics, &storage);
                 Databases::Standalone(Arc::new(Standalone::new(storage, executor)))

@@ -142,7 +142,9 @@ impl DataDirectory {
                     io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => StoreError::NoSpace(text),
                     _ => StoreError::Engine(text),
                 }
-            })
+            })?;
+            tracing::info!(path = %path.display(), "Raised the data directory to format 2; earlier releases cannot open it");
+            Ok(())
         }));
     }
 

@@ -159,6 +159,11 @@ impl Storage {
             engine.create_database(&DatabaseName::default_database(), SlotCount::default())?;
             directory.finish()?;
         }
+        for (database, state) in engine.databases() {
+            if !state.segments.filling().is_empty() {
+                tracing::warn!(%database, "A repack was interrupted, and its partial copy takes space; `pliant-node repack` resumes it");
+            }
+        }
         let retention = options.change_retention.unwrap_or(CHANGE_RETENTION);
         let housekeeper = Housekeeper::start(Arc::clone(&engine), retention)
             .map_err(|error| StorageError::io("start the maintenance thread for", &path, error))?;

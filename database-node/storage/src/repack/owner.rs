@@ -161,7 +161,7 @@ pub(super) fn destinations<'s>(
     };
     chosen.ok_or_else(|| {
         format!(
-            "the record \"{}\" is malformed or in the wrong segment; run `pliant-node check-data`",
+            "the record \"{}\" is malformed or in the wrong segment",
             key.escape_ascii()
         )
     })

@@ -115,9 +115,7 @@ impl<S: Snapshot> Step<'_, S> {
                     self.batch.put(copy, value);
                 } else if owner(self.state, &input.range(), &key, value) != Some(Owner::All) {
                     let key = key.escape_ascii();
-                    progress.failure = Some(format!(
-                        "the record \"{key}\" exists in several segments; run `pliant-node check-data`"
-                    ));
+                    progress.failure = Some(format!("the record \"{key}\" exists in several segments"));
                     return Ok(false);
                 }
             }

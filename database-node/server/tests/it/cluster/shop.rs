@@ -317,8 +317,7 @@ fn children_of_one_parent_do_not_conflict() {
     let order = r#"{"customer": "ada", "product": "tea"}"#;
     ok(shop.node(0).get("/v1/shop/_changes"));
     let entries = shop.cost("cluster_log_entries", || {
-        // With more writers, a busy machine keeps intents long enough for recovery to add entries.
-        concurrently(6, ORDERS, |number| {
+        concurrently(16, ORDERS, |number| {
             ok(shop
                 .node(number)
                 .put(&format!("/v1/shop/orders/o{number}"), order))

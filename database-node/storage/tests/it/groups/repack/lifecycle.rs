@@ -76,7 +76,9 @@ fn record_without_an_owner_fails_the_repack_and_stays() {
         let before = data(&*replica.store, &shard(0, 8));
         replica.advance(begin(&[0, 256]));
         let outcome = replica.propose(ShardOperation::Repack(Step { bytes: u32::MAX }));
-        assert!(matches!(outcome, ShardOutcome::Refused(reason) if reason.contains("pliant-node check")));
+        assert!(
+            matches!(outcome, ShardOutcome::Refused(reason) if reason.contains("malformed or in the wrong segment"))
+        );
         assert_eq!(replica.state.segments().repack, None);
         assert_eq!(data(&*replica.store, &shard(0, 8)), before);
     }
