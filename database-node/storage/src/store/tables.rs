@@ -19,6 +19,16 @@ pub trait Tables {
     /// Starts a table.
     fn create(&self, owner: u64) -> Result<Box<dyn TableWriter>, StoreError>;
 
+    /// Starts a table that compaction will soon rewrite, so that speed matters more than size.
+    fn create_fast(&self, owner: u64) -> Result<Box<dyn TableWriter>, StoreError> {
+        self.create(owner)
+    }
+
+    /// The memory that a caller may use to sort a table's records.
+    fn sort_bytes(&self) -> usize {
+        1 << 20
+    }
+
     /// May include tables that were never finished.
     fn list(&self) -> Result<Vec<TableId>, StoreError>;
 
@@ -27,6 +37,17 @@ pub trait Tables {
 
     /// Adds tables with disjoint key ranges atomically. They stay listed, so that the call can be repeated.
     fn ingest(&self, tables: &[TableId]) -> Result<(), StoreError>;
+
+    /// Writes and ingests one table without pauses. `puts` is as for [`TableWriter::append`], and must not be empty.
+    /// Only a failure or a crash leaves the table listed.
+    #[doc(hidden)]
+    fn ingest_batch(&self, owner: u64, puts: &Batch) -> Result<(), StoreError> {
+        let (mut writer, table) = (self.create(owner)?, TableId { owner, name: 1 });
+        writer.append(puts)?;
+        writer.finish(table.name)?;
+        let ingested = self.ingest(&[table]);
+        ingested.and(self.remove(table))
+    }
 
     /// Notes that a range was deleted, and that its disk space should be freed soon.
     fn mark_deleted(&self, range: KeyRange);

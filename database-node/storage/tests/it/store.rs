@@ -707,3 +707,25 @@ fn cached_snapshot_does_not_step_over_many_deletions() {
     );
     assert_eq!(everything(&store).len(), 1);
 }
+
+/// The snapshot makes the table take a sequence number, which no batch in the WAL has.
+#[test]
+fn store_reopens_after_an_ingestion_between_writes() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = rocks(directory.path());
+    let batch = |key: &[u8]| {
+        let mut batch = Batch::default();
+        batch.put(key, b"1");
+        batch
+    };
+    store.write(&batch(b"a"), Durability::Synced).unwrap();
+    let (tables, snapshot) = (store.tables().unwrap(), store.snapshot());
+    let mut table = tables.create(1).unwrap();
+    table.append(&batch(b"b")).unwrap();
+    table.finish(1).unwrap();
+    tables.ingest(&tables.list().unwrap()).unwrap();
+    store.write(&batch(b"c"), Durability::Synced).unwrap();
+    drop(snapshot);
+    drop(store);
+    assert_eq!(everything(&rocks(directory.path())).len(), 3);
+}

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{io, thread};
 
-use rocksdb::{IngestExternalFileOptions, Options, SstFileWriter};
+use rocksdb::{DBCompressionType, IngestExternalFileOptions, Options, SstFileWriter};
 use self_cell::self_cell;
 
 use super::first_segment::FirstSegment;
@@ -36,6 +36,7 @@ struct FileWriter {
     owner: u64,
     /// The bytes of keys and values that still fit.
     remaining: usize,
+    pause_bytes: usize,
     first_segment: Arc<FirstSegment>,
 }
 
@@ -57,6 +58,15 @@ fn sync_directory(directory: &Path) -> Result<(), StoreError> {
         .map_err(io_error)
 }
 
+impl FileWriter {
+    /// Completes and syncs the file.
+    fn close(&mut self) -> Result<(), StoreError> {
+        self.writer
+            .with_dependent_mut(|_, writer| writer.finish())
+            .map_err(store_error)
+    }
+}
+
 impl TableWriter for FileWriter {
     fn append(&mut self, puts: &Batch) -> Result<(), StoreError> {
         self.first_segment.before_storing(puts)?;
@@ -70,7 +80,7 @@ impl TableWriter for FileWriter {
                 .with_dependent_mut(|_, writer| writer.put(key, value))
                 .map_err(store_error)?;
             written += key.len() + value.len();
-            if written >= PAUSE_BYTES {
+            if written >= self.pause_bytes {
                 written = 0;
                 thread::sleep(Duration::from_micros(1));
             }
@@ -83,9 +93,7 @@ impl TableWriter for FileWriter {
     }
 
     fn finish(mut self: Box<Self>, name: u128) -> Result<(), StoreError> {
-        self.writer
-            .with_dependent_mut(|_, writer| writer.finish())
-            .map_err(store_error)?;
+        self.close()?;
         let [from, to] = [UNFINISHED, name].map(|name| path(&self.directory, self.owner, name));
         fs::rename(from, to).map_err(io_error)?;
         sync_directory(&self.directory)
@@ -96,10 +104,28 @@ impl RocksStore {
     fn incoming(&self) -> PathBuf {
         self.db.path().join(INCOMING)
     }
-}
 
-impl Tables for RocksStore {
-    fn create(&self, owner: u64) -> Result<Box<dyn TableWriter>, StoreError> {
+    /// Ingests and removes the files.
+    fn move_in(&self, files: Vec<PathBuf>) -> Result<(), StoreError> {
+        let mut options = IngestExternalFileOptions::default();
+        options.set_move_files(true);
+        let _exclusive = self.reclamation.file_changes.lock();
+        // Ingestion can consume sequence numbers, and recovery accepts a gap only between WAL files. A flush starts a new one.
+        let blocked_writes = self.kind.has_wal().then(|| self.written.lock());
+        if blocked_writes.is_some() {
+            self.flush()?;
+        }
+        self.db
+            .ingest_external_file_opts(&options, files)
+            .map_err(store_error)
+    }
+
+    fn create_table(
+        &self,
+        owner: u64,
+        name: u128,
+        configure: fn(&mut Options),
+    ) -> Result<Box<FileWriter>, StoreError> {
         let directory = self.incoming();
         if !directory.exists() {
             fs::create_dir_all(&directory).map_err(io_error)?;
@@ -108,18 +134,36 @@ impl Tables for RocksStore {
         let mut options = options(&self.cache, self.memory, self.kind).map_err(store_error)?;
         let tuning = *self.tuning.lock();
         tuning.set_compression(&mut options);
+        configure(&mut options);
         let writer = OwnedWriter::new(options, |options| SstFileWriter::create(options));
         writer
             .borrow_dependent()
-            .open(path(&directory, owner, UNFINISHED))
+            .open(path(&directory, owner, name))
             .map_err(store_error)?;
         Ok(Box::new(FileWriter {
             writer,
             directory,
             owner,
             remaining: tuning.file_bytes,
+            pause_bytes: PAUSE_BYTES,
             first_segment: Arc::clone(&self.first_segment),
         }))
+    }
+}
+
+impl Tables for RocksStore {
+    fn create(&self, owner: u64) -> Result<Box<dyn TableWriter>, StoreError> {
+        Ok(self.create_table(owner, UNFINISHED, |_| {})?)
+    }
+
+    fn create_fast(&self, owner: u64) -> Result<Box<dyn TableWriter>, StoreError> {
+        Ok(self.create_table(owner, UNFINISHED, |options| {
+            options.set_bottommost_compression_type(DBCompressionType::Lz4);
+        })?)
+    }
+
+    fn sort_bytes(&self) -> usize {
+        2 * self.memory.write_buffer
     }
 
     fn list(&self) -> Result<Vec<TableId>, StoreError> {
@@ -158,12 +202,17 @@ impl Tables for RocksStore {
         if links.is_empty() {
             return Ok(());
         }
-        let mut options = IngestExternalFileOptions::default();
-        options.set_move_files(true);
-        let _exclusive = self.reclamation.file_changes.lock();
-        self.db
-            .ingest_external_file_opts(&options, links)
-            .map_err(store_error)
+        self.move_in(links)
+    }
+
+    fn ingest_batch(&self, owner: u64, puts: &Batch) -> Result<(), StoreError> {
+        // A crash can leave this name linked to a live table, so it must never be written again.
+        let name = rand::random();
+        let mut table = self.create_table(owner, name, |_| {})?;
+        table.pause_bytes = usize::MAX;
+        table.append(puts)?;
+        table.close()?;
+        self.move_in(vec![path(&table.directory, owner, name)])
     }
 
     fn mark_deleted(&self, range: KeyRange) {
