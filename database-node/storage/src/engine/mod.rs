@@ -9,6 +9,7 @@
 pub(crate) mod accounts;
 pub(crate) mod broker;
 pub(crate) mod housekeeping;
+pub(crate) mod ingestion;
 pub(crate) mod progress;
 pub(crate) mod proposer;
 mod repack;

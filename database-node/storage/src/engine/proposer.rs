@@ -4,6 +4,7 @@ use std::sync::mpsc::sync_channel;
 
 use pliantdb_core::{Message, Operation, Outcome, Subslot};
 
+use crate::engine::writer::Writer;
 use crate::error::StorageError;
 use crate::store::Batch;
 
@@ -75,4 +76,9 @@ pub(crate) trait LocalWriter: Send + Sync {
     ///
     /// `generation` is that of the segment map from which the keys were computed.
     fn write_local(&self, batch: Batch, generation: u64) -> Result<(), StorageError>;
+
+    /// The store's only writer, unless the store holds replicas.
+    fn standalone(&self) -> Option<&Writer> {
+        None
+    }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::engine::accounts::SharedAccounts;
 use crate::engine::progress::Progress;
 use crate::engine::writer::{Observer, OnFailure, Writer};
-use crate::engine::{Engine, EngineParts};
+use crate::engine::{Engine, EngineParts, ingestion};
 use crate::error::StorageError;
 use crate::layout::catalog::SharedCatalog;
 use crate::machine::log_clock::LogClock;
@@ -29,6 +29,7 @@ impl<S: OrderedStore> Standalone<S> {
         observer: Observer,
         on_failure: OnFailure,
     ) -> Result<Self, StorageError> {
+        ingestion::remove_tables(store.as_ref());
         let machine = StateMachine::open(Arc::clone(&store))?;
         let (catalog, accounts) = (SharedCatalog(machine.catalog()), machine.accounts());
         let progress = Arc::new(Progress::new(machine.applied().timestamp));

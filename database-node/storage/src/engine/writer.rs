@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use pliantdb_core::sync::{Mutex, RwLock};
 use pliantdb_core::{ChangeOutcome, Clock, Command, DatabaseName, KeyStatus, Operation, Outcome, Subslot};
 
+use crate::engine::ingestion::{self, TableSource};
 use crate::engine::progress::Progress;
 use crate::engine::proposer::{Done, LocalWriter, Proposer};
 use crate::engine::repack;
@@ -57,6 +58,11 @@ enum Request {
         generation: u64,
         done: SyncSender<Result<(), StorageError>>,
     },
+    /// The tables of a view build.
+    Ingest {
+        source: TableSource,
+        done: SyncSender<Result<(), StorageError>>,
+    },
     /// The next operation of a database's repack.
     Repack {
         database: DatabaseName,
@@ -69,6 +75,7 @@ pub(crate) struct Writer {
     /// `None` once closed.
     queue: RwLock<Option<SyncSender<Request>>>,
     thread: Mutex<Option<JoinHandle<()>>>,
+    pub(crate) disk: Arc<DiskSpace>,
     health: Arc<Mutex<Option<StorageError>>>,
 }
 
@@ -86,7 +93,7 @@ impl Writer {
         let clock = Clock::after(machine.applied().timestamp);
         let committer = Committer {
             machine,
-            disk,
+            disk: Arc::clone(&disk),
             progress,
             clock,
             log_clock,
@@ -105,6 +112,7 @@ impl Writer {
         Ok(Self {
             queue: RwLock::new(Some(queue)),
             thread: Mutex::new(Some(thread)),
+            disk,
             health,
         })
     }
@@ -124,6 +132,13 @@ impl Writer {
     ) -> Result<Option<RepackProgress>, StorageError> {
         let (database, (done, outcome)) = (database.clone(), sync_channel(1));
         self.send(Request::Repack { database, done })?;
+        outcome.recv().map_err(|_| StorageError::Closed)?
+    }
+
+    /// See [`ingestion::ingest`].
+    pub(crate) fn ingest(&self, source: TableSource) -> Result<(), StorageError> {
+        let (done, outcome) = sync_channel(1);
+        self.send(Request::Ingest { source, done })?;
         outcome.recv().map_err(|_| StorageError::Closed)?
     }
 
@@ -179,6 +194,10 @@ impl Proposer for Writer {
 }
 
 impl LocalWriter for Writer {
+    fn standalone(&self) -> Option<&Writer> {
+        Some(self)
+    }
+
     fn write_local(&self, batch: Batch, generation: u64) -> Result<(), StorageError> {
         let (done, outcome) = sync_channel(1);
         self.send(Request::Local {
@@ -234,7 +253,9 @@ impl<S: OrderedStore> Committer<S> {
             for request in requests {
                 match request {
                     Request::Operation { done, .. } => complete(done, Err(failed.clone())),
-                    Request::Local { done, .. } => drop(done.send(Err(failed.clone()))),
+                    Request::Local { done, .. } | Request::Ingest { done, .. } => {
+                        drop(done.send(Err(failed.clone())));
+                    }
                     Request::Repack { done, .. } => drop(done.send(Err(failed.clone()))),
                 }
             }
@@ -249,11 +270,15 @@ impl<S: OrderedStore> Committer<S> {
             Vec::with_capacity(requests.len()),
             Vec::with_capacity(requests.len()),
         );
-        let (mut locals, mut repacks) = (Vec::new(), Vec::new());
+        let (mut locals, mut repacks, mut ingestions) = (Vec::new(), Vec::new(), Vec::new());
         let now_ms = self.log_clock.now_ms();
         for request in requests {
             let (operation, done) = match request {
                 Request::Operation { operation, done } => (operation, done),
+                Request::Ingest { source, done } => {
+                    ingestions.push((source, done));
+                    continue;
+                }
                 Request::Repack { database, done } => {
                     repacks.push((database, done));
                     continue;
@@ -289,6 +314,9 @@ impl<S: OrderedStore> Committer<S> {
             }
             commands.push(Command::new(self.clock.next(now_ms), operation));
             callbacks.push(done);
+        }
+        for (source, done) in ingestions {
+            drop(done.send(self.write(|machine| ingestion::ingest(machine, source))));
         }
         for (batch, generation, done) in locals {
             // Fails only if the caller is gone.
@@ -451,7 +479,7 @@ impl Request {
         match self {
             Self::Operation { operation, .. } => operation.size(),
             Self::Local { batch, .. } => batch.size(),
-            Self::Repack { .. } => 0,
+            Self::Ingest { .. } | Self::Repack { .. } => 0,
         }
     }
 }

@@ -10,6 +10,7 @@ use pliantdb_core::{
 
 use pliantdb_query::CONVERSION_VIEW;
 
+use super::ingestion::Ingestion;
 use super::update::BATCH_BYTES;
 use super::{EntryLocation, ResolvedView, ViewRuntime, location, store_result};
 use crate::engine::{Engine, MAX_WRITE_BYTES};
@@ -202,9 +203,18 @@ impl<S: OrderedStore> Engine<S> {
         };
         // The next documents are mapped while the previous ones are written.
         let mut in_flight = None;
+        let mut ingestion = Ingestion::new(self, name, view, runtime, &snapshot, keep_running);
         // Commands name documents by id, so a repack that commits after the snapshot does not affect them.
         for segment in store_result(view.state.at(&snapshot))?.segments.iter() {
-            let mut documents = store_result(SegmentDocuments::scan(&snapshot, view, segment))?;
+            let ingested = ingestion
+                .as_mut()
+                .and_then(|ingestion| ingestion.index(&snapshot, segment));
+            let mut documents = store_result(SegmentDocuments::scan_after(
+                &snapshot,
+                view,
+                segment,
+                ingested.as_ref(),
+            ))?;
             while let Some(document) = fail_if_corrupt(view, documents.next())? {
                 let entries = view.entries_of(&document)?;
                 let document_bytes = entries.iter().map(|entry| entry.key.len() + entry.value.len());

@@ -4,6 +4,7 @@ mod build;
 mod conversion;
 mod deletion;
 mod entries;
+mod ingestion;
 pub(crate) mod location;
 mod partials;
 mod point_in_time;

@@ -1,0 +1,215 @@
+//! Builds a view on a standalone store by sorting and ingesting, which bypasses the WAL and the memtable.
+//!
+//! A run is a range of documents whose entries fit in memory. Its ingestion has the same effect as their `BuildView`
+//! commands, so commands can continue the build after any run, and after a crash.
+
+mod table;
+#[cfg(test)]
+mod tests;
+
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use pliantdb_core::{DatabaseName, DocumentId, Error, ViewPolicy};
+
+use self::table::{Append, CHUNK_BYTES};
+use super::build::SegmentDocuments;
+use super::{ResolvedView, ViewRuntime, store_result};
+use crate::engine::Engine;
+use crate::engine::ingestion::{EMITTED_TABLE, ENTRIES_TABLE, TableSource, remove_tables};
+use crate::engine::writer::Writer;
+use crate::layout::keys::{self, Space};
+use crate::layout::segment::Segment;
+use crate::layout::{counts, records};
+use crate::machine::views::numbered;
+use crate::store::{Batch, OrderedStore, SequentialReader, Snapshot, Tables};
+
+/// A segment with fewer documents is not worth a flush and two table files.
+const MIN_DOCUMENTS: u64 = 16_384;
+/// Larger entries may belong in blob files, which ingestion does not create.
+const MAX_DOCUMENT_BYTES: usize = 32 << 10;
+/// The memory that an entry needs beyond its key and value: in the batch, in the sort and for the Bloom filter.
+const ENTRY_OVERHEAD: usize = 64;
+/// How long a run waits for compaction to catch up.
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+const STALL_BACKOFF: Duration = Duration::from_millis(20);
+
+/// The part of a view build that uses ingestion.
+pub(super) struct Ingestion<'a, S> {
+    store: &'a S,
+    tables: &'a dyn Tables,
+    writer: &'a Writer,
+    view: &'a ResolvedView,
+    runtime: &'a ViewRuntime,
+    keep_running: &'a dyn Fn() -> bool,
+    source: TableSource,
+}
+
+impl<'a, S: OrderedStore> Ingestion<'a, S> {
+    /// `None` if only commands can build the view.
+    pub(super) fn new(
+        engine: &'a Engine<S>,
+        name: &DatabaseName,
+        view: &'a ResolvedView,
+        runtime: &'a ViewRuntime,
+        snapshot: &impl Snapshot,
+        keep_running: &'a dyn Fn() -> bool,
+    ) -> Option<Self> {
+        let (definition, segments) = (&view.record.definition, &view.state.segments);
+        // Only commands claim unique keys, mark partials as stale and mirror into a repack. System collections have no
+        // change log, which the validation needs.
+        if definition.policy != ViewPolicy::Eager
+            || definition.reduces
+            || !segments.filling().is_empty()
+            || pliantdb_query::is_system_collection(&definition.collection)
+        {
+            return None;
+        }
+        Some(Self {
+            store: engine.store.as_ref(),
+            writer: engine.local.standalone()?,
+            tables: engine.store.tables()?,
+            view,
+            runtime,
+            keep_running,
+            source: TableSource {
+                database: name.clone(),
+                collection: definition.collection.clone(),
+                view: view.id,
+                segments: segments.clone(),
+                valid_at: engine.scope.applied_at(snapshot).ok()?,
+            },
+        })
+    }
+
+    /// Indexes a prefix of a segment's documents, and returns its last id. Commands must index the rest. They also report
+    /// any lasting error.
+    pub(super) fn index(&mut self, snapshot: &impl Snapshot, segment: Segment) -> Option<DocumentId> {
+        let collection = keys::collection(self.view.state.entry.id, segment, &self.source.collection, 0);
+        if counts::read(snapshot, &collection)
+            .ok()??
+            .documents
+            .unsigned_abs()
+            < MIN_DOCUMENTS
+        {
+            return None;
+        }
+        let mut done = None;
+        loop {
+            let processed = self.runtime.documents.load(Ordering::Relaxed);
+            let run = self.ingest_run(snapshot, segment, done.as_ref());
+            remove_tables(self.store);
+            match run {
+                Ok(Some(last)) => done = Some(last),
+                Ok(None) => return done,
+                Err(error) => {
+                    tracing::debug!(database = %self.source.database, view = %self.view.record.definition.name, %error, "View build continues without ingestion");
+                    self.runtime.documents.store(processed, Ordering::Relaxed);
+                    return done;
+                }
+            }
+        }
+    }
+
+    /// Returns the run's last id, or `None` if no documents remain.
+    fn ingest_run(
+        &mut self,
+        snapshot: &impl Snapshot,
+        segment: Segment,
+        after: Option<&DocumentId>,
+    ) -> Result<Option<DocumentId>, Error> {
+        let (entries, last) = table::write(self.store, self.tables, EMITTED_TABLE, |append| {
+            self.map_run(snapshot, segment, after, append)
+        })?;
+        if entries.is_empty() {
+            return Ok(last);
+        }
+        self.check(entries.size())?;
+        table::write(self.store, self.tables, ENTRIES_TABLE, |append| {
+            table::append_sorted(&entries, self.prefix(segment, Space::Entries).len(), append)
+        })?;
+        drop(entries);
+        let start = Instant::now();
+        while self.store.is_near_write_stall() {
+            if start.elapsed() > STALL_TIMEOUT || !(self.keep_running)() {
+                return Err(Error::Busy);
+            }
+            std::thread::sleep(STALL_BACKOFF);
+        }
+        // The writer thread repeats the flush and the validation while writes wait, but only for the latest commits.
+        store_result(self.store.make_room())?;
+        self.check(0)?;
+        self.writer.ingest(self.source.clone())?;
+        Ok(last)
+    }
+
+    /// Appends a run's emitted records, which are already in order. Returns its unsorted entries and its last id.
+    fn map_run(
+        &mut self,
+        snapshot: &impl Snapshot,
+        segment: Segment,
+        after: Option<&DocumentId>,
+        append: Append<'_>,
+    ) -> Result<(Batch, Option<DocumentId>), Error> {
+        let mut documents = store_result(SegmentDocuments::scan_after(snapshot, self.view, segment, after))?;
+        let mut indexed = SequentialReader::new(snapshot);
+        let [mut entry_key, mut emitted_key] =
+            [Space::Entries, Space::Emitted].map(|space| self.prefix(segment, space));
+        let (prefix_length, capacity) = (entry_key.len(), self.tables.sort_bytes());
+        let (mut entries, mut emitted, mut last) = (Batch::default(), Batch::default(), None);
+        while entries.size() + ENTRY_OVERHEAD * entries.len() < capacity
+            && let Some(document) = store_result(documents.next())?
+        {
+            if !(self.keep_running)() {
+                return Err(Error::Closed);
+            }
+            emitted_key.truncate(prefix_length);
+            emitted_key.extend_from_slice(document.id.as_str().as_bytes());
+            let mapped = match store_result(indexed.get(&emitted_key, prefix_length))? {
+                // A write or an interrupted build has already indexed the document.
+                Some(_) => Vec::new(),
+                None => self.view.entries_of(&document)?,
+            };
+            if mapped
+                .iter()
+                .map(|entry| entry.key.len() + entry.value.len())
+                .sum::<usize>()
+                > MAX_DOCUMENT_BYTES
+            {
+                return Err(self.view.failed(format_args!(
+                    "the entries of {} are too large to ingest",
+                    document.id
+                )));
+            }
+            let view_keys: Vec<&[u8]> = mapped.iter().map(|entry| entry.key.as_slice()).collect();
+            for (suffix, entry) in numbered(view_keys.iter().copied(), &document.id).zip(&mapped) {
+                entry_key.truncate(prefix_length);
+                entry_key.extend_from_slice(&suffix);
+                entries.put(&entry_key, &entry.value);
+            }
+            if !view_keys.is_empty() {
+                emitted.put(&emitted_key, store_result(records::encode_emitted(&view_keys))?);
+            }
+            if emitted.size() >= CHUNK_BYTES {
+                self.check(emitted.size())?;
+                append(std::mem::take(&mut emitted))?;
+            }
+            self.runtime.documents.fetch_add(1, Ordering::Relaxed);
+            last = Some(document.id);
+        }
+        append(emitted)?;
+        Ok((entries, last))
+    }
+
+    /// Fails if the disk has no space for `bytes`, or if the run is already outdated.
+    fn check(&mut self, bytes: usize) -> Result<(), Error> {
+        self.writer
+            .disk
+            .check_write(self.store.unflushed(), bytes, false)?;
+        Ok(self.source.revalidate(&self.store.snapshot())?)
+    }
+
+    fn prefix(&self, segment: Segment, space: Space) -> Vec<u8> {
+        keys::view(self.view.state.entry.id, segment, space, self.view.id, 0)
+    }
+}
