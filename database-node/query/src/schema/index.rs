@@ -185,7 +185,8 @@ impl Index {
     }
 
     pub(crate) fn key(&self, parts: &[Key], id: &str) -> Key {
-        let mut key = vec![TUPLE_START];
+        let mut key = Vec::with_capacity(2 + parts.iter().map(Vec::len).sum::<usize>());
+        key.push(TUPLE_START);
         parts.iter().for_each(|part| key.extend(part));
         // As in SQL, documents without a value do not conflict.
         if self.unique && parts.iter().any(|part| part == key::NULL) {

@@ -184,7 +184,11 @@ pub(crate) fn numbered<'k>(
     id: &DocumentId,
 ) -> impl Iterator<Item = Vec<u8>> {
     let mut repeats = HashMap::new();
+    let is_single = keys.size_hint().1 == Some(1);
     keys.map(move |key| {
+        if is_single {
+            return keys::entry(key, id, 0);
+        }
         let before = repeats.entry(key).or_insert(0u16);
         let entry = keys::entry(key, id, *before);
         // Repeats of one key beyond `u16::MAX` collapse into one entry.
