@@ -1,8 +1,10 @@
 //! RocksDB snapshots and cursors.
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use pliantdb_core::Order;
+use rocksdb::perf::{PerfStatsLevel, set_perf_stats};
 use rocksdb::{DBRawIterator, ReadOptions, ReadTier};
 use self_cell::self_cell;
 
@@ -15,6 +17,14 @@ use crate::store::{Cursor, Holds, KeyRange, OrderedStore, Snapshot, StoreError};
 const FEW_KEYS: usize = 64;
 /// A cache-only read must be quick, so it fails rather than step over more deleted or overwritten keys.
 const MAX_CACHED_SKIPS: u64 = 1000;
+
+/// By default, RocksDB counts every key comparison in thread-local storage, which costs 6 % of a point read.
+fn disable_perf_counters() {
+    thread_local!(static IS_DISABLED: Cell<bool> = const { Cell::new(false) });
+    if !IS_DISABLED.replace(true) {
+        set_perf_stats(PerfStatsLevel::Disable);
+    }
+}
 
 /// A snapshot of a [`RocksStore`].
 pub struct RocksSnapshot<'a> {
@@ -50,6 +60,7 @@ impl RocksSnapshot<'_> {
     }
 
     fn options(&self) -> ReadOptions {
+        disable_perf_counters();
         let mut options = ReadOptions::default();
         options.set_read_tier(self.tier);
         if self.tier == ReadTier::BlockCache {
@@ -179,5 +190,42 @@ impl Cursor for RocksCursor<'_> {
         } else {
             self.iterator.status().map_err(store_error)
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rocksdb::perf::{PerfContext, PerfMetric};
+
+    use super::*;
+    use crate::resources::memory::MemoryPlan;
+    use crate::store::{Batch, Durability};
+
+    #[test]
+    fn lookup_does_not_visit_later_range_deletions() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = RocksStore::create(directory.path(), MemoryPlan::for_limit(1 << 30)).unwrap();
+        let prefixes = [vec![0, 0, 0, 1, 0, 0, 4, 0, 0, 0, 1, 0x15, 1]];
+        let (entry, mut batch) = ([prefixes[0].as_slice(), b"id"].concat(), Batch::default());
+        batch.put(&entry, b"0");
+        for number in 0..1000 {
+            batch.delete_range(KeyRange::prefixed(format!("a{number:04}a").as_bytes()));
+        }
+        // RocksDB compares each range deletion that it visits with this key.
+        batch.put(b"z", b"0");
+        store.write(&batch, Durability::Buffered).unwrap();
+        let comparisons = || {
+            let mut context = PerfContext::default();
+            context.reset();
+            assert_eq!(
+                store.snapshot().few_keys(&prefixes).unwrap(),
+                Some(vec![entry.clone()])
+            );
+            context.metric(PerfMetric::UserKeyComparisonCount)
+        };
+        assert_eq!(comparisons(), 0, "a thread's first read disables the counters");
+        set_perf_stats(PerfStatsLevel::EnableCount);
+        let count = comparisons();
+        assert!((1..100).contains(&count), "{count}");
     }
 }
