@@ -63,10 +63,18 @@ enum Kind {
 impl Batch {
     /// Sets the value of `key`.
     pub fn put(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) {
-        let (key, value) = (key.as_ref(), value.as_ref());
-        // The spare capacity keeps a small change from doubling the buffer after a large one.
-        self.bytes.reserve(key.len() + value.len() + value.len() / 64);
-        self.put_with(key, |to| to.extend_from_slice(value));
+        self.put_joined(key.as_ref(), &[], value.as_ref());
+    }
+
+    /// Sets the value of `key` to `header` followed by `body`.
+    #[doc(hidden)]
+    #[inline]
+    pub fn put_joined(&mut self, key: &[u8], header: &[u8], body: &[u8]) {
+        self.grow(key.len() + header.len() + body.len());
+        self.put_with(key, |to| {
+            to.extend_from_slice(header);
+            to.extend_from_slice(body);
+        });
     }
 
     /// Sets the value of `key` to what `write` appends.
@@ -87,6 +95,11 @@ impl Batch {
             Some(end) => self.add(Kind::DeleteRange, &range.start, |to| to.extend_from_slice(end)),
             None => self.add(Kind::DeleteToTheEnd, &range.start, |_| {}),
         }
+    }
+
+    /// The spare capacity keeps a small change from doubling the buffer after a large one.
+    fn grow(&mut self, bytes: usize) {
+        self.bytes.reserve(bytes + bytes / 64);
     }
 
     fn add(&mut self, kind: Kind, key: &[u8], write: impl FnOnce(&mut Vec<u8>)) {
@@ -141,6 +154,7 @@ impl Batch {
     /// Appends the changes of another batch.
     pub fn append(&mut self, other: &Self) {
         let offset = self.bytes.len();
+        self.grow(other.size());
         self.bytes.extend_from_slice(&other.bytes);
         self.changes.extend(other.changes.iter().map(|span| Span {
             kind: span.kind,

@@ -17,6 +17,7 @@ mod tests;
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use bytes::Bytes;
 use pliantdb_core::GroupId;
 use pliantdb_storage::store::{Batch, OrderedStore, StoreError};
 use raft::eraftpb::Entry;
@@ -86,8 +87,10 @@ pub enum Role {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Committed {
     pub(crate) at: EntryId,
-    /// `None` for entries that the group handles itself.
+    /// `None` for entries that the group handles itself, and for a shard command.
     pub(crate) payload: Option<Payload>,
+    /// It can have megabytes, so it stays in the entry's buffer.
+    pub(crate) shard_command: Option<Bytes>,
     /// The new configuration, if this entry changed it.
     pub(crate) config: Option<GroupConfig>,
 }

@@ -1,5 +1,6 @@
 //! The contents of log entries.
 
+use bytes::Bytes;
 use pliantdb_storage::group::HandoverCommand;
 use serde::{Deserialize, Serialize};
 
@@ -62,6 +63,13 @@ impl Payload {
         postcard::from_bytes(bytes.strip_prefix(&[VERSION, VARIANT])?).ok()
     }
 
+    /// The contents of a [`Self::ShardCommand`], without a copy. `None` for any other payload.
+    pub(crate) fn share_shard_command(bytes: &Bytes) -> Option<Bytes> {
+        const VARIANT: u8 = 4;
+        let command: &[u8] = postcard::from_bytes(bytes.strip_prefix(&[VERSION, VARIANT])?).ok()?;
+        Some(bytes.slice_ref(command))
+    }
+
     /// Decodes a payload. Returns `None` for the empty entry that starts a leader's term.
     ///
     /// # Errors
@@ -79,6 +87,26 @@ impl Payload {
                 found,
                 supported: VERSION,
             }),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_complete_shard_command_is_shared() {
+        let encoded = Bytes::from(Payload::ShardCommand(vec![7; 300]).encode());
+        let command = Payload::share_shard_command(&encoded).unwrap();
+        assert_eq!(command, vec![7; 300]);
+        assert_eq!(command.as_ptr_range().end, encoded.as_ptr_range().end);
+        for other in [
+            Bytes::new(),
+            encoded.slice(..300),
+            Payload::Command(vec![7]).encode().into(),
+        ] {
+            assert_eq!(Payload::share_shard_command(&other), None);
         }
     }
 }

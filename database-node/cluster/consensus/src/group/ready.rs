@@ -202,10 +202,15 @@ impl<L: OrderedStore> Group<L> {
             term: entry.term,
         };
         let is_membership = entry.get_entry_type() != EntryType::EntryNormal;
-        let payload = if is_membership {
-            Payload::decode(&entry.context)?
+        let bytes = if is_membership {
+            &entry.context
         } else {
-            Payload::decode(&entry.data)?
+            &entry.data
+        };
+        let shard_command = Payload::share_shard_command(bytes);
+        let payload = match shard_command {
+            Some(_) => None,
+            None => Payload::decode(bytes)?,
         };
         let (payload, config) = match payload {
             Some(Payload::Epoch(epoch)) if epoch > self.config.epoch => {
@@ -219,7 +224,12 @@ impl<L: OrderedStore> Group<L> {
             }
             payload => (payload, None),
         };
-        Ok(Committed { at, payload, config })
+        Ok(Committed {
+            at,
+            payload,
+            shard_command,
+            config,
+        })
     }
 
     /// Applies a membership change and returns `true`, unless its epoch is stale or it no longer applies.

@@ -260,8 +260,8 @@ impl<L: OrderedStore> GroupLog<L> {
             self.persisted = self.persisted.min(first - 1);
         }
         for entry in entries {
-            let stored = records::encode(&WireEntry::from_raft(entry.clone()))?;
-            batch.put(keys::entry(self.group, entry.index), stored);
+            let key = keys::entry(self.group, entry.index);
+            records::put_entry(batch, &key, &WireEntry::from_raft(entry.clone()))?;
             if entry.term != self.last.term || entry.index < self.last_term_from {
                 self.last_term_from = entry.index;
             }

@@ -1,12 +1,13 @@
 //! Metadata records in a node's log store. Each record starts with a version byte.
 
-use pliantdb_storage::store::StoreError;
+use pliantdb_storage::store::{Batch, StoreError};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::group::config::GroupConfig;
 use crate::ids::{EntryId, Epoch, Incarnation, NodeId, ReplicaId};
 use crate::wire::encode_exact;
+use crate::wire::raft::WireEntry;
 
 /// A node's identity. It is written once, when the node joins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,6 +55,20 @@ pub(crate) fn encode_as<T: Serialize>(version: u8, record: &T) -> Result<Vec<u8>
     encode_exact(&(version, record)).map_err(|error| StoreError::Engine(error.to_string()))
 }
 
+/// Stores an entry in the encoding of [`encode`], and copies its payload only once.
+pub(super) fn put_entry(batch: &mut Batch, key: &[u8], entry: &WireEntry) -> Result<(), StoreError> {
+    let WireEntry {
+        term,
+        is_membership,
+        payload,
+    } = entry;
+    let mut buffer = [0; 32];
+    let header = postcard::to_slice(&(VERSION, term, is_membership, payload.len()), &mut buffer)
+        .map_err(|error| StoreError::Engine(error.to_string()))?;
+    batch.put_joined(key, header, payload);
+    Ok(())
+}
+
 /// Decodes a record. `kind` names it in errors.
 pub(crate) fn decode<T: DeserializeOwned>(kind: &'static str, bytes: &[u8]) -> Result<T, StoreError> {
     decode_up_to(VERSION, kind, bytes)
@@ -74,5 +89,25 @@ pub(crate) fn decode_up_to<T: DeserializeOwned>(
             supported,
         }),
         _ => Err(StoreError::Corrupt(format!("{kind} has no valid version byte"))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_entry_has_the_record_encoding() {
+        for (term, is_membership, length) in [(0, false, 0), (128, true, 128), (u64::MAX, false, 70_000)] {
+            let entry = WireEntry {
+                term,
+                is_membership,
+                payload: vec![7; length].into(),
+            };
+            let (mut found, mut expected) = (Batch::default(), Batch::default());
+            put_entry(&mut found, b"key", &entry).unwrap();
+            expected.put(b"key", encode(&entry).unwrap());
+            assert_eq!(found, expected);
+        }
     }
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use pliantdb_core::GroupId;
 use pliantdb_storage::StorageError;
 use pliantdb_storage::group::{LogEntry, Position};
+use pliantdb_storage::recovery::shared_bytes;
 use pliantdb_storage::shard::{Entry, EntryResult, SegmentStatus};
 use pliantdb_storage::store::OrderedStore;
 
@@ -230,20 +231,28 @@ impl<L: OrderedStore> Node<L> {
         }
         let mut entries = Vec::with_capacity(committed.len());
         let mut dispatched_bytes = 0;
-        for Committed { at, payload, config } in committed {
+        for Committed {
+            at,
+            payload,
+            shard_command: encoded,
+            config,
+        } in committed
+        {
             let (mut command, mut shard_command) = (None, None);
+            if let Some(bytes) = &encoded {
+                dispatched_bytes += bytes.len() as u64;
+                match shared_bytes::decode(bytes, |bytes| postcard::from_bytes(bytes)) {
+                    Ok(decoded) => shard_command = Some(decoded),
+                    Err(error) => return self.stop(id, self.decode_failure(bytes, &error)),
+                }
+            }
             match &payload {
                 None | Some(Payload::Handover(_)) => {}
-                Some(Payload::Command(bytes) | Payload::ShardCommand(bytes)) => {
+                Some(Payload::Command(bytes)) => {
                     dispatched_bytes += bytes.len() as u64;
-                    let decoded = match payload {
-                        Some(Payload::Command(_)) => {
-                            postcard::from_bytes(bytes).map(|decoded| command = Some(decoded))
-                        }
-                        _ => postcard::from_bytes(bytes).map(|decoded| shard_command = Some(decoded)),
-                    };
-                    if let Err(error) = decoded {
-                        return self.stop(id, self.decode_failure(bytes, &error));
+                    match postcard::from_bytes(bytes) {
+                        Ok(decoded) => command = Some(decoded),
+                        Err(error) => return self.stop(id, self.decode_failure(bytes, &error)),
                     }
                 }
                 Some(_) => {
@@ -311,7 +320,13 @@ impl<L: OrderedStore> Node<L> {
     /// Applies meta entries synchronously, because everything else on the node depends on them.
     fn apply_meta(&mut self, now: Now, committed: Vec<Committed>) {
         let version = self.meta.as_ref().map(Checkpoint::record_version);
-        for Committed { at, payload, config } in committed {
+        for Committed {
+            at,
+            payload,
+            shard_command,
+            config,
+        } in committed
+        {
             let Some(checkpoint) = &mut self.meta else {
                 return;
             };
@@ -324,7 +339,7 @@ impl<L: OrderedStore> Node<L> {
                 checkpoint.config = config;
             }
             let outcome = match payload {
-                None => None,
+                None if shard_command.is_none() => None,
                 Some(Payload::Meta(command)) => {
                     let before = checkpoint.meta.switch();
                     let outcome = Arc::make_mut(&mut checkpoint.meta).apply(&command, at.index);
@@ -360,7 +375,7 @@ impl<L: OrderedStore> Node<L> {
                     }
                     Some(outcome)
                 }
-                Some(_) => {
+                _ => {
                     return self.stop(
                         META,
                         Halt::State(

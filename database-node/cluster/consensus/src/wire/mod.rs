@@ -8,7 +8,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use pliantdb_core::{GroupId, Timestamp};
+use pliantdb_storage::recovery::shared_bytes;
 use pliantdb_storage::shard::SegmentStatus;
 use serde::{Deserialize, Serialize};
 
@@ -367,6 +369,12 @@ impl Envelope {
     /// [`WireError::WireError`], which no current message type can cause.
     pub fn encode(&self) -> Result<Vec<u8>, WireError> {
         encode_exact(&(WIRE_VERSION, self)).map_err(|error| WireError::Malformed(error.to_string()))
+    }
+
+    /// Like [`Self::decode`], but a large log entry shares the buffer.
+    #[doc(hidden)]
+    pub fn decode_shared(bytes: &Bytes) -> Result<Self, WireError> {
+        shared_bytes::decode(bytes, Self::decode)
     }
 
     /// Decodes an envelope. The caller must limit the size of `bytes`.

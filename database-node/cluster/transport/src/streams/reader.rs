@@ -1,7 +1,10 @@
 //! Reads envelopes from a stream.
 
+use std::mem;
+
+use bytes::Bytes;
 use pliantdb_cluster::wire::Envelope;
-use pliantdb_core::protocol::Lane;
+use pliantdb_core::protocol::{LENGTH, TooLong, length_of};
 use quinn::RecvStream;
 
 use crate::connection::codes::CloseCode;
@@ -18,32 +21,58 @@ pub(crate) type CloseReason = (CloseCode, String);
 /// Splits a byte stream into envelopes and verifies their sender.
 pub(crate) struct Reader {
     from: Identity,
-    lane: Lane,
+    /// The received part of the next frame's length.
+    prefix: Vec<u8>,
+    /// Each frame gets a buffer of its own size, which a large log entry then keeps.
+    frame: Vec<u8>,
 }
 
 impl Reader {
     pub(crate) fn new(from: Identity) -> Self {
         Self {
             from,
-            lane: Lane::new(MAX_ENVELOPE),
+            prefix: Vec::new(),
+            frame: Vec::new(),
         }
+    }
+
+    /// Consumes `bytes` up to the end of the next frame, and returns that frame if it is complete.
+    fn next_frame(&mut self, bytes: &mut &[u8]) -> Result<Option<Bytes>, TooLong> {
+        let mut fill = |buffer: &mut Vec<u8>, length: usize| {
+            let missing = length - buffer.len();
+            let (taken, rest) = bytes.split_at(missing.min(bytes.len()));
+            // The peer is authenticated, and pages that are not written take no memory.
+            buffer.reserve_exact(missing);
+            buffer.extend_from_slice(taken);
+            *bytes = rest;
+        };
+        fill(&mut self.prefix, LENGTH);
+        let Some(prefix) = self.prefix.first_chunk() else {
+            return Ok(None);
+        };
+        let length = length_of(*prefix, MAX_ENVELOPE)?;
+        fill(&mut self.frame, length);
+        if self.frame.len() < length {
+            return Ok(None);
+        }
+        self.prefix.clear();
+        Ok(Some(mem::take(&mut self.frame).into()))
     }
 
     /// Buffers `bytes` and passes each complete envelope and its size to `receive`.
     pub(crate) fn push(
         &mut self,
-        bytes: &[u8],
+        mut bytes: &[u8],
         mut receive: impl FnMut(Envelope, usize),
     ) -> Result<(), CloseReason> {
-        self.lane.push(bytes);
         loop {
-            let frame = self.lane.message();
+            let frame = self.next_frame(&mut bytes);
             let frame = frame.map_err(|error| (CloseCode::Malformed, error.to_string()))?;
             let Some(frame) = frame else {
                 return Ok(());
             };
             let envelope =
-                Envelope::decode(frame).map_err(|error| (CloseCode::Malformed, error.to_string()))?;
+                Envelope::decode_shared(&frame).map_err(|error| (CloseCode::Malformed, error.to_string()))?;
             let sender = Identity {
                 cluster: envelope.cluster,
                 peer: envelope.from,
@@ -133,6 +162,14 @@ mod tests {
             assert_eq!(fault.unwrap_err().0, CloseCode::FalseSender);
             assert_eq!(received, all[..1]);
         }
+    }
+
+    #[test]
+    fn rejects_an_oversized_frame_before_allocating_it() {
+        let mut reader = Reader::new(identity(1));
+        let fault = reader.push(&[0xff; LENGTH], |_, _| {});
+        assert_eq!(fault.unwrap_err().0, CloseCode::Malformed);
+        assert_eq!(reader.frame.capacity(), 0);
     }
 
     proptest! {
