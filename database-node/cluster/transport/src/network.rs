@@ -1,5 +1,6 @@
 //! A node's endpoint on the peer network.
 
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,7 +40,7 @@ pub enum BindError {
         /// The listen address.
         address: SocketAddr,
         /// The underlying error.
-        reason: std::io::Error,
+        reason: io::Error,
     },
     /// The certificate cannot be used.
     #[error(transparent)]
@@ -98,6 +99,9 @@ impl Network {
         let reset = hmac::Key::new(hmac::HMAC_SHA256, &secret);
         let mut config = EndpointConfig::new(Arc::new(reset));
         config.cid_generator(|| Box::new(RandomConnectionIdGenerator::new(CONNECTION_ID_LENGTH)));
+        config
+            .max_udp_payload_size(tls::MAX_DATAGRAM)
+            .map_err(|error| failed(io::Error::other(error)))?;
         let endpoint =
             Endpoint::new(config, Some(server), socket, Arc::new(BatchingRuntime)).map_err(failed)?;
         let mut process = [0; 8];

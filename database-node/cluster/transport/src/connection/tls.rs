@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
-use quinn::{ClientConfig, IdleTimeout, ServerConfig, TransportConfig, VarInt};
+use quinn::{ClientConfig, IdleTimeout, MtuDiscoveryConfig, ServerConfig, TransportConfig, VarInt};
 use rustls::SignatureScheme;
 use rustls::client::ResolvesClientCert;
 use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
@@ -39,7 +39,13 @@ const STREAM_WINDOW: u32 = 4 << 20;
 /// The flow control window per connection. It covers all streams, so a stalled stream never blocks another.
 const CONNECTION_WINDOW: u32 = STREAM_WINDOW * (REQUEST_STREAMS + ENVELOPE_STREAMS + 1);
 
+/// The largest UDP payload that path MTU discovery tries. Quinn passes ten datagrams to the kernel at once, which refuses more than
+/// 65,507 bytes.
+pub(crate) const MAX_DATAGRAM: u16 = 6500;
+
 fn transport() -> TransportConfig {
+    let mut discovery = MtuDiscoveryConfig::default();
+    discovery.upper_bound(MAX_DATAGRAM);
     let mut transport = TransportConfig::default();
     transport
         // Allow only the handshake stream until the peer is identified.
@@ -49,6 +55,7 @@ fn transport() -> TransportConfig {
         .receive_window(VarInt::from_u32(CONNECTION_WINDOW))
         .send_window(u64::from(CONNECTION_WINDOW))
         .datagram_receive_buffer_size(None)
+        .mtu_discovery_config(Some(discovery))
         .initial_rtt(INITIAL_RTT)
         .max_idle_timeout(IdleTimeout::try_from(IDLE_TIMEOUT).ok());
     transport

@@ -15,6 +15,8 @@ use crate::testbed::any_port;
 
 /// The queue length per direction, in packets, as in a router.
 const QUEUE: usize = 128;
+/// The largest UDP payload on Ethernet. Larger ones are dropped, which path MTU discovery must tolerate.
+const MAX_PAYLOAD: usize = 1472;
 
 /// Forwards packets to a target, and its responses back to each sender.
 pub struct Relay {
@@ -57,7 +59,7 @@ async fn relay(front: Arc<UdpSocket>, to: SocketAddr, bytes_per_second: u64, is_
             continue;
         };
         let packet = buffer[..length].to_vec();
-        if is_cut.load(Ordering::Relaxed) {
+        if is_cut.load(Ordering::Relaxed) || length > MAX_PAYLOAD {
             continue;
         }
         let path = match paths.entry(from) {
@@ -85,7 +87,7 @@ async fn open(
     tokio::spawn(async move {
         let mut buffer = vec![0; 65_536];
         while let Ok(length) = back.recv(&mut buffer).await {
-            if !is_cut.load(Ordering::Relaxed) {
+            if !is_cut.load(Ordering::Relaxed) && length <= MAX_PAYLOAD {
                 let _ = inbound.try_send(buffer[..length].to_vec());
             }
         }
