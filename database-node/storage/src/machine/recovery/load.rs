@@ -18,7 +18,7 @@ use crate::layout::segment_map::SegmentMap;
 use crate::machine::{Applier, Scope};
 use crate::recovery::{SegmentLayout, block, divides};
 use crate::sharding::cross_shard::ShardOutcome;
-use crate::store::{Batch, Change, KeyRange, LARGE_VALUE, OrderedStore, StoreError, TableId, Tables};
+use crate::store::{Batch, Change, KeyRange, LARGE_VALUE, OrderedStore, StoreError, Tables};
 
 /// A smaller block is not worth the syncs of a table.
 const MIN_TABLE_BYTES: usize = 256 << 10;
@@ -148,18 +148,14 @@ impl<S: OrderedStore> Applier<'_, S> {
     }
 
     fn ingest(&mut self, tables: &dyn Tables, owner: u64, puts: Batch) -> Result<(), StoreError> {
-        let (store, table) = (self.pending.store(), TableId { owner, name: 1 });
+        let store = self.pending.store();
         let puts = store.encrypt(puts)?;
         // The table must not outlast the replica's creation or its data key in a crash.
         if !self.recovery.is_synced {
             store.sync()?;
             self.recovery.is_synced = true;
         }
-        let mut writer = tables.create(owner)?;
-        writer.append(&puts)?;
-        writer.finish(table.name)?;
-        let ingested = tables.ingest(&[table]);
-        ingested.and(tables.remove(table))?;
+        tables.ingest_batch(owner, &puts)?;
         let is_large =
             |change: &Change<'_>| matches!(change, Change::Put(_, value) if value.len() >= LARGE_VALUE);
         if let Some(large) = puts.changes().find(is_large) {

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use pliantdb_core::APPLY_VERSION;
 use pliantdb_storage::encryption::SecretKey;
 use pliantdb_storage::group::{GroupState, install, recover, stage};
+use pliantdb_storage::memory::MemoryPlan;
 use pliantdb_storage::shard::{EntryResult, RecoveryOperation, ShardOutcome};
-use pliantdb_storage::store::{EncryptedStore, OrderedStore, Tables};
+use pliantdb_storage::store::{Batch, EncryptedStore, OrderedStore, RocksStore, Tables};
 
 use super::super::interrupted::InterruptibleStore;
 use super::super::transfer::chunks;
@@ -143,4 +144,21 @@ fn a_snapshot_with_a_table_ahead_of_its_position_ends_with_exact_counts() {
     }
     new.shards = vec![install(&new.store, GROUP).unwrap()];
     catch_up(&mut new, &leader);
+}
+
+#[test]
+fn an_ingested_batch_is_durable_and_leaves_no_table() {
+    let (directory, memory) = (tempfile::tempdir().unwrap(), MemoryPlan::for_limit(0));
+    let store = RocksStore::create_state(directory.path(), memory).unwrap();
+    for key in [b"b", b"a", b"b"] {
+        let mut puts = Batch::default();
+        puts.put(key, key);
+        store.ingest_batch(1, &puts).unwrap();
+    }
+    assert_eq!(store.list().unwrap(), []);
+    drop(store);
+    let store = RocksStore::open_state(directory.path(), memory).unwrap();
+    for key in [b"a", b"b"] {
+        assert_eq!(store.get(key, <[u8]>::to_vec).unwrap(), Some(key.to_vec()));
+    }
 }
