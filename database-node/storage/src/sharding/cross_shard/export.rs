@@ -28,8 +28,8 @@ const BOUNDARY_DISTANCE: u64 = 1 << 20;
 const MAX_BLOCK_BYTES: usize = 3 << 20;
 /// A block is compressed in parts of this size, which stay in the processor's cache.
 const FRAME_BYTES: usize = 256 << 10;
-/// A page of the archive exceeds this by at most one record.
-const MAX_PAGE_BYTES: usize = 4 << 20;
+/// A page of the archive exceeds this by at most one record. Its buffer stays below 4 MiB too.
+const MAX_PAGE_BYTES: usize = 3584 << 10;
 
 /// A base block or a write list.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -146,8 +146,8 @@ struct ArchiveCursor {
 }
 
 impl ArchiveCursor {
-    fn page(&self, list: Vec<u8>) -> Result<BlockPage, StoreError> {
-        BlockPage::default().finish(list, Some(records::encode("archive cursor", self)?))
+    fn page(&self, page: BlockPage, rest: Vec<u8>) -> Result<BlockPage, StoreError> {
+        page.finish(rest, Some(records::encode("archive cursor", self)?))
     }
 }
 
@@ -212,9 +212,10 @@ impl ArchiveRead {
             extent.database.id,
             Vec::new(),
         );
+        let mut page = BlockPage::default();
         while position.start < self.slots.end {
             let Some(segment) = segments.get(position.start) else {
-                return position.page(list).map(Ok);
+                return position.page(page, list).map(Ok);
             };
             if let Some(reason) = Header::find_gap(snapshot, (database, segment), self.timeline, self.after)?
             {
@@ -231,9 +232,9 @@ impl ArchiveRead {
             position.partial.retain(|(end, _)| *end > slots.end);
             let mut cursor = snapshot.scan_bulk(range)?;
             while let Some((key, record)) = cursor.entry() {
-                if list.len() >= MAX_PAGE_BYTES {
+                if page.bytes as usize + list.len() >= MAX_PAGE_BYTES {
                     position.partial.push((slots.end, keys::relative(key).to_vec()));
-                    return position.page(list).map(Ok);
+                    return position.page(page, list).map(Ok);
                 }
                 if block::writes(record)
                     .next()
@@ -242,11 +243,17 @@ impl ArchiveRead {
                 {
                     list.extend_from_slice(record);
                 }
+                if list.len() >= FRAME_BYTES {
+                    if page.compressed.is_empty() {
+                        page.compressed.reserve(MAX_PAGE_BYTES + FRAME_BYTES);
+                    }
+                    page.append(&mut list)?;
+                }
                 cursor.advance()?;
             }
             position.start = slots.end;
         }
-        BlockPage::default().finish(list, None).map(Ok)
+        page.finish(list, None).map(Ok)
     }
 }
 
