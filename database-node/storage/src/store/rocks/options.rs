@@ -1,8 +1,8 @@
 //! RocksDB options for each kind of store.
 
 use rocksdb::{
-    BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, LogLevel, Options, SliceTransform,
-    WriteBufferManager,
+    BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, DataBlockIndexType, LogLevel, Options,
+    SliceTransform, WriteBufferManager,
 };
 
 use crate::layout::keys;
@@ -58,6 +58,9 @@ pub(super) fn options(cache: &Cache, memory: MemoryPlan, kind: Kind) -> Result<O
     if !is_log {
         // Every insert misses in each level, and a false positive reads a block into the cache.
         blocks.set_bloom_filter(14.0, false);
+        // A search within a block costs mostly cache misses.
+        blocks.set_data_block_index_type(DataBlockIndexType::BinaryAndHash);
+        blocks.set_block_restart_interval(4);
     }
     let compressed = |compression| {
         if is_log {
