@@ -3,7 +3,6 @@
 use std::sync::Weak;
 use std::time::{Duration, Instant};
 
-use pliantdb_cluster::meta::TransferPhase;
 use pliantdb_cluster_driver::{Handle, MetaView};
 use pliantdb_storage::StateStore;
 use pliantdb_storage::store::Workload;
@@ -16,7 +15,7 @@ use crate::resources::usage::usable_space;
 const INTERVAL: Duration = Duration::from_secs(1);
 /// How long an activity counts after its end. Meanwhile the source of a move drops its files, and the next move starts.
 const HOLD: Duration = Duration::from_secs(4);
-/// More log bytes in one interval are bulk writes.
+/// More bytes of batches in one interval are bulk writes.
 const BULK_BYTES: u64 = 4 << 20;
 
 /// Runs until the store closes.
@@ -25,7 +24,7 @@ pub(crate) async fn maintain_files(
     store: Weak<StateStore>,
     disk_space: DiskSpaceMonitor,
 ) {
-    let (mut last_move, mut last_bulk_write, mut logged) = (None, None, 0);
+    let (mut last_move, mut last_bulk_write, mut written) = (None, None, 0);
     let hold = |last: &mut Option<Instant>, is_active: bool| {
         *last = is_active.then(Instant::now).or(*last);
         last.is_some_and(|at| at.elapsed() < HOLD)
@@ -33,10 +32,10 @@ pub(crate) async fn maintain_files(
     while let Some(store) = store.upgrade() {
         let mut view = handle.meta_view();
         let was_moving = is_moving(&view.borrow());
-        let before = std::mem::replace(&mut logged, handle.log_counters().bytes);
+        let before = std::mem::replace(&mut written, store.inner().batch_bytes());
         let workload = Workload {
             has_moves: hold(&mut last_move, was_moving),
-            has_bulk_writes: hold(&mut last_bulk_write, logged > before + BULK_BYTES),
+            has_bulk_writes: hold(&mut last_bulk_write, written > before + BULK_BYTES),
         };
         let disk_space = disk_space.clone();
         let maintain = move || {
@@ -57,12 +56,8 @@ pub(crate) async fn maintain_files(
     }
 }
 
-/// A repack, which a preparing transfer may include, does not count. It writes through the memtable, and so needs compaction.
 fn is_moving(view: &MetaView) -> bool {
-    view.meta.as_ref().is_some_and(|meta| {
-        let mut moves = meta.rebalancing().moves.values();
-        let mut transfers = meta.resharding().transfers.values();
-        moves.any(|running| !running.change.is_repack())
-            || transfers.any(|transfer| transfer.phase != TransferPhase::Preparing)
-    })
+    view.meta
+        .as_ref()
+        .is_some_and(|meta| !meta.rebalancing().moves.is_empty() || !meta.resharding().transfers.is_empty())
 }

@@ -58,6 +58,7 @@ pub struct RocksStore {
     /// Counted here, because RocksDB's own statistics cost a fifth of a read.
     wal_syncs: AtomicU64,
     wal_bytes: AtomicU64,
+    batch_bytes: AtomicU64,
     torn: Vec<TornLog>,
     reclamation: reclamation::Reclamation,
     first_segment: Arc<first_segment::FirstSegment>,
@@ -253,6 +254,7 @@ impl RocksStore {
             synced_file: None,
             wal_syncs: AtomicU64::new(0),
             wal_bytes: AtomicU64::new(0),
+            batch_bytes: AtomicU64::new(0),
             torn: Vec::new(),
             reclamation: reclamation::Reclamation::default(),
             tuning: Mutex::new(tuning::Tuning::initial(memory.table_file)),
@@ -337,6 +339,12 @@ impl RocksStore {
         });
         let last = put.chain(iterator.key()).fold(start, Ord::max);
         Ok([last, &[0]].concat())
+    }
+
+    /// The size of all batches since the store was opened.
+    #[doc(hidden)]
+    pub fn batch_bytes(&self) -> u64 {
+        self.batch_bytes.load(Ordering::Relaxed)
     }
 
     fn level0_files(&self) -> u64 {
@@ -455,6 +463,7 @@ impl OrderedStore for RocksStore {
 
     fn write(&self, batch: &Batch, durability: Durability) -> Result<BatchNumber, StoreError> {
         self.first_segment.before_storing(batch)?;
+        self.batch_bytes.fetch_add(batch.size() as u64, Ordering::Relaxed);
         let sorted = (batch.len() >= MIN_SORTED_CHANGES)
             .then(|| batch.sorted())
             .flatten();

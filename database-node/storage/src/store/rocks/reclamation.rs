@@ -134,21 +134,28 @@ impl RocksStore {
             };
             let dropped = pause_compactions("true").and_then(|()| self.drop_files_if_empty(range));
             pause_compactions("false")?;
-            if !dropped? {
+            // The inputs of a running compaction cannot be dropped, but its outputs can.
+            if !dropped? || (self.stats().running_compactions > 0 && self.is_large(range)) {
                 return Ok(false);
             }
         }
         self.compact_if_large(range).map(|()| true)
     }
 
+    fn is_large(&self, range: &KeyRange) -> bool {
+        self.stored_bytes(range) > self.stats().table_bytes / COMPACTION_DIVISOR
+    }
+
     fn compact_if_large(&self, range: &KeyRange) -> Result<(), StoreError> {
-        if self.stored_bytes(range) > self.stats().table_bytes / COMPACTION_DIVISOR && self.is_empty(range)? {
+        if self.is_large(range) && self.is_empty(range)? {
             self.compact(range, BottommostLevelCompaction::Skip);
         }
         Ok(())
     }
 
     fn compact(&self, range: &KeyRange, last_level: BottommostLevelCompaction) {
+        // On a full disk this reports an error, but takes effect.
+        let _ = self.end_deferral();
         let mut options = CompactOptions::default();
         options.set_exclusive_manual_compaction(false);
         options.set_bottommost_level_compaction(last_level);

@@ -13,10 +13,14 @@ const FILES: u64 = 256;
 /// Compactions are deferred until level 0 has this many files. Every range scan reads them all.
 const MAX_DEFERRED_FILES: u64 = 24;
 
+/// So small that all levels are in use. RocksDB ingests a table into level 0 if each level in use has a file that spans it, as
+/// between two other shards. A whole shard there would stall writes.
+const DEFERRED_BASE_BYTES: usize = 1;
+
 /// What a node has done in the last seconds.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Workload {
-    /// Whether any shard of the cluster is moving, splitting or merging.
+    /// Whether any shard of the cluster is moving, repacking, splitting or merging.
     pub has_moves: bool,
     /// Whether writes arrive at megabytes per second.
     pub has_bulk_writes: bool,
@@ -45,6 +49,7 @@ pub(super) struct Tuning {
     has_backlog: bool,
     /// Whether level 0 collects more files before they are compacted. Writes then cost less, and scans more.
     batches_compaction: bool,
+    has_moves: bool,
 }
 
 impl Tuning {
@@ -56,6 +61,7 @@ impl Tuning {
             defers_compaction: false,
             has_backlog: false,
             batches_compaction: false,
+            has_moves: false,
         }
     }
 
@@ -86,15 +92,34 @@ impl RocksStore {
         // Once level 0 has filled up, all compactions that are due run before the next deferral.
         tuning.defers_compaction = workload.permits_deferral(self.level0_files())
             && !tuning.is_dense
-            && (before.defers_compaction || stats.running_compactions == 0);
+            && (before.defers_compaction || !before.has_moves || stats.running_compactions == 0);
+        tuning.has_moves = workload.has_moves;
         tuning.has_backlog =
             tuning.defers_compaction || (before.has_backlog && self.level0_files() >= BACKOFF_LEVEL0_FILES);
         tuning.batches_compaction = workload.has_bulk_writes && !tuning.is_dense;
-        if tuning != before {
+        self.set_tuning(tuning)
+    }
+
+    /// A manual compaction would otherwise pass its data through all levels.
+    pub(super) fn end_deferral(&self) -> Result<(), StoreError> {
+        let tuning = Tuning {
+            defers_compaction: false,
+            ..*self.tuning.lock()
+        };
+        self.set_tuning(tuning)
+    }
+
+    fn set_tuning(&self, tuning: Tuning) -> Result<(), StoreError> {
+        if tuning != *self.tuning.lock() {
             let (compression, multiplier, base_files) = if tuning.is_dense {
                 ("kZSTD", DENSE_MULTIPLIER, DENSE_BASE_FILES)
             } else {
                 ("kLZ4Compression", 5, 8)
+            };
+            let base_bytes = if tuning.defers_compaction {
+                DEFERRED_BASE_BYTES
+            } else {
+                base_files * self.memory.table_file
             };
             let trigger = if tuning.batches_compaction { "11" } else { "4" };
             let (slowdown, stop) = if tuning.has_backlog {
@@ -105,10 +130,7 @@ impl RocksStore {
             let options = [
                 ("bottommost_compression", compression),
                 ("max_bytes_for_level_multiplier", &multiplier.to_string()),
-                (
-                    "max_bytes_for_level_base",
-                    &(base_files * self.memory.table_file).to_string(),
-                ),
+                ("max_bytes_for_level_base", &base_bytes.to_string()),
                 ("target_file_size_base", &tuning.file_bytes.to_string()),
                 ("level0_file_num_compaction_trigger", trigger),
                 ("level0_slowdown_writes_trigger", slowdown),
@@ -126,6 +148,36 @@ impl RocksStore {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::resources::memory::MemoryPlan;
+    use crate::store::{Batch, OrderedStore, TableId};
+
+    #[test]
+    fn tables_between_two_shards_stay_out_of_level_0_during_moves() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = RocksStore::create_state(directory.path(), MemoryPlan::for_limit(0)).unwrap();
+        let tables = store.tables().unwrap();
+        let ingest = |keys: &[&str]| {
+            let (mut writer, mut puts) = (tables.create(1).unwrap(), Batch::default());
+            for key in keys {
+                puts.put(key, "value");
+            }
+            writer.append(&puts).unwrap();
+            writer.finish(1).unwrap();
+            tables.ingest(&[TableId { owner: 1, name: 1 }]).unwrap();
+            store.level0_files()
+        };
+        assert_eq!([ingest(&["a", "z"]), ingest(&["b"])], [0, 1]);
+        store
+            .tune(
+                u64::MAX,
+                Workload {
+                    has_moves: true,
+                    has_bulk_writes: false,
+                },
+            )
+            .unwrap();
+        assert_eq!([ingest(&["c"]), ingest(&["d"])], [1, 1]);
+    }
 
     #[test]
     fn only_moves_defer_compaction_and_bulk_writes_end_the_deferral_sooner() {
