@@ -15,13 +15,16 @@
 //! - `operation`: the log entries, and the status for their driver
 //! - `transition`: the effect of each operation
 //! - `progress`, `step`: the cursor, and the copy that advances it
+//! - `run`, `output_tables`: the same copy through table files
 //! - `mirror`: repeats writes in the outputs
 //! - `owner`: the outputs that a record belongs to
 
 mod mirror;
 mod operation;
+mod output_tables;
 mod owner;
 mod progress;
+mod run;
 mod step;
 mod transition;
 
@@ -29,6 +32,7 @@ pub(crate) use mirror::mirror;
 pub use operation::{RepackOperation, RepackProgress, STEP_BYTES, SegmentStatus};
 pub(crate) use owner::{Owner, owner};
 pub(crate) use progress::Progress;
+pub(crate) use run::{RunWriter, stray_tables};
 pub(crate) use transition::Transition;
 
 use std::ops::Range;

@@ -23,6 +23,13 @@ pub enum RepackOperation {
     Commit,
     /// Deletes the outputs.
     Abort,
+    /// Like `Step`, but collects the copies of large collections and views in table files, which spares them compaction.
+    BulkStep {
+        /// The step ends once it has read this much.
+        bytes: u32,
+        /// The outputs get the collected copies once those have this size.
+        run_bytes: u32,
+    },
 }
 
 impl RepackOperation {

@@ -26,6 +26,15 @@ pub(crate) struct Progress {
     pub(super) copied_bytes: u64,
     /// Why the outputs lack a record. Such a repack never commits.
     pub(super) failure: Option<String>,
+    pub(super) run: Option<Run>,
+}
+
+/// The keys of one family from `start` up to the cursor, which bulk steps have passed but the outputs do not have yet.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Run {
+    pub(super) start: Vec<u8>,
+    pub(super) bytes: u64,
+    pub(super) started_ms: u64,
 }
 
 impl Progress {
@@ -36,13 +45,22 @@ impl Progress {
     ) -> Result<Self, StoreError> {
         let descriptor = reader.read(&keys::descriptor(database, first_output), Descriptor::decode)?;
         let encoded = descriptor.transpose()?.and_then(|descriptor| descriptor.filling);
-        records::decode(KIND, &encoded.ok_or_else(|| corrupt(KIND, "it is missing"))?)
+        let mut encoded = encoded.ok_or_else(|| corrupt(KIND, "it is missing"))?;
+        // A record may end before `run`.
+        encoded.push(0);
+        records::decode(KIND, &encoded)
+    }
+
+    pub(super) fn abandon_run(&mut self) {
+        if let Some(run) = self.run.take() {
+            self.next = run.start;
+        }
     }
 
     /// Whether the outputs have the record with this key, if the inputs have it.
     pub(crate) fn covers(&self, key: &[u8]) -> bool {
         self.is_copied
-            || key < self.next.as_slice()
+            || key < self.run.as_ref().map_or(&self.next, |run| &run.start).as_slice()
             || self
                 .tail
                 .as_ref()
@@ -94,7 +112,7 @@ mod tests {
         );
         assert_eq!(
             records::encode(KIND, &progress).unwrap(),
-            [1, 1, 2, 1, 1, 4, 1, 6, 0, 9, 0]
+            [1, 1, 2, 1, 1, 4, 1, 6, 0, 9, 0, 0]
         );
     }
 }

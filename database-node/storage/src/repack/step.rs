@@ -28,14 +28,9 @@ pub(super) fn step(
     progress: &mut Progress,
     bytes: u32,
 ) -> Result<Batch, StoreError> {
-    let mut step = Step {
-        snapshot: &Uncached(store.snapshot()),
-        state,
-        inputs: inputs(&state.segments),
-        limit: bytes.clamp(1, MAX_BYTES) as usize,
-        batch: Batch::default(),
-        tallies: Tallies::default(),
-    };
+    progress.abandon_run();
+    let snapshot = Uncached(store.snapshot());
+    let mut step = Step::new(&snapshot, state, bytes);
     while !progress.is_copied {
         let local = vec![LOCAL_SPACES.start]..vec![LOCAL_SPACES.end];
         let skipped = progress
@@ -54,6 +49,34 @@ pub(super) fn step(
     Ok(step.batch)
 }
 
+pub(super) struct Copies {
+    pub(super) batch: Batch,
+    pub(super) tallies: Tallies,
+    /// Whether the cursor has reached the end.
+    pub(super) is_last: bool,
+}
+
+/// Like [`step`], but the cursor stops at `end`, which must not be beyond the start of its tail.
+pub(super) fn step_until(
+    store: &impl OrderedStore,
+    state: &StoredDatabase,
+    progress: &mut Progress,
+    bytes: u32,
+    end: &[u8],
+) -> Result<Copies, StoreError> {
+    let snapshot = Uncached(store.snapshot());
+    let mut step = Step::new(&snapshot, state, bytes);
+    let is_last = step.copy_until(progress, Some(end))?;
+    if is_last {
+        end.clone_into(&mut progress.next);
+    }
+    Ok(Copies {
+        batch: step.batch,
+        tallies: step.tallies,
+        is_last,
+    })
+}
+
 struct Step<'a, S> {
     snapshot: &'a S,
     state: &'a StoredDatabase,
@@ -63,7 +86,18 @@ struct Step<'a, S> {
     tallies: Tallies,
 }
 
-impl<S: Snapshot> Step<'_, S> {
+impl<'a, S: Snapshot> Step<'a, S> {
+    fn new(snapshot: &'a S, state: &'a StoredDatabase, bytes: u32) -> Self {
+        Self {
+            snapshot,
+            state,
+            inputs: inputs(&state.segments),
+            limit: bytes.clamp(1, MAX_BYTES) as usize,
+            batch: Batch::default(),
+            tallies: Tallies::default(),
+        }
+    }
+
     fn prefix(&self, segment: Segment) -> [u8; 6] {
         keys::segment_prefix(self.state.entry.id, segment)
     }

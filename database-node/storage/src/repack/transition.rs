@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use pliantdb_core::{DatabaseName, Subslot, Timestamp};
 
+use super::run::{RunWriter, clear};
 use super::step::step;
 use super::{Progress, RepackOperation, boundaries, committed, inputs};
 use crate::error::StorageError;
@@ -14,7 +15,7 @@ use crate::layout::segment_map::SegmentMap;
 use crate::machine::recovery::repack_records;
 use crate::sharding::cross_shard::seeded_bugs::{SeededBug, has};
 use crate::sharding::cross_shard::{Intent, ShardOutcome};
-use crate::store::{Batch, BatchNumber, Durability, KeyRange, OrderedStore, StoreError};
+use crate::store::{Batch, BatchNumber, Durability, KeyRange, OrderedStore, Snapshot, StoreError};
 use crate::views;
 
 /// No replicated write to the database may come between computing it and writing it.
@@ -23,6 +24,8 @@ pub(crate) struct Transition<'a> {
     pub(crate) after: StoredDatabase,
     pub(crate) batch: Batch,
     pub(crate) outcome: ShardOutcome,
+    /// The copies that a bulk step has made outside the batch.
+    staged: Batch,
     /// The ranges whose disk space the batch frees.
     deleted: Vec<KeyRange>,
 }
@@ -34,18 +37,45 @@ impl<'a> Transition<'a> {
         operation: &RepackOperation,
         time: Timestamp,
     ) -> Result<Self, StoreError> {
+        Self::with_runs(
+            store,
+            before,
+            operation,
+            time,
+            &mut RunWriter::new(store.written()),
+        )
+    }
+
+    /// A bulk step may already ingest tables here.
+    pub(crate) fn with_runs(
+        store: &impl OrderedStore,
+        before: &'a StoredDatabase,
+        operation: &RepackOperation,
+        time: Timestamp,
+        runs: &mut RunWriter,
+    ) -> Result<Self, StoreError> {
         let mut transition = Self {
             before,
             after: before.clone(),
             batch: Batch::default(),
             outcome: ShardOutcome::Done(time),
+            staged: Batch::default(),
             deleted: Vec::new(),
         };
         match (operation, before.segments.filling().first()) {
-            (RepackOperation::Begin { boundaries: wanted }, None) => transition.begin(wanted)?,
+            (RepackOperation::Begin { boundaries: wanted }, None) => {
+                transition.begin(&store.snapshot(), wanted)?
+            }
             (RepackOperation::Begin { boundaries: wanted }, Some(_))
                 if *wanted == boundaries(&committed(&before.segments)) => {}
-            (RepackOperation::Step { bytes }, Some(first)) => transition.step(store, *first, *bytes)?,
+            (RepackOperation::Step { bytes }, Some(first)) => transition.step(store, *first, |progress| {
+                Ok((step(store, before, progress, *bytes)?, Batch::default()))
+            })?,
+            (RepackOperation::BulkStep { bytes, run_bytes }, Some(first)) => {
+                transition.step(store, *first, |progress| {
+                    runs.step(store, before, progress, (*bytes, *run_bytes), time)
+                })?
+            }
             (RepackOperation::Commit, Some(first)) => transition.commit(store, *first)?,
             (RepackOperation::Abort, Some(_)) => transition.abort()?,
             (RepackOperation::Abort, None) => {}
@@ -59,7 +89,7 @@ impl<'a> Transition<'a> {
         self.before.segments.active() != self.after.segments.active()
     }
 
-    fn begin(&mut self, wanted: &[Subslot]) -> Result<(), StoreError> {
+    fn begin(&mut self, snapshot: &impl Snapshot, wanted: &[Subslot]) -> Result<(), StoreError> {
         let segments = &self.before.segments;
         let (Range { start, end }, database) = (segments.extent().range(), self.before.entry);
         if wanted.len() < 2
@@ -96,7 +126,11 @@ impl<'a> Transition<'a> {
         }
         for output in &outputs {
             // Ids are reused, and an output must not inherit any local data.
-            self.batch.delete_range(keys::segment_range(database.id, *output));
+            clear(
+                snapshot,
+                keys::segment_range(database.id, *output),
+                &mut self.batch,
+            );
             self.batch.put(
                 keys::descriptor(database.id, *output),
                 Progress::default().to_descriptor(*output)?,
@@ -105,11 +139,16 @@ impl<'a> Transition<'a> {
         self.set_segments(segments.active().to_vec(), outputs)
     }
 
-    fn step(&mut self, store: &impl OrderedStore, first: Segment, bytes: u32) -> Result<(), StoreError> {
+    fn step(
+        &mut self,
+        store: &impl OrderedStore,
+        first: Segment,
+        copy: impl FnOnce(&mut Progress) -> Result<(Batch, Batch), StoreError>,
+    ) -> Result<(), StoreError> {
         let database = self.before.entry.id;
         let mut progress = Progress::read(store, database, first)?;
         if progress.failure.is_none() {
-            self.batch = step(store, self.before, &mut progress, bytes)?;
+            (self.batch, self.staged) = copy(&mut progress)?;
             self.batch
                 .put(keys::descriptor(database, first), progress.to_descriptor(first)?);
         }
@@ -194,7 +233,13 @@ impl<'a> Transition<'a> {
         name: &DatabaseName,
         durability: Durability,
     ) -> Result<BatchNumber, StorageError> {
-        views::follow_repack(&store.snapshot(), self.before, &self.after, &mut self.batch)?;
+        views::follow_repack(
+            &store.snapshot(),
+            self.before,
+            &self.after,
+            &self.staged,
+            &mut self.batch,
+        )?;
         let changed = (self.before.segments != self.after.segments).then(|| {
             let current = catalog.read();
             let mut changed = current.clone();

@@ -18,17 +18,19 @@ use crate::sharding::partitioner::Partitioner;
 use crate::store::{Batch, Change, Cursor, Snapshot, StoreError};
 
 /// Adds the changes of lazy views to the batch of a repack entry. Local writes must be blocked from before the snapshot until
-/// the batch is written and the catalog has `after`.
+/// the batch is written and the catalog has `after`. `staged` has the copies that are not in the batch.
 pub(crate) fn follow_repack(
     snapshot: &impl Snapshot,
     before: &StoredDatabase,
     after: &StoredDatabase,
+    staged: &Batch,
     batch: &mut Batch,
 ) -> Result<(), StoreError> {
     let (old, new) = (&before.segments, &after.segments);
     if old == new {
         let copies = copy_entries(snapshot, before, batch)?;
         batch.append(&copies);
+        batch.append(&copy_entries(snapshot, before, staged)?);
         return Ok(());
     }
     let [had, has] = [old, new].map(|map| Local.active(map).chain(Local.filling(map)).collect::<Vec<_>>());

@@ -31,7 +31,7 @@ pub use rebalancing::{
     KERNEL, MANAGED, Move, MoveEnd, MoveLimits, MoveRates, Permit, Plan, PlanEnd, PlannedNode,
     REBALANCING_VERSION, RebalanceCommand, Rebalancing, RunningMove, Step, StepKind,
 };
-pub(crate) use rebalancing::{MAX_REPACK_RATE, MOVES_PER_NODE, TRANSFERS_PER_BURST, transfer_cooldown};
+pub(crate) use rebalancing::{MOVES_PER_NODE, TRANSFERS_PER_BURST, repack_rates, transfer_cooldown};
 use recovery::Recovery;
 pub use recovery::{NewRestore, Restore, RestoreCommand, RestorePhase};
 pub use resharding::{

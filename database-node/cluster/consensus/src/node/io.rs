@@ -51,6 +51,8 @@ pub struct Limits {
     pub chunk_bytes: usize,
     /// The approximate bytes that one entry of a repack copies.
     pub repack_step_bytes: u32,
+    /// The approximate bytes that a repack collects in table files before it ingests them.
+    pub repack_run_bytes: u32,
     /// The node announces no higher apply version than this, which keeps a rollback possible. If the cluster's version
     /// has already risen, the node still applies it.
     pub max_apply_version: u16,
@@ -66,6 +68,7 @@ impl Default for Limits {
             tail_entries: 8_192,
             chunk_bytes: 256 << 10,
             repack_step_bytes: pliantdb_storage::shard::STEP_BYTES,
+            repack_run_bytes: 32 << 20,
             max_apply_version: u16::MAX,
         }
     }

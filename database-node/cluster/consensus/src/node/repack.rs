@@ -24,6 +24,10 @@ use crate::wire::{Message, Peer, RepackAck, SegmentReport};
 
 /// The most steps by which a voter may lag.
 const MAX_LAG_STEPS: usize = 8;
+/// One step is in flight at a time, so over a slow link it grows by up to this factor.
+const MAX_STEP_FACTOR: u32 = 8;
+/// Repacked bytes count this much less toward a flush, because their tables leave the memtable almost empty.
+const FLUSH_DIVISOR: u64 = 16;
 /// A voter that has not reported for this long no longer holds a repack back.
 const ACK_TIMEOUT: Duration = Duration::from_secs(1);
 /// The next attempt would most likely fail at the same record.
@@ -41,7 +45,9 @@ pub(super) struct Repacks {
 /// A replica that has applied an entry in this process, as every leader has.
 struct Local {
     segments: Arc<SegmentStatus>,
-    proposed: Option<EntryId>,
+    proposed: Option<(EntryId, Instant)>,
+    /// About the shortest time that a recent entry took from its proposal to its result.
+    round_trip: Duration,
     /// The log indexes of the last entries that this leader proposed for the current repack, newest first.
     steps: VecDeque<u64>,
     bucket: Bucket,
@@ -118,6 +124,7 @@ impl<L: OrderedStore> Node<L> {
         let local = self.repacks.groups.entry(id).or_insert_with(|| Local {
             segments: Arc::clone(&segments),
             proposed: None,
+            round_trip: Duration::ZERO,
             steps: VecDeque::new(),
             bucket: Bucket::default(),
             acks: BTreeMap::new(),
@@ -132,11 +139,23 @@ impl<L: OrderedStore> Node<L> {
             0 => 0,
             read => read.max(self.settings.limits.repack_step_bytes.into()),
         };
-        self.apply.add_unflushed(written);
+        let limits = self.settings.limits;
+        // The first ingestion needs a flush, and would wait for it on the apply thread.
+        let threshold = u64::from(limits.repack_step_bytes);
+        let is_first = before < threshold && threshold <= local.copied_bytes();
+        self.apply.add_unflushed(if is_first {
+            limits.flush_bytes
+        } else {
+            written / FLUSH_DIVISOR
+        });
         let own = local
             .proposed
-            .and_then(|proposed| results.iter().find(|(at, _)| *at == proposed));
-        if let Some((at, EntryResult::Shard(outcome))) = own {
+            .and_then(|(proposed, since)| Some((results.iter().find(|(at, _)| *at == proposed)?, since)));
+        if let Some(((at, EntryResult::Shard(outcome)), since)) = own {
+            local.round_trip = now
+                .monotonic
+                .since(since)
+                .min(local.round_trip + Duration::from_millis(1));
             local.proposed = None;
             local.bucket.settle(0, written as usize);
             local.steps.push_front(at.index);
@@ -181,7 +200,7 @@ impl<L: OrderedStore> Node<L> {
         };
         let proposed = self.propose_write(now, id, Proposal::Shard(ShardOperation::Repack(operation)));
         if let (Ok(at), Some(local)) = (proposed, self.repacks.groups.get_mut(&id)) {
-            local.proposed = Some(at);
+            local.proposed = Some((at, now.monotonic));
             self.dirty.insert(id);
         }
     }
@@ -190,7 +209,7 @@ impl<L: OrderedStore> Node<L> {
         let (group, local) = (self.groups.get(&id)?, self.repacks.groups.get(&id)?);
         let is_pending = local
             .proposed
-            .is_some_and(|at| at.term == group.term() && at.index > group.applied());
+            .is_some_and(|(at, _)| at.term == group.term() && at.index > group.applied());
         if is_pending || !self.is_meta_current() || !self.may_act_as_leader(now, id) {
             return None;
         }
@@ -204,21 +223,21 @@ impl<L: OrderedStore> Node<L> {
         let step_bytes = self.settings.limits.repack_step_bytes;
         let needed = local.steps.get(MAX_LAG_STEPS - 1).copied().unwrap_or(0);
         let is_lagging = local.recent_acks(now.monotonic).any(|ack| ack.applied < needed);
-        let operation = local.segments.next_operation(&wanted, step_bytes)?;
+        let mut operation = local.segments.next_operation(&wanted, step_bytes)?;
         let is_due = match operation {
             RepackOperation::Abort => true,
             _ if !self.may_repack(now, meta, id) => false,
             RepackOperation::Begin { .. } | RepackOperation::Commit => true,
-            RepackOperation::Step { .. } => {
-                // A step is charged once it is applied, so a small shard never waits.
+            RepackOperation::Step { .. } | RepackOperation::BulkStep { .. } => {
                 let rate = self.repack_rate(meta, id);
-                !is_lagging
-                    && self
-                        .repacks
-                        .groups
-                        .get_mut(&id)?
-                        .bucket
-                        .reserve(now.monotonic, rate, 0)
+                let local = self.repacks.groups.get_mut(&id)?;
+                let per_round_trip = (rate as f64 * local.round_trip.as_secs_f64()) as u32;
+                operation = RepackOperation::BulkStep {
+                    bytes: per_round_trip.clamp(step_bytes, step_bytes.saturating_mul(MAX_STEP_FACTOR)),
+                    run_bytes: self.settings.limits.repack_run_bytes,
+                };
+                // A step is charged once it is applied, so a small shard never waits.
+                !is_lagging && local.bucket.reserve(now.monotonic, rate, 0)
             }
         };
         is_due.then_some(operation)

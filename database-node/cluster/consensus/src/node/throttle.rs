@@ -8,7 +8,7 @@ use pliantdb_core::GroupId;
 use pliantdb_storage::store::OrderedStore;
 
 use super::Node;
-use crate::meta::{MAX_REPACK_RATE, META, Meta, RunningMove};
+use crate::meta::{META, Meta, RunningMove, repack_rates};
 use crate::seeded_bugs::{SeededBug, has};
 use crate::timing::{Instant, Now};
 
@@ -141,12 +141,19 @@ impl<L: OrderedStore> Node<L> {
             .chain(self.snapshots.outgoing())
             .next()
             .is_some()
-            || self.meta().is_some_and(|meta| {
-                !meta.rebalancing().moves.is_empty()
-                    || meta
-                        .repack_candidates()
-                        .any(|group| self.repacks.is_unfinished(group))
-            })
+            || self.is_repacking()
+            || self
+                .meta()
+                .is_some_and(|meta| !meta.rebalancing().moves.is_empty())
+    }
+
+    /// Whether one of this node's replicas has a repack that is not suspended.
+    #[must_use]
+    pub fn is_repacking(&self) -> bool {
+        self.meta().is_some_and(|meta| {
+            meta.repack_candidates()
+                .any(|group| self.repacks.is_unfinished(group))
+        })
     }
 
     fn calibrated_rate(&self) -> f64 {
@@ -202,8 +209,9 @@ impl<L: OrderedStore> Node<L> {
         let sharing = meta
             .kernels(id)
             .map(|kernel| busy.iter().filter(|other| **other == kernel).count());
-        let rate = self.calibrated_rate().min(MAX_REPACK_RATE as f64) * (1.0 - self.throttle.yielded);
-        (rate as u64 / sharing.fold(1, usize::max) as u64).max(1)
+        let (of_machine, of_replica) = repack_rates(self.calibrated_rate());
+        let rate = of_replica.min(of_machine / sharing.fold(1, usize::max) as f64);
+        ((rate * (1.0 - self.throttle.yielded)) as u64).max(1)
     }
 
     /// This node's share of the bandwidth; `None` before apply version 2, when nothing is throttled.

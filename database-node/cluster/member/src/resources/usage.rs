@@ -168,8 +168,14 @@ pub(crate) async fn measure_usage(
             return;
         }
         sleep(INTERVAL.saturating_sub(start.elapsed())).await;
-        apply_load +=
-            LOAD_WEIGHT * ((handle.apply_time() - apply_time).div_duration_f64(start.elapsed()) - apply_load);
+        // A repack runs on the apply thread, and must not take its own work for that of clients.
+        if !inspect(&handle, pliantdb_cluster::Node::is_repacking)
+            .await
+            .unwrap_or_default()
+        {
+            apply_load += LOAD_WEIGHT
+                * ((handle.apply_time() - apply_time).div_duration_f64(start.elapsed()) - apply_load);
+        }
     }
 }
 

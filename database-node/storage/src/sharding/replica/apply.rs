@@ -11,7 +11,7 @@ use crate::error::StorageError;
 use crate::layout::keys::{self, GroupRecord};
 use crate::machine::recovery::RecoveryState;
 use crate::machine::{Applied, Applier, CommandResult, Scope, check_command};
-use crate::repack::{RepackOperation, SegmentStatus, Transition};
+use crate::repack::{RepackOperation, RunWriter, SegmentStatus, Transition};
 use crate::sharding::cross_shard::{Entry, EntryResult, Locks, ShardCommand, ShardOperation, ShardOutcome};
 use crate::store::{Batch, Durability, KeyRange, OrderedStore};
 
@@ -89,7 +89,7 @@ impl<S: OrderedStore> GroupState<S> {
         position: Position,
     ) -> Result<ShardOutcome, StorageError> {
         let (store, before, time) = (self.store.as_ref(), self.stored.clone(), position.timestamp);
-        let mut transition = Transition::new(store, &before, operation, time)?;
+        let mut transition = Transition::with_runs(store, &before, operation, time, &mut self.runs)?;
         self.put_position(&mut transition.batch, &position)?;
         let is_commit = transition.is_commit();
         if is_commit {
@@ -99,6 +99,10 @@ impl<S: OrderedStore> GroupState<S> {
         let write = || transition.write(store, &self.catalog, &self.shard.database, Durability::Buffered);
         self.last_batch = self.local_data.pause(write)?;
         (self.position, self.stored) = (position, transition.after);
+        if self.stored.segments != before.segments {
+            self.runs.discard(store);
+            self.runs = RunWriter::new(self.last_batch);
+        }
         self.log_clock.advance_to(time);
         let (mut locks, segments) = (self.monitor.status().locks, &self.stored.segments);
         if is_commit {
@@ -178,8 +182,12 @@ impl<S: OrderedStore> GroupState<S> {
         self.monitor.announce(&batch, &writes, tracks_keys);
         let (mut changes_keys, mut segments) = (false, None);
         match changed {
-            None => self.commit(&mut batch, position)?,
+            None => {
+                self.runs.observe(store, &self.stored, &batch);
+                self.commit(&mut batch, position)?;
+            }
             Some(changed) => {
+                self.runs.discard(store);
                 let before = &self.stored;
                 let after = changed
                     .stored(&self.shard.database)

@@ -17,7 +17,7 @@ use crate::layout::segment::Descriptor;
 use crate::layout::segment_map::SegmentMap;
 use crate::machine::log_clock::LogClock;
 use crate::machine::recovery::RecoveryState;
-use crate::repack::SegmentStatus;
+use crate::repack::{RunWriter, SegmentStatus, stray_tables};
 use crate::sharding::cross_shard::{Locks, Monitor};
 use crate::sharding::extent::Extent;
 use crate::store::{Batch, BatchNumber, Durability, KeyRange, OrderedStore};
@@ -47,6 +47,7 @@ pub struct GroupState<S> {
     /// `None` after a failed batch, which may have changed it.
     pub(super) recovery: Option<RecoveryState>,
     pub(super) last_batch: BatchNumber,
+    pub(super) runs: RunWriter,
 }
 
 impl<S> Drop for GroupState<S> {
@@ -148,6 +149,12 @@ impl<S: OrderedStore> GroupState<S> {
             return Ok(None);
         };
         let stored = head.stored(&snapshot)?;
+        let deletions = stray_tables(store.as_ref(), &stored)?;
+        if !deletions.is_empty() {
+            store
+                .write(&deletions, Durability::Buffered)
+                .map_err(StorageError::Commit)?;
+        }
         let derived = (
             Locks::load(&snapshot, &stored)?,
             RecoveryState::read(&snapshot, &stored.segments)?,
@@ -189,6 +196,7 @@ impl<S: OrderedStore> GroupState<S> {
             catalog,
             engine: Mutex::default(),
             recovery: Some(recovery),
+            runs: RunWriter::new(last_batch),
             last_batch,
         }
     }

@@ -18,6 +18,7 @@ use pliantdb_core::{
     CollectionName, GroupId, KeyListing, Listing, NamespaceName, Request, Response, SlotCount, Timestamp,
 };
 use pliantdb_storage::group::{GroupState, Position, Shard};
+use pliantdb_storage::shard::RepackOperation;
 use pliantdb_storage::store::{KeyRange, OrderedStore};
 use pliantdb_storage::{DatabaseEntry, DatabaseId};
 
@@ -97,6 +98,17 @@ fn read_all<S: OrderedStore>(state: &GroupState<S>) -> Vec<Response> {
         .iter()
         .map(|request| state.handle_read(request).unwrap())
         .collect()
+}
+
+/// The operation as a cluster's leader proposes it.
+fn in_bulk(operation: RepackOperation) -> RepackOperation {
+    match operation {
+        RepackOperation::Step { bytes } => RepackOperation::BulkStep {
+            bytes,
+            run_bytes: bytes.saturating_mul(3),
+        },
+        other => other,
+    }
 }
 
 fn at(millis: u64) -> Timestamp {

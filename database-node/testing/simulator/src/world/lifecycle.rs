@@ -140,6 +140,7 @@ fn limits(max_apply_version: u16, repack_step_bytes: u32) -> Limits {
         tail_entries: 20,
         chunk_bytes: 2_000,
         repack_step_bytes,
+        repack_run_bytes: 4 * repack_step_bytes,
         max_apply_version,
     }
 }

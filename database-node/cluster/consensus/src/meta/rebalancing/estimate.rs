@@ -14,8 +14,8 @@ use crate::meta::Meta;
 pub const KERNEL: &str = "pliantdb.dev/kernel";
 /// The bytes per second of a node that has too little data to measure its rate.
 const UNCALIBRATED_RATE: u64 = 32 << 20;
-/// The most bytes per second that one machine repacks. It does so on the threads that apply its clients' writes.
-pub(crate) const MAX_REPACK_RATE: u64 = 32 << 20;
+/// The most bytes per second that one replica repacks. It does so on the thread that applies its clients' writes.
+const MAX_REPACK_RATE: f64 = (32 << 20) as f64;
 /// By default, a node sends and receives at most this many moves at once.
 pub(crate) const MOVES_PER_NODE: usize = 2;
 /// The seconds that a split, or the membership changes of a move, are assumed to take.
@@ -27,6 +27,12 @@ pub(crate) const TRANSFERS_PER_BURST: usize = 16;
 /// The length of that pause, in which a read of all shards should finish.
 pub(crate) fn transfer_cooldown(shards: usize) -> Duration {
     Duration::from_millis(1_000 + 20 * shards as u64)
+}
+
+/// The repack rates of a whole machine and of one replica. Without the network, a byte costs about half as much as in a move.
+pub(crate) fn repack_rates(move_rate: f64) -> (f64, f64) {
+    let of_replica = move_rate.min(MAX_REPACK_RATE);
+    (2.0 * of_replica, of_replica)
 }
 
 /// The bytes per second at which each node expects to move its shards.
@@ -79,9 +85,10 @@ impl Meta {
                 )
             });
             if change.is_repack() {
-                let seconds = change.bytes as f64 / (*rate).min(MAX_REPACK_RATE) as f64;
+                let (of_machine, of_replica) = repack_rates(*rate as f64);
+                let seconds = change.bytes as f64 / of_replica;
                 for kernel in self.kernels(change.group) {
-                    *machines.entry(kernel).or_insert(0.0) += seconds;
+                    *machines.entry(kernel).or_insert(0.0) += change.bytes as f64 / of_machine;
                 }
                 targets.entry(Some(*sender)).or_insert(0.0);
                 *sequence += seconds + STEP_SECONDS;

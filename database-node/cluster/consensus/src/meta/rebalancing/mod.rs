@@ -31,7 +31,7 @@ use serde::{Deserialize, Serialize};
 
 pub use command::{MoveEnd, RebalanceCommand};
 pub use estimate::{KERNEL, MoveRates};
-pub(crate) use estimate::{MAX_REPACK_RATE, MOVES_PER_NODE, TRANSFERS_PER_BURST, transfer_cooldown};
+pub(crate) use estimate::{MOVES_PER_NODE, TRANSFERS_PER_BURST, repack_rates, transfer_cooldown};
 
 use super::{Meta, Mode, Policy};
 use crate::ids::NodeId;

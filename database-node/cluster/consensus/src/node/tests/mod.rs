@@ -159,6 +159,7 @@ impl Cluster {
             timing: Timing::default(),
             limits: Limits {
                 repack_step_bytes: 4_096,
+                repack_run_bytes: 20_000,
                 ..Limits::default()
             },
         };

@@ -92,6 +92,7 @@ impl SingleReplica {
             .map(|index| shard(0, 8).entry.slots.subslot(*index))
             .collect();
         self.with(|state| state.segments().next_operation(&boundaries, 3000))
+            .map(crate::groups::in_bulk)
     }
 
     fn apply_repack(&self, operation: RepackOperation) {

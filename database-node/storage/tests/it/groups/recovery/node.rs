@@ -179,7 +179,7 @@ impl<S: OrderedStore> Node<S> {
         let Some(operation) = self.shards[shard].segments().next_operation(boundaries, bytes) else {
             return false;
         };
-        let outcome = self.propose(shard, ShardOperation::Repack(operation));
+        let outcome = self.propose(shard, ShardOperation::Repack(crate::groups::in_bulk(operation)));
         assert!(matches!(outcome, ShardOutcome::Done(_)), "{outcome:?}");
         true
     }

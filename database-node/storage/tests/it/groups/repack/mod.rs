@@ -1,5 +1,6 @@
 //! Repacks of a shard.
 
+mod bulk;
 mod handovers;
 mod lifecycle;
 mod schemas;

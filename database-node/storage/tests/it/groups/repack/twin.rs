@@ -22,7 +22,7 @@ use crate::store::{Entries, encrypted};
 const SEEDS: u8 = 10;
 
 /// The records of a shard that is not repacking, in a form that does not depend on its segments.
-fn contents(store: &impl OrderedStore) -> Entries {
+pub(super) fn contents(store: &impl OrderedStore) -> Entries {
     let (mut owned, mut shared) = (Vec::new(), BTreeSet::new());
     for (key, value) in data(store, &shard(0, 8)) {
         match key[6] {
@@ -149,6 +149,10 @@ impl<S: OrderedStore> Run<S> {
                 begin(&[0].into_iter().chain(cuts).chain([256]).collect::<Vec<_>>())
             }
             (Some(repack), ..25) if repack.is_copied => RepackOperation::Commit,
+            (Some(_), size) if size % 2 == 0 => RepackOperation::BulkStep {
+                bytes: size * 4,
+                run_bytes: 200,
+            },
             (Some(_), size) => RepackOperation::Step { bytes: size * size },
         }
     }

@@ -1,0 +1,78 @@
+//! One table file for each output of a repack.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+
+use pliantdb_core::sync::Mutex;
+
+use crate::store::{Batch, Change, LARGE_VALUE, OrderedStore, StoreError, TableId, TableWriter, Tables};
+
+/// Followed by a segment's key prefix, it gives an owner that no group id reaches.
+const OWNER_TAG: u64 = 0xc000;
+const NAME: u128 = 1;
+
+#[derive(Default)]
+pub(super) struct OutputTables {
+    /// By owner. The lock only lets threads share the replica.
+    writers: Mutex<BTreeMap<u64, Box<dyn TableWriter>>>,
+    /// Each table's owner, and the key of one of its large values.
+    owners: BTreeMap<u64, Option<Vec<u8>>>,
+}
+
+impl OutputTables {
+    /// The puts of each output must be in ascending order.
+    pub(super) fn append(
+        &mut self,
+        store: &impl OrderedStore,
+        files: &dyn Tables,
+        puts: &Batch,
+    ) -> Result<(), StoreError> {
+        let mut parts = BTreeMap::<u64, Batch>::new();
+        for change in puts.changes() {
+            if let Change::Put(key, value) = change {
+                let owner = key
+                    .iter()
+                    .take(6)
+                    .fold(OWNER_TAG, |owner, byte| (owner << 8) | u64::from(*byte));
+                parts.entry(owner).or_default().put(key, value);
+                if value.len() >= LARGE_VALUE {
+                    self.owners.insert(owner, Some(key.to_vec()));
+                }
+            }
+        }
+        let mut writers = self.writers.lock();
+        for (owner, puts) in parts {
+            self.owners.entry(owner).or_default();
+            let writer = match writers.entry(owner) {
+                Entry::Occupied(writer) => writer.into_mut(),
+                Entry::Vacant(vacant) => vacant.insert(files.create(owner)?),
+            };
+            writer.append(&store.encrypt(puts)?)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn ingest(&mut self, files: &dyn Tables) -> Result<(), StoreError> {
+        let (writers, mut tables) = (std::mem::take(&mut *self.writers.lock()), Vec::new());
+        for (owner, writer) in writers {
+            writer.finish(NAME)?;
+            tables.push(TableId { owner, name: NAME });
+        }
+        files.ingest(&tables)?;
+        self.owners
+            .values()
+            .flatten()
+            .for_each(|key| files.mark_large(key));
+        Ok(())
+    }
+
+    /// Ingested data stays. A file that cannot be removed now is removed at the next start.
+    pub(super) fn remove(self, files: &dyn Tables) {
+        drop(self.writers);
+        for table in files.list().unwrap_or_default() {
+            if self.owners.contains_key(&table.owner) {
+                let _ = files.remove(table);
+            }
+        }
+    }
+}

@@ -1,0 +1,306 @@
+//! Bulk steps, which copy a large key family through table files instead of the memtable.
+//!
+//! Such a step advances the cursor, but only extends the [`Run`]. The step that ends the run gives the outputs the records that
+//! the inputs have in its range at that time. To do so quickly, each replica writes tables as the run grows, and notes the keys
+//! that change afterwards. That is only a cache: a replica without it reads the range again, with the same result.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::ops::Range;
+
+use pliantdb_core::Timestamp;
+
+use super::output_tables::OutputTables;
+use super::owner::destinations;
+use super::progress::Run;
+use super::step::{Copies, step, step_until};
+use super::{Progress, STEP_BYTES, inputs, is_input};
+use crate::layout::catalog::StoredDatabase;
+use crate::layout::counts::{Tallies, Tally};
+use crate::layout::keys::{self, Space};
+use crate::layout::records::corrupt;
+use crate::store::{Batch, BatchNumber, Change, Cursor, KeyRange, OrderedStore, Snapshot, StoreError};
+
+/// Each record of these spaces goes to one output, and keeps its relative key.
+const SPACES: Range<u8> = Space::Documents as u8..Space::Partials as u8;
+/// With more outputs, the tables would be too small.
+const MAX_OUTPUTS: usize = 16;
+/// An older run starts over, because its range may have grown too large for one entry.
+const MAX_AGE_MS: u64 = 600_000;
+/// Beyond these limits on memory, the range is read again.
+const MAX_CHANGED_KEYS: usize = 8192;
+const MAX_CORRECTION_BYTES: usize = 8 << 20;
+
+/// A replica's copies of the current run.
+#[derive(Default)]
+struct Staged {
+    range: Range<Vec<u8>>,
+    tables: OutputTables,
+    tallies: Tallies,
+    /// The relative keys that have changed since they were read.
+    changed: BTreeSet<Vec<u8>>,
+    /// Written after the tables.
+    corrections: Batch,
+}
+
+impl Staged {
+    fn append(
+        &mut self,
+        store: &impl OrderedStore,
+        puts: &Batch,
+        tallies: Tallies,
+    ) -> Result<(), StoreError> {
+        self.tallies.merge(tallies);
+        let Some(files) = store.tables() else {
+            self.corrections.append(puts);
+            return Ok(());
+        };
+        self.tables.append(store, files, puts)
+    }
+
+    /// Takes back the copies that a batch is about to outdate. `None` if that is not possible.
+    fn retract(&mut self, store: &impl OrderedStore, state: &StoredDatabase, batch: &Batch) -> Option<()> {
+        let (start, end) = (self.range.start.as_slice(), self.range.end.as_slice());
+        for change in batch.changes() {
+            let segment = state.segments.containing(change.key());
+            if !segment.is_some_and(|segment| is_input(&state.segments, segment)) {
+                continue;
+            }
+            let key = keys::relative(change.key());
+            if let Change::DeleteRange(_, until) = change {
+                if key < end && until.is_none_or(|until| start < keys::relative(until)) {
+                    return None;
+                }
+            } else if (start..end).contains(&key)
+                && self.changed.insert(key.to_vec())
+                && let Some((copy, value)) = current_copy(store, state, key).ok()?
+            {
+                self.tallies
+                    .add(&copy, Tally::of_change(&copy, Some(value.len()), None));
+                self.corrections.delete(copy);
+            }
+        }
+        (self.changed.len() <= MAX_CHANGED_KEYS).then_some(())
+    }
+
+    /// Copies the changed records again. `None` if that is not possible.
+    fn correct(&mut self, store: &impl OrderedStore, state: &StoredDatabase) -> Option<()> {
+        for key in &self.changed {
+            if let Some((copy, value)) = current_copy(store, state, key).ok()? {
+                self.tallies.add_record(&copy, &value);
+                self.corrections.put(copy, value);
+            }
+            if self.corrections.size() > MAX_CORRECTION_BYTES {
+                return None;
+            }
+        }
+        Some(())
+    }
+}
+
+type Record = (Vec<u8>, Vec<u8>);
+
+/// What a step would now write for a relative key. It fails wherever the step would.
+fn current_copy(
+    store: &impl OrderedStore,
+    state: &StoredDatabase,
+    relative: &[u8],
+) -> Result<Option<Record>, StoreError> {
+    let key_in = |segment| [&keys::segment_prefix(state.entry.id, segment), relative].concat();
+    let mut copy = None;
+    for input in inputs(&state.segments) {
+        let key = key_in(input);
+        let Some(value) = store.get(&key, <[u8]>::to_vec)? else {
+            continue;
+        };
+        match destinations(state, input, &key, &value) {
+            Ok([]) => {}
+            Ok([output]) if copy.is_none() => copy = Some((key_in(*output), value)),
+            _ => return Err(corrupt("segment", "a record has no single output")),
+        }
+    }
+    Ok(copy)
+}
+
+/// Applies the bulk steps of one replica.
+pub(crate) struct RunWriter {
+    staged: Option<Staged>,
+    /// A crash keeps an ingested table, so this batch, which follows the creation of the outputs, must be durable first.
+    prerequisite: BatchNumber,
+}
+
+impl fmt::Debug for RunWriter {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("RunWriter").finish_non_exhaustive()
+    }
+}
+
+impl RunWriter {
+    pub(crate) fn new(prerequisite: BatchNumber) -> Self {
+        Self {
+            staged: None,
+            prerequisite,
+        }
+    }
+
+    /// Needed whenever the database's metadata changes, because that can assign a record to another output.
+    pub(crate) fn discard(&mut self, store: &impl OrderedStore) {
+        if let Some((staged, files)) = self.staged.take().zip(store.tables()) {
+            staged.tables.remove(files);
+        }
+    }
+
+    /// Must see each of the replica's other batches before it is written.
+    pub(crate) fn observe(&mut self, store: &impl OrderedStore, state: &StoredDatabase, batch: &Batch) {
+        if let Some(staged) = &mut self.staged
+            && staged.retract(store, state, batch).is_none()
+        {
+            self.discard(store);
+        }
+    }
+
+    /// Like [`step`], but also returns the copies that are not in the batch.
+    pub(super) fn step(
+        &mut self,
+        store: &impl OrderedStore,
+        state: &StoredDatabase,
+        progress: &mut Progress,
+        (bytes, run_bytes): (u32, u32),
+        time: Timestamp,
+    ) -> Result<(Batch, Batch), StoreError> {
+        if progress
+            .run
+            .as_ref()
+            .is_some_and(|run| time.millis().saturating_sub(run.started_ms) > MAX_AGE_MS)
+        {
+            progress.abandon_run();
+        }
+        let is_suitable = state.segments.filling().len() <= MAX_OUTPUTS
+            && progress.next.first().is_some_and(|space| SPACES.contains(space));
+        let Some(tail) = progress.tail.clone().filter(|_| is_suitable) else {
+            return Ok((step(store, state, progress, bytes)?, Batch::default()));
+        };
+        let before = progress.clone();
+        let Copies {
+            batch: copies,
+            tallies,
+            is_last,
+        } = step_until(store, state, progress, bytes, &tail.start)?;
+        if progress.failure.is_some() {
+            return Ok(Default::default());
+        }
+        if progress.run.is_none() {
+            self.discard(store);
+            if is_last {
+                *progress = before;
+                return Ok((step(store, state, progress, bytes)?, Batch::default()));
+            }
+            self.staged = Some(Staged {
+                range: before.next.clone()..before.next.clone(),
+                ..Staged::default()
+            });
+        }
+        let mut run = progress.run.take().unwrap_or_else(|| Run {
+            start: before.next.clone(),
+            bytes: 0,
+            started_ms: time.millis(),
+        });
+        run.bytes += copies.size() as u64;
+        if let Some(staged) = &mut self.staged
+            && staged.range == (run.start.clone()..before.next)
+            && staged.append(store, &copies, tallies).is_ok()
+        {
+            staged.range.end.clone_from(&progress.next);
+        } else {
+            self.discard(store);
+        }
+        if !is_last && run.bytes < run_bytes.into() {
+            progress.run = Some(run);
+            return Ok((Batch::default(), copies));
+        }
+        let ended = self.end_run(store, state, progress, run.start);
+        self.discard(store);
+        if is_last {
+            (progress.next, progress.tail) = (tail.end, None);
+        }
+        Ok((ended?, copies))
+    }
+
+    /// Ingests the records from `start` up to the cursor, and returns the batch that completes them.
+    fn end_run(
+        &mut self,
+        store: &impl OrderedStore,
+        state: &StoredDatabase,
+        progress: &mut Progress,
+        start: Vec<u8>,
+    ) -> Result<Batch, StoreError> {
+        let mut is_complete = self
+            .staged
+            .as_mut()
+            .and_then(|staged| staged.correct(store, state))
+            .is_some();
+        if !is_complete {
+            self.discard(store);
+        }
+        let staged = self.staged.get_or_insert_default();
+        let mut cursor = Progress {
+            next: start,
+            ..progress.clone()
+        };
+        while !is_complete {
+            let copies = step_until(store, state, &mut cursor, STEP_BYTES, &progress.next)?;
+            if cursor.failure.is_some() {
+                progress.failure = cursor.failure;
+                return Ok(Batch::default());
+            }
+            staged.append(store, &copies.batch, copies.tallies)?;
+            is_complete = copies.is_last;
+        }
+        let mut batch = std::mem::take(&mut staged.corrections);
+        staged.tallies.write_changes(store, store, &mut batch)?;
+        if let Some(files) = store.tables() {
+            if store.durable() < self.prerequisite {
+                store.sync()?;
+            }
+            staged.tables.ingest(files)?;
+        }
+        Ok(batch)
+    }
+}
+
+/// The deletions of the tables that have outlasted their log entries' batches in a crash.
+pub(crate) fn stray_tables(store: &impl OrderedStore, state: &StoredDatabase) -> Result<Batch, StoreError> {
+    let (mut batch, outputs) = (Batch::default(), state.segments.filling());
+    let Some(first) = outputs.first() else {
+        return Ok(batch);
+    };
+    let mut progress = Progress::read(store, state.entry.id, *first)?;
+    if progress.is_copied {
+        return Ok(batch);
+    }
+    progress.abandon_run();
+    let (start, end) = (progress.next.max(vec![SPACES.start]), vec![SPACES.end]);
+    let tail = progress.tail.unwrap_or_else(|| end.clone()..end.clone());
+    let snapshot = store.snapshot();
+    for uncovered in [start..tail.start.min(end.clone()), tail.end..end] {
+        for output in outputs.iter().filter(|_| !uncovered.is_empty()) {
+            let key = |relative: &[u8]| [&keys::segment_prefix(state.entry.id, *output), relative].concat();
+            let range = KeyRange {
+                start: key(&uncovered.start),
+                end: Some(key(&uncovered.end)),
+            };
+            clear(&snapshot, range, &mut batch);
+        }
+    }
+    Ok(batch)
+}
+
+/// Deletes a range unless it is empty. RocksDB ingests no table below a range deletion, so a needless one costs compactions.
+pub(super) fn clear(snapshot: &impl Snapshot, range: KeyRange, batch: &mut Batch) {
+    if !snapshot
+        .scan_bulk(range.clone())
+        .is_ok_and(|cursor| cursor.entry().is_none())
+    {
+        batch.delete_range(range);
+    }
+}
