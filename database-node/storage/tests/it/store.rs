@@ -710,6 +710,21 @@ fn cached_snapshot_does_not_step_over_many_deletions() {
 
 /// The snapshot makes the table take a sequence number, which no batch in the WAL has.
 #[test]
+fn store_reopens_after_an_empty_batch_between_writes() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = rocks(directory.path());
+    for keys in [&["a"][..], &[], &["b"], &["c"]] {
+        let mut batch = Batch::default();
+        for key in keys {
+            batch.put(key, b"1");
+        }
+        assert_eq!(store.write(&batch, Durability::Synced).unwrap(), store.durable());
+    }
+    drop(store);
+    assert_eq!(everything(&rocks(directory.path())).len(), 3);
+}
+
+#[test]
 fn store_reopens_after_an_ingestion_between_writes() {
     let directory = tempfile::tempdir().unwrap();
     let store = rocks(directory.path());

@@ -496,6 +496,15 @@ impl OrderedStore for RocksStore {
             }
             return Ok(number);
         }
+        // Recovery would take a record without changes for damage.
+        if rocks.is_empty() {
+            *written += 1;
+            if durability == Durability::Synced {
+                self.db.flush_wal(true).map_err(store_error)?;
+                self.record_synced(*written);
+            }
+            return Ok(*written);
+        }
         rocks.put_log_data(wal::checksum_note(rocks.data()));
         // RocksDB syncs the WAL before it makes a batch visible, so readers never see a write that a crash can undo.
         options.set_sync(durability == Durability::Synced);
