@@ -19,6 +19,8 @@ const PERIODS: usize = 15;
 const SLOW_FACTOR: f64 = 1.5;
 /// A shorter write is never slow.
 const MIN_SLOW: Duration = Duration::from_millis(5);
+/// A shorter write never justifies overrunning a window.
+const MIN_VERY_SLOW: Duration = Duration::from_millis(25);
 /// A node that has led nothing at rest takes this many times its current median instead.
 const MEDIAN_FACTOR: u32 = 4;
 /// Applies until the first period has ended.
@@ -70,7 +72,7 @@ impl Budget {
         let exceed = |limit| {
             is_working && recent.len() < 50 * recent.clone().filter(|latency| **latency > limit).count()
         };
-        let goal = if exceed(2 * self.slow) {
+        let goal = if exceed(MIN_VERY_SLOW.max(2 * self.slow)) {
             MIN_SHARE
         } else if exceed(self.slow) {
             MILD_SHARE
@@ -195,6 +197,13 @@ mod tests {
         assert!((0.75..0.76).contains(&share_after(&mut budget, true, &[20; 20])));
         share_after(&mut budget, true, &[100; 20]);
         assert!((0.75..0.76).contains(&share_after(&mut budget, true, &[20; 20])));
+    }
+
+    #[test]
+    fn a_few_more_milliseconds_on_a_fast_node_cost_at_most_a_quarter_of_the_speed() {
+        let mut budget = Budget::new();
+        share_after(&mut budget, false, &[3; 20]);
+        assert!((0.75..0.76).contains(&share_after(&mut budget, true, &[15; 20])));
     }
 
     #[test]
