@@ -134,8 +134,8 @@ impl RocksStore {
             };
             let dropped = pause_compactions("true").and_then(|()| self.drop_files_if_empty(range));
             pause_compactions("false")?;
-            // The inputs of a running compaction cannot be dropped, but its outputs can.
-            if !dropped? || (self.stats().running_compactions > 0 && self.is_large(range)) {
+            // The inputs of a running compaction cannot be dropped, but its outputs can, if no other follows it.
+            if !dropped? || (is_deferred && self.stats().running_compactions > 0 && self.is_large(range)) {
                 return Ok(false);
             }
         }
@@ -147,7 +147,12 @@ impl RocksStore {
     }
 
     fn compact_if_large(&self, range: &KeyRange) -> Result<(), StoreError> {
-        if self.is_large(range) && self.is_empty(range)? {
+        if !self.is_large(range) {
+            return Ok(());
+        }
+        if self.tuning.lock().defers_compaction {
+            self.reclamation.deleted.lock().push((range.clone(), MAX_CALLS));
+        } else if self.is_empty(range)? {
             self.compact(range, BottommostLevelCompaction::Skip);
         }
         Ok(())

@@ -111,15 +111,20 @@ impl RocksStore {
 
     fn set_tuning(&self, tuning: Tuning) -> Result<(), StoreError> {
         if tuning != *self.tuning.lock() {
-            let (compression, multiplier, base_files) = if tuning.is_dense {
-                ("kZSTD", DENSE_MULTIPLIER, DENSE_BASE_FILES)
+            let (compression, multiplier, base_bytes) = if tuning.is_dense {
+                (
+                    "kZSTD",
+                    DENSE_MULTIPLIER,
+                    DENSE_BASE_FILES * self.memory.table_file,
+                )
             } else {
-                ("kLZ4Compression", 5, 8)
+                // Every compaction of level 0 rewrites the base level, so their sizes must match.
+                ("kLZ4Compression", 5, 8 * self.memory.write_buffer)
             };
             let base_bytes = if tuning.defers_compaction {
                 DEFERRED_BASE_BYTES
             } else {
-                base_files * self.memory.table_file
+                base_bytes
             };
             let trigger = if tuning.batches_compaction { "11" } else { "4" };
             let (slowdown, stop) = if tuning.has_backlog {
