@@ -29,6 +29,8 @@ pub(crate) struct TableSource {
     pub(crate) segments: SegmentMap,
     /// The documents of the build's snapshot are unchanged up to this timestamp.
     pub(crate) valid_at: Timestamp,
+    /// The timestamp of that snapshot. The validation needs all changes since.
+    pub(crate) read_at: Timestamp,
 }
 
 impl TableSource {
@@ -58,7 +60,7 @@ pub(super) fn ingest<S: OrderedStore>(
     let is_current = catalog.read().stored(&source.database).is_some_and(|state| {
         let mut views = state.makeup.views.iter();
         state.segments.generation() == source.segments.generation()
-            && state.makeup.changes_from <= source.valid_at
+            && state.makeup.changes_from <= source.read_at
             && views.any(|view| view.id == source.view && view.state == ViewState::Building)
     });
     let tables = store.tables().filter(|_| is_current).ok_or(StorageError::Busy)?;

@@ -65,6 +65,7 @@ impl<'a, S: OrderedStore> Ingestion<'a, S> {
         {
             return None;
         }
+        let read_at = engine.scope.applied_at(snapshot).ok()?;
         Some(Self {
             store: engine.store.as_ref(),
             writer: engine.local.standalone()?,
@@ -77,7 +78,8 @@ impl<'a, S: OrderedStore> Ingestion<'a, S> {
                 collection: definition.collection.clone(),
                 view: view.id,
                 segments: segments.clone(),
-                valid_at: engine.scope.applied_at(snapshot).ok()?,
+                valid_at: read_at,
+                read_at,
             },
         })
     }

@@ -157,6 +157,7 @@ fn writer_refuses_outdated_tables() {
         view,
         segments: state.segments.clone(),
         valid_at: engine.progress.applied(),
+        read_at: engine.progress.applied(),
     };
     let before_update = source();
     put(engine, 0..1, 1);
