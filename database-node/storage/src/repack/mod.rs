@@ -30,6 +30,7 @@ mod transition;
 
 pub(crate) use mirror::mirror;
 pub use operation::{RepackOperation, RepackProgress, STEP_BYTES, SegmentStatus};
+pub(crate) use output_tables::remove_output_tables;
 pub(crate) use owner::{Owner, owner};
 pub(crate) use progress::Progress;
 pub(crate) use run::{RunWriter, stray_tables};

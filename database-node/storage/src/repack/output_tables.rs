@@ -5,11 +5,23 @@ use std::collections::btree_map::Entry;
 
 use pliantdb_core::sync::Mutex;
 
-use crate::store::{Batch, Change, LARGE_VALUE, OrderedStore, StoreError, TableId, TableWriter, Tables};
+use crate::store::{
+    Batch, Change, KeyRange, LARGE_VALUE, OrderedStore, StoreError, TableId, TableWriter, Tables,
+};
 
 /// Followed by a segment's key prefix, it gives an owner that no group id reaches.
 const OWNER_TAG: u64 = 0xc000;
 const NAME: u128 = 1;
+
+/// Removes the unfinished tables of a deleted range. A failure leaves them until the next start.
+pub(crate) fn remove_output_tables(files: &dyn Tables, range: &KeyRange) {
+    for table in files.list().unwrap_or_default() {
+        let [_, _, prefix @ ..] = table.owner.to_be_bytes();
+        if table.owner >> 48 == OWNER_TAG && range.overlaps(&KeyRange::prefixed(&prefix)) {
+            let _ = files.remove(table);
+        }
+    }
+}
 
 #[derive(Default)]
 pub(super) struct OutputTables {

@@ -54,6 +54,7 @@ impl Progress {
     pub(super) fn abandon_run(&mut self) {
         if let Some(run) = self.run.take() {
             self.next = run.start;
+            self.copied_bytes = self.copied_bytes.saturating_sub(run.bytes);
         }
     }
 

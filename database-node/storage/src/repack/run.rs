@@ -25,8 +25,10 @@ use crate::store::{Batch, BatchNumber, Change, Cursor, KeyRange, OrderedStore, S
 const SPACES: Range<u8> = Space::Documents as u8..Space::Partials as u8;
 /// With more outputs, the tables would be too small.
 const MAX_OUTPUTS: usize = 16;
+/// A slow run ends after this long, so that few of its keys change.
+const RUN_MS: u64 = 15_000;
 /// An older run starts over, because its range may have grown too large for one entry.
-const MAX_AGE_MS: u64 = 600_000;
+const MAX_AGE_MS: u64 = 120_000;
 /// Beyond these limits on memory, the range is read again.
 const MAX_CHANGED_KEYS: usize = 8192;
 const MAX_CORRECTION_BYTES: usize = 8 << 20;
@@ -214,7 +216,10 @@ impl RunWriter {
         } else {
             self.discard(store);
         }
-        if !is_last && run.bytes < run_bytes.into() {
+        if !is_last
+            && run.bytes < u64::from(run_bytes)
+            && time.millis().saturating_sub(run.started_ms) < RUN_MS
+        {
             progress.run = Some(run);
             return Ok((Batch::default(), copies));
         }

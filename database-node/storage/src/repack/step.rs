@@ -18,6 +18,8 @@ use crate::store::{Batch, Cursor, KeyRange, OrderedStore, Snapshot, StoreError};
 
 /// Bounds the memory of a step, whatever its entry asks for.
 const MAX_BYTES: u32 = 8 << 20;
+/// A bulk step charges this for each record, so that small records do not make it slow.
+const RECORD_COST_BYTES: usize = 128;
 /// Replicas differ in these spaces, which can also be large.
 const LOCAL_SPACES: Range<u8> = Space::Partials as u8..Space::Stale as u8 + 1;
 
@@ -66,6 +68,7 @@ pub(super) fn step_until(
 ) -> Result<Copies, StoreError> {
     let snapshot = Uncached(store.snapshot());
     let mut step = Step::new(&snapshot, state, bytes);
+    step.record_cost = RECORD_COST_BYTES;
     let is_last = step.copy_until(progress, Some(end))?;
     if is_last {
         end.clone_into(&mut progress.next);
@@ -82,6 +85,7 @@ struct Step<'a, S> {
     state: &'a StoredDatabase,
     inputs: Vec<Segment>,
     limit: usize,
+    record_cost: usize,
     batch: Batch,
     tallies: Tallies,
 }
@@ -93,6 +97,7 @@ impl<'a, S: Snapshot> Step<'a, S> {
             state,
             inputs: inputs(&state.segments),
             limit: bytes.clamp(1, MAX_BYTES) as usize,
+            record_cost: 0,
             batch: Batch::default(),
             tallies: Tallies::default(),
         }
@@ -131,7 +136,7 @@ impl<'a, S: Snapshot> Step<'a, S> {
             };
             if !outputs.is_empty() {
                 if relative != last {
-                    if self.batch.size() >= self.limit {
+                    if self.batch.size() + self.record_cost * self.batch.len() >= self.limit {
                         return self.stop_at(progress, &key).map(|()| false);
                     }
                     relative.clone_into(&mut last);

@@ -64,7 +64,7 @@ impl<'a> Transition<'a> {
         };
         match (operation, before.segments.filling().first()) {
             (RepackOperation::Begin { boundaries: wanted }, None) => {
-                transition.begin(&store.snapshot(), wanted)?
+                transition.begin(&store.snapshot(), wanted)?;
             }
             (RepackOperation::Begin { boundaries: wanted }, Some(_))
                 if *wanted == boundaries(&committed(&before.segments)) => {}
@@ -74,7 +74,7 @@ impl<'a> Transition<'a> {
             (RepackOperation::BulkStep { bytes, run_bytes }, Some(first)) => {
                 transition.step(store, *first, |progress| {
                     runs.step(store, before, progress, (*bytes, *run_bytes), time)
-                })?
+                })?;
             }
             (RepackOperation::Commit, Some(first)) => transition.commit(store, *first)?,
             (RepackOperation::Abort, Some(_)) => transition.abort()?,

@@ -26,6 +26,8 @@ use crate::wire::{Message, Peer, RepackAck, SegmentReport};
 const MAX_LAG_STEPS: usize = 8;
 /// One step is in flight at a time, so over a slow link it grows by up to this factor.
 const MAX_STEP_FACTOR: u32 = 8;
+/// A repack slows down this much while a voter is near a write stall. It must finish even if clients alone cause that.
+const STALL_DIVISOR: u64 = 16;
 /// Repacked bytes count this much less toward a flush, because their tables leave the memtable almost empty.
 const FLUSH_DIVISOR: u64 = 16;
 /// A voter that has not reported for this long no longer holds a repack back.
@@ -223,13 +225,19 @@ impl<L: OrderedStore> Node<L> {
         let step_bytes = self.settings.limits.repack_step_bytes;
         let needed = local.steps.get(MAX_LAG_STEPS - 1).copied().unwrap_or(0);
         let is_lagging = local.recent_acks(now.monotonic).any(|ack| ack.applied < needed);
+        let is_near_write_stall = self.usage.usage.is_near_write_stall
+            || local
+                .recent_acks(now.monotonic)
+                .any(|ack| ack.is_near_write_stall);
         let mut operation = local.segments.next_operation(&wanted, step_bytes)?;
         let is_due = match operation {
             RepackOperation::Abort => true,
             _ if !self.may_repack(now, meta, id) => false,
             RepackOperation::Begin { .. } | RepackOperation::Commit => true,
             RepackOperation::Step { .. } | RepackOperation::BulkStep { .. } => {
-                let rate = self.repack_rate(meta, id);
+                let rate =
+                    self.repack_rate(meta, id)
+                        .div_ceil(if is_near_write_stall { STALL_DIVISOR } else { 1 });
                 let local = self.repacks.groups.get_mut(&id)?;
                 let per_round_trip = (rate as f64 * local.round_trip.as_secs_f64()) as u32;
                 operation = RepackOperation::BulkStep {
@@ -267,6 +275,7 @@ impl<L: OrderedStore> Node<L> {
                 group: id,
                 applied: self.groups.get(&id).map_or(0, Group::applied),
                 has_space: self.free_space_level == FreeSpaceLevel::Sufficient,
+                is_near_write_stall: self.usage.usage.is_near_write_stall,
             };
             self.send_to(Peer::Node(leader), Message::RepackAck(ack));
         }

@@ -23,6 +23,8 @@ pub struct Usage {
     pub send_rate: Option<u64>,
     /// The fraction of its time that the node spends applying entries.
     pub apply_load: f64,
+    /// Whether the flushes or compactions of its state store are far behind.
+    pub is_near_write_stall: bool,
 }
 
 #[derive(Default)]

@@ -146,6 +146,7 @@ pub struct RepackAck {
     pub applied: u64,
     /// Whether the sender's disk still accepts all writes.
     pub has_space: bool,
+    pub is_near_write_stall: bool,
 }
 
 /// The latest timestamp that a leader or its predecessors may have promised to readers.

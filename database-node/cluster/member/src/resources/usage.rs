@@ -10,6 +10,7 @@ use pliantdb_cluster_driver::Handle;
 use pliantdb_core::GroupId;
 use pliantdb_storage::StateStore;
 use pliantdb_storage::group::{Shard, estimate_size};
+use pliantdb_storage::store::OrderedStore;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
@@ -140,15 +141,16 @@ pub(crate) async fn measure_usage(
         let (store, disk_space) = (store.clone(), disk_space.clone());
         let measured = spawn_blocking(move || {
             let free_bytes = usable_space(&disk_space);
+            let is_near_write_stall = store.upgrade().is_some_and(|store| store.is_near_write_stall());
             if let Some((meta, store)) = meta.zip(store.upgrade()) {
                 measurements.update_sizes(&store, &meta, &led);
                 if free_bytes.is_none_or(|free| free > MIN_SHARD_BYTES) {
                     measurements.calibrate(&store);
                 }
             }
-            (measurements, free_bytes)
+            (measurements, free_bytes, is_near_write_stall)
         });
-        let Ok((measured, free_bytes)) = measured.await else {
+        let Ok((measured, free_bytes, is_near_write_stall)) = measured.await else {
             return;
         };
         measurements = measured;
@@ -163,6 +165,7 @@ pub(crate) async fn measure_usage(
                 .send_rate
                 .map(|rate| (rate as f64 * (BUSY_LOAD / apply_load).clamp(1.0, 2.0)) as u64),
             apply_load,
+            is_near_write_stall,
         };
         if handle.set_usage(usage).is_err() {
             return;

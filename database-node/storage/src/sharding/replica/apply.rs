@@ -13,7 +13,7 @@ use crate::machine::recovery::RecoveryState;
 use crate::machine::{Applied, Applier, CommandResult, Scope, check_command};
 use crate::repack::{RepackOperation, RunWriter, SegmentStatus, Transition};
 use crate::sharding::cross_shard::{Entry, EntryResult, Locks, ShardCommand, ShardOperation, ShardOutcome};
-use crate::store::{Batch, Durability, KeyRange, OrderedStore};
+use crate::store::{Batch, Durability, KeyRange, OrderedStore, StoreError};
 
 impl<S: OrderedStore> GroupState<S> {
     /// Applies entries as one atomic, buffered batch. Returns each command's result, or `None` for an entry without a
@@ -89,7 +89,14 @@ impl<S: OrderedStore> GroupState<S> {
         position: Position,
     ) -> Result<ShardOutcome, StorageError> {
         let (store, before, time) = (self.store.as_ref(), self.stored.clone(), position.timestamp);
-        let mut transition = Transition::with_runs(store, &before, operation, time, &mut self.runs)?;
+        let mut transition =
+            Transition::with_runs(store, &before, operation, time, &mut self.runs).map_err(|error| {
+                match error {
+                    // A failed ingestion is a failed write.
+                    StoreError::NoSpace(_) | StoreError::Engine(_) => StorageError::Commit(error),
+                    error => error.into(),
+                }
+            })?;
         self.put_position(&mut transition.batch, &position)?;
         let is_commit = transition.is_commit();
         if is_commit {

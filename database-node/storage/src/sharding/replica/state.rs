@@ -17,7 +17,7 @@ use crate::layout::segment::Descriptor;
 use crate::layout::segment_map::SegmentMap;
 use crate::machine::log_clock::LogClock;
 use crate::machine::recovery::RecoveryState;
-use crate::repack::{RunWriter, SegmentStatus, stray_tables};
+use crate::repack::{RunWriter, SegmentStatus, remove_output_tables, stray_tables};
 use crate::sharding::cross_shard::{Locks, Monitor};
 use crate::sharding::extent::Extent;
 use crate::store::{Batch, BatchNumber, Durability, KeyRange, OrderedStore};
@@ -261,7 +261,10 @@ impl<S: OrderedStore> GroupState<S> {
             .map_err(StorageError::Commit)?;
         if let Some(tables) = store.tables() {
             for shard in shards {
-                shard.extent()?.keys().for_each(|keys| tables.mark_deleted(keys));
+                for keys in shard.extent()?.keys() {
+                    remove_output_tables(tables, &keys);
+                    tables.mark_deleted(keys);
+                }
             }
         }
         Ok(number)

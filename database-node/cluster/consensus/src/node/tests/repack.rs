@@ -192,6 +192,15 @@ fn plan_cuts_all_boundaries_at_once_and_resumes_in_the_next_window() {
 }
 
 #[test]
+fn repack_slows_down_while_a_follower_is_near_a_write_stall() {
+    let mut cluster = Cluster::filled();
+    let follower = cluster.start_repack(false);
+    cluster.node_mut(follower).usage.usage.is_near_write_stall = true;
+    cluster.advance(320);
+    assert!((RATE..4 * RATE).contains(&cluster.repacked().unwrap()));
+}
+
+#[test]
 fn upgraded_database_is_repacked_by_a_plan() {
     let mut cluster = Cluster::quiescent_at(SEGMENTS_VERSION - 1, 3, 1, true);
     cluster.configure(Approval::Manual, 600);

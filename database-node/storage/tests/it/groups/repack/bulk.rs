@@ -1,18 +1,20 @@
 //! Bulk steps, which ingest tables.
 
-use pliantdb_core::{Body, Command, DocumentAction, DocumentChange};
+use pliantdb_core::{APPLY_VERSION, Body, Command, DocumentAction, DocumentChange};
+use pliantdb_storage::StorageError;
+use pliantdb_storage::group::GroupState;
 use pliantdb_storage::memory::MemoryPlan;
 use pliantdb_storage::shard::{Entry, RepackOperation, ShardOperation};
-use pliantdb_storage::store::{MemoryStore, OrderedStore, RocksStore};
+use pliantdb_storage::store::{Fault, MemoryStore, OrderedStore, RocksStore};
 use rand::prelude::*;
 
 use super::twin::contents;
 use super::{Replica, begin, filled, put, write};
-use crate::groups::{at, read_all, replicated};
+use crate::groups::{GROUP, at, read_all, replicated};
 use crate::store::encrypted;
 
 const STEP: RepackOperation = RepackOperation::BulkStep {
-    bytes: 200,
+    bytes: 800,
     run_bytes: 2_000,
 };
 
@@ -101,6 +103,43 @@ fn crash_leaves_exactly_the_state_of_an_earlier_entry() {
 }
 
 #[test]
+fn removed_replica_leaves_no_tables() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut replica =
+        Replica::on(RocksStore::create_state(directory.path(), MemoryPlan::for_limit(0)).unwrap());
+    replica
+        .command(write(
+            (0..50).map(|number| put(&format!("d{number}"))).collect(),
+            None,
+        ))
+        .unwrap();
+    for operation in [begin(&[0, 256]), STEP, STEP] {
+        replica.advance(operation);
+    }
+    let tables = || replica.store.tables().unwrap().list().unwrap().len();
+    assert_eq!(tables(), 1);
+    GroupState::destroy(&replica.store, GROUP).unwrap();
+    assert_eq!(tables(), 0);
+}
+
+#[test]
+fn ingestion_on_a_full_disk_fails_like_a_write() {
+    let (mut replica, step) = (
+        filled(),
+        RepackOperation::BulkStep {
+            bytes: 1,
+            run_bytes: 1,
+        },
+    );
+    replica.advance(begin(&[0, 256]));
+    replica.advance(step.clone());
+    replica.store.set_fault(Fault::NoSpace);
+    let entry = replica.shard_entry(ShardOperation::Repack(step));
+    let applied = replica.state.apply_entries(APPLY_VERSION, &[entry]);
+    assert!(matches!(applied, Err(StorageError::Commit(_))), "{applied:?}");
+}
+
+#[test]
 fn most_bytes_bypass_the_batches() {
     let mut replica = Replica::on(MemoryStore::default());
     replica
@@ -113,7 +152,7 @@ fn most_bytes_bypass_the_batches() {
     replica.advance(begin(&[0, 128, 256]));
     while !is_copied(&replica) {
         replica.advance(RepackOperation::BulkStep {
-            bytes: 4_000,
+            bytes: 12_000,
             run_bytes: 20_000,
         });
     }
@@ -136,13 +175,14 @@ fn suspended_run_starts_over_and_loses_nothing() {
         let mut late = replica.shard_entry(ShardOperation::Repack(step.clone()));
         late.shard_command.as_mut().unwrap().timestamp = at(pause_ms);
         replica.apply(&late);
+        let copied = replica.state.segments().repack.as_ref().unwrap().copied_bytes;
         while !is_copied(&replica) {
             replica.advance(step.clone());
         }
-        let copied = replica.state.segments().repack.as_ref().unwrap().copied_bytes;
+
         replica.advance(RepackOperation::Commit);
         assert_eq!(contents(&*replica.store), before);
         copied
     };
-    assert!(copied_after(3_600_000) > copied_after(60_000));
+    assert!(copied_after(3_600_000) < copied_after(60_000));
 }

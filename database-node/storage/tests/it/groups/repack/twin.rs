@@ -150,7 +150,7 @@ impl<S: OrderedStore> Run<S> {
             }
             (Some(repack), ..25) if repack.is_copied => RepackOperation::Commit,
             (Some(_), size) if size % 2 == 0 => RepackOperation::BulkStep {
-                bytes: size * 4,
+                bytes: size * 12,
                 run_bytes: 200,
             },
             (Some(_), size) => RepackOperation::Step { bytes: size * size },
