@@ -56,7 +56,7 @@ pub(crate) async fn maintain_files(
     }
 }
 
-fn is_moving(view: &MetaView) -> bool {
+pub(super) fn is_moving(view: &MetaView) -> bool {
     view.meta
         .as_ref()
         .is_some_and(|meta| !meta.rebalancing().moves.is_empty() || !meta.resharding().transfers.is_empty())

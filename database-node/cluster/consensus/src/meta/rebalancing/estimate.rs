@@ -16,8 +16,8 @@ pub const KERNEL: &str = "pliantdb.dev/kernel";
 const UNCALIBRATED_RATE: u64 = 32 << 20;
 /// The most bytes per second that one replica repacks. It does so on the thread that applies its clients' writes.
 const MAX_REPACK_RATE: f64 = (32 << 20) as f64;
-/// What remains of that while the node yields a little to its clients.
-const MAX_EXPECTED_REPACK_RATE: f64 = 0.7 * MAX_REPACK_RATE;
+/// What remains of that while the node yields a little to its clients, and with small records, which cost more per byte.
+const MAX_EXPECTED_REPACK_RATE: f64 = 0.6 * MAX_REPACK_RATE;
 /// By default, a node sends and receives at most this many moves at once.
 pub(crate) const MOVES_PER_NODE: usize = 2;
 /// The seconds that a split, or the membership changes of a move, are assumed to take.
