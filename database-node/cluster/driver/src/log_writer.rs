@@ -19,6 +19,9 @@ use crate::inbox::{Inbox, Incoming};
 /// Queued writes are merged until the batch reaches this size.
 const MAX_BATCH_BYTES: usize = 4 << 20;
 
+/// A larger batch is written by itself, because copying it costs more than another write. It still shares the sync.
+const MAX_COPIED_BYTES: usize = 256 << 10;
+
 /// The longest wait for more writes before a sync.
 const MAX_COMMIT_DELAY: Duration = Duration::from_millis(1);
 
@@ -72,11 +75,13 @@ pub(crate) fn run<L: OrderedStore>(
     while let Some(first) = next(writes, sync_time) {
         let group = merge_queued(first, writes);
         counters.batches.fetch_add(group.batches, Ordering::Relaxed);
-        counters.writes.fetch_add(1, Ordering::Relaxed);
+        counters
+            .writes
+            .fetch_add(1 + group.earlier.len() as u64, Ordering::Relaxed);
         counters
             .syncs
             .fetch_add(u64::from(group.must_sync), Ordering::Relaxed);
-        let bytes = u64::try_from(group.batch.size()).unwrap_or(u64::MAX);
+        let bytes = u64::try_from(group.size()).unwrap_or(u64::MAX);
         counters.bytes.fetch_add(bytes, Ordering::Relaxed);
         let start = Instant::now();
         if let Err(error) = group.write(store.as_ref()) {
@@ -106,6 +111,8 @@ fn next(writes: &Receiver<Write>, sync_time: Duration) -> Option<Write> {
 
 /// Merged writes that are committed together.
 struct CommitGroup {
+    /// Written before `batch`, whose sync covers them.
+    earlier: Vec<Batch>,
     batch: Batch,
     batches: u64,
     last: u64,
@@ -113,27 +120,41 @@ struct CommitGroup {
 }
 
 impl CommitGroup {
+    fn size(&self) -> usize {
+        self.batch.size() + self.earlier.iter().map(Batch::size).sum::<usize>()
+    }
+
     fn write(&self, store: &impl OrderedStore) -> Result<BatchNumber, StoreError> {
         let durability = if self.must_sync {
             Durability::Synced
         } else {
             Durability::Buffered
         };
+        for batch in &self.earlier {
+            store.write(batch, Durability::Buffered)?;
+        }
         store.write(&self.batch, durability)
     }
 }
 
 fn merge_queued(first: Write, writes: &Receiver<Write>) -> CommitGroup {
     let mut group = CommitGroup {
+        earlier: Vec::new(),
         batch: first.batch,
         batches: 1,
         last: first.number,
         must_sync: first.must_sync,
     };
-    while group.batch.size() < MAX_BATCH_BYTES
+    while group.size() < MAX_BATCH_BYTES
         && let Ok(next) = writes.try_recv()
     {
-        group.batch.append(&next.batch);
+        if next.batch.size() > MAX_COPIED_BYTES {
+            group
+                .earlier
+                .push(std::mem::replace(&mut group.batch, next.batch));
+        } else {
+            group.batch.append(&next.batch);
+        }
         group.batches += 1;
         group.last = next.number;
         group.must_sync |= next.must_sync;
@@ -214,6 +235,26 @@ mod tests {
         store.crash();
         let value = store.get(&1u64.to_be_bytes(), <[u8]>::to_vec).unwrap();
         assert_eq!(value.as_deref(), Some(&b"later"[..]));
+    }
+
+    #[test]
+    fn large_write_is_not_merged_but_shares_the_sync() {
+        let (store, inbox, counters) = (
+            Arc::new(MemoryStore::default()),
+            Inbox::new(1, 0),
+            AtomicCounters::default(),
+        );
+        let (writes, queue) = channel();
+        let mut large = write(3, false);
+        large.batch.put(2u64.to_be_bytes(), vec![0; MAX_COPIED_BYTES]);
+        send_all(&writes, [write(1, true), write(2, false), large, write(4, false)]);
+        drop(writes);
+        run(&store, &queue, &inbox, &counters);
+        assert_eq!(persisted(&inbox), [4]);
+        assert_eq!((store.counters().batches, store.counters().syncs), (2, 1));
+        store.crash();
+        let lengths = [1u64, 2, 3, 4].map(|key| store.get(&key.to_be_bytes(), <[u8]>::len).unwrap());
+        assert_eq!(lengths, [5, MAX_COPIED_BYTES, 5, 5].map(Some));
     }
 
     #[test]

@@ -404,7 +404,13 @@ impl<L: OrderedStore> GroupLog<L> {
                     .cache
                     .get(usize::try_from(offset).unwrap_or(usize::MAX))
                     .cloned(),
-                (None, Some(cursor)) => self.read_next(cursor, index)?,
+                (None, Some(cursor)) => {
+                    // Advancing reads the next entry, which may have megabytes.
+                    if index > low {
+                        cursor.advance()?;
+                    }
+                    self.read_current(cursor, index)?
+                }
                 (None, None) => self.read_stored(index)?,
             };
             let entry = entry.ok_or_else(|| {
@@ -415,6 +421,9 @@ impl<L: OrderedStore> GroupLog<L> {
                 break;
             }
             found.push(entry);
+            if bytes >= limit {
+                break;
+            }
         }
         Ok(found)
     }
@@ -445,14 +454,12 @@ impl<L: OrderedStore> GroupLog<L> {
             .transpose()
     }
 
-    /// Reads the entry under the cursor if it has this index, and advances the cursor.
-    fn read_next(&self, cursor: &mut impl Cursor, index: u64) -> Result<Option<Entry>, StoreError> {
+    /// Reads the entry under the cursor if it has this index.
+    fn read_current(&self, cursor: &impl Cursor, index: u64) -> Result<Option<Entry>, StoreError> {
         let stored = cursor
             .entry()
             .filter(|(key, _)| *key == keys::entry(self.group, index));
-        let entry = stored.map(|(_, bytes)| decode_entry(bytes, index)).transpose()?;
-        cursor.advance()?;
-        Ok(entry)
+        stored.map(|(_, bytes)| decode_entry(bytes, index)).transpose()
     }
 
     /// The term of an entry; `None` when it is not in the log.

@@ -509,3 +509,17 @@ fn cache_of_unapplied_entries_is_bounded() {
     assert_eq!(kinds.len(), 100);
     assert!(kinds.iter().all(|kind| kind.data.is_empty()));
 }
+
+#[test]
+fn read_ends_without_touching_the_entry_after_its_limit() {
+    let mut harness = Harness::new();
+    harness.append(0, &[1000; 3]);
+    harness.sync();
+    harness.apply(3);
+    harness.log.release_cache();
+    let mut damage = Batch::default();
+    damage.delete(keys::entry(GROUP, 3));
+    harness.write(&damage);
+    assert_eq!(harness.log.read(2, 5, 1000).unwrap(), harness.model.entries[..1]);
+    assert!(harness.log.read(2, 5, 3000).is_err());
+}
