@@ -1,6 +1,6 @@
 //! The backup manifest.
 
-use aws_lc_rs::digest::{SHA256, digest};
+use aws_lc_rs::digest::{Context, SHA256, digest};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
@@ -157,6 +157,16 @@ pub(crate) fn is_id(id: &str) -> bool {
 /// The hex SHA-256 of `bytes`.
 pub(crate) fn checksum(bytes: &[u8]) -> String {
     hex(digest(&SHA256, bytes).as_ref())
+}
+
+/// [`checksum`] with pauses, because a block takes milliseconds and a node may share the processors.
+pub(crate) fn checksum_in_background(bytes: &[u8]) -> String {
+    let mut context = Context::new(&SHA256);
+    for part in bytes.chunks(256 << 10) {
+        context.update(part);
+        crate::resources::time_slice::end();
+    }
+    hex(context.finish().as_ref())
 }
 
 pub(super) fn hex(bytes: &[u8]) -> String {

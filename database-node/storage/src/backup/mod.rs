@@ -29,7 +29,7 @@ pub(crate) use creation::new_id;
 pub use creation::{NodeBackup, PreparedBackup, backup, backup_node, prepare};
 #[doc(hidden)]
 pub use lock::Lock;
-pub(crate) use manifest::{BLOCKS_FORMAT, checksum, is_id};
+pub(crate) use manifest::{BLOCKS_FORMAT, checksum, checksum_in_background, is_id};
 pub use manifest::{BackupFile, BackupInfo};
 pub use origin::Origins;
 pub(crate) use origin::origin_file;

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::RecoveryError;
 use super::protocol::WrappedKey;
-use crate::backup::{BackupTarget, checksum};
+use crate::backup::{BackupTarget, checksum, checksum_in_background};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Object {
@@ -118,7 +118,7 @@ impl<'a> Folder<'a> {
 
     /// Uploads the bytes unless the folder has them.
     pub fn store(&self, bytes: Vec<u8>) -> Result<Content, RecoveryError> {
-        let (size, sha256) = (bytes.len() as u64, checksum(&bytes));
+        let (size, sha256) = (bytes.len() as u64, checksum_in_background(&bytes));
         let is_stored = self.inventory.lock().sizes.get(&sha256) == Some(&size);
         if !is_stored {
             self.target.put(&format!("{}/{sha256}", self.path), bytes)?;

@@ -41,7 +41,7 @@ pub trait Tables {
     /// Writes and ingests one table without pauses. `puts` is as for [`TableWriter::append`], and must not be empty.
     /// Only a failure or a crash leaves the table listed.
     #[doc(hidden)]
-    fn ingest_batch(&self, owner: u64, puts: &Batch) -> Result<(), StoreError> {
+    fn ingest_batch(&self, owner: u64, puts: &Batch, _lz4_shrinks_it: bool) -> Result<(), StoreError> {
         let (mut writer, table) = (self.create(owner)?, TableId { owner, name: 1 });
         writer.append(puts)?;
         writer.finish(table.name)?;

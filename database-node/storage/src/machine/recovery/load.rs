@@ -113,7 +113,9 @@ impl<S: OrderedStore> Applier<'_, S> {
         match self.pending.store().tables().filter(|_| is_stored) {
             // The group's own id may own a table of an incoming snapshot.
             Some(tables) if is_base && batch.size() >= MIN_TABLE_BYTES => {
-                self.ingest(tables, !group.get(), batch)
+                // RocksDB stores a block uncompressed unless it shrinks by an eighth.
+                let lz4_shrinks_it = compressed.len() < batch.size() / 8 * 7;
+                self.ingest(tables, !group.get(), batch, lz4_shrinks_it)
                     .map_err(StorageError::Commit)?;
             }
             _ => self.add_changes(&batch, (!is_base).then_some(&mut progress.tallies))?,
@@ -147,7 +149,13 @@ impl<S: OrderedStore> Applier<'_, S> {
         Ok(())
     }
 
-    fn ingest(&mut self, tables: &dyn Tables, owner: u64, puts: Batch) -> Result<(), StoreError> {
+    fn ingest(
+        &mut self,
+        tables: &dyn Tables,
+        owner: u64,
+        puts: Batch,
+        lz4_shrinks_it: bool,
+    ) -> Result<(), StoreError> {
         let store = self.pending.store();
         let puts = store.encrypt(puts)?;
         // The table must not outlast the replica's creation or its data key in a crash.
@@ -155,7 +163,7 @@ impl<S: OrderedStore> Applier<'_, S> {
             store.sync()?;
             self.recovery.is_synced = true;
         }
-        tables.ingest_batch(owner, &puts)?;
+        tables.ingest_batch(owner, &puts, lz4_shrinks_it)?;
         let is_large =
             |change: &Change<'_>| matches!(change, Change::Put(_, value) if value.len() >= LARGE_VALUE);
         if let Some(large) = puts.changes().find(is_large) {

@@ -1,7 +1,6 @@
 //! Reads a shard's base blocks and its archived writes, in the encodings of [`block`].
 
 use std::ops::Range;
-use std::thread;
 
 use pliantdb_core::{Error, Subslot, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -14,6 +13,7 @@ use crate::layout::{keys, records};
 use crate::machine::recovery::archive::Header;
 use crate::machine::recovery::progress::LoadProgress;
 use crate::recovery::block;
+use crate::resources::time_slice;
 use crate::sharding::extent::Extent;
 use crate::store::{Change, Cursor, KeyRange, OrderedStore, Snapshot, StoreError};
 
@@ -114,8 +114,7 @@ fn cut_block(snapshot: &impl Snapshot, ranges: [KeyRange; 2], from: &[u8]) -> Re
             is_full = is_boundary(size, key, value);
             if plain.len() >= FRAME_BYTES {
                 page.append(&mut plain)?;
-                // A low priority alone can still make a request wait for a whole time slice.
-                thread::yield_now();
+                time_slice::end();
             }
             cursor.advance()?;
         }

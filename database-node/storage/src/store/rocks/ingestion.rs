@@ -1,10 +1,9 @@
 //! Bulk loading of sorted data through table files, without the memtable or compaction.
 
 use std::fs::{self, File};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
-use std::{io, thread};
 
 use rocksdb::{DBCompressionType, IngestExternalFileOptions, Options, SstFileWriter};
 use self_cell::self_cell;
@@ -12,14 +11,14 @@ use self_cell::self_cell;
 use super::first_segment::FirstSegment;
 use super::options::options;
 use super::{RocksStore, store_error};
+use crate::resources::time_slice;
 use crate::store::{Batch, Change, KeyRange, StoreError, TableId, TableWriter, Tables};
 
 /// The subdirectory of a store for tables that await ingestion.
 const INCOMING: &str = "incoming";
 /// The name of the table that an owner is writing.
 const UNFINISHED: u128 = 0;
-/// The writer pauses after this many bytes. Linux lets a thread finish its time slice whatever its niceness, and a commit
-/// wakes several threads in a row.
+/// The writer pauses after this many bytes.
 const PAUSE_BYTES: usize = 64 << 10;
 
 self_cell!(
@@ -82,7 +81,7 @@ impl TableWriter for FileWriter {
             written += key.len() + value.len();
             if written >= self.pause_bytes {
                 written = 0;
-                thread::sleep(Duration::from_micros(1));
+                time_slice::end();
             }
         }
         Ok(())
@@ -124,7 +123,7 @@ impl RocksStore {
         &self,
         owner: u64,
         name: u128,
-        configure: fn(&mut Options),
+        configure: impl FnOnce(&mut Options),
     ) -> Result<Box<FileWriter>, StoreError> {
         let directory = self.incoming();
         if !directory.exists() {
@@ -205,10 +204,15 @@ impl Tables for RocksStore {
         self.move_in(links)
     }
 
-    fn ingest_batch(&self, owner: u64, puts: &Batch) -> Result<(), StoreError> {
+    fn ingest_batch(&self, owner: u64, puts: &Batch, lz4_shrinks_it: bool) -> Result<(), StoreError> {
         // A crash can leave this name linked to a live table, so it must never be written again.
         let name = rand::random();
-        let mut table = self.create_table(owner, name, |_| {})?;
+        let compresses = lz4_shrinks_it || self.tuning.lock().is_dense;
+        let mut table = self.create_table(owner, name, |options| {
+            if !compresses {
+                options.set_bottommost_compression_type(DBCompressionType::None);
+            }
+        })?;
         table.pause_bytes = usize::MAX;
         table.append(puts)?;
         table.close()?;

@@ -42,7 +42,7 @@ impl Workload {
 pub(super) struct Tuning {
     pub(super) file_bytes: usize,
     /// Whether to save space rather than processor time, with Zstandard instead of LZ4 and with smaller upper levels.
-    is_dense: bool,
+    pub(super) is_dense: bool,
     /// A compaction would compete with the moves, and rewrite data that is about to be dropped.
     pub(super) defers_compaction: bool,
     /// Whether level 0 has deferred files, which must not stall writes while they are compacted.

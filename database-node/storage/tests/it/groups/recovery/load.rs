@@ -153,7 +153,7 @@ fn an_ingested_batch_is_durable_and_leaves_no_table() {
     for key in [b"b", b"a", b"b"] {
         let mut puts = Batch::default();
         puts.put(key, key);
-        store.ingest_batch(1, &puts).unwrap();
+        store.ingest_batch(1, &puts, false).unwrap();
     }
     assert_eq!(store.list().unwrap(), []);
     drop(store);
@@ -161,4 +161,23 @@ fn an_ingested_batch_is_durable_and_leaves_no_table() {
     for key in [b"a", b"b"] {
         assert_eq!(store.get(key, <[u8]>::to_vec).unwrap(), Some(key.to_vec()));
     }
+}
+
+#[test]
+fn an_ingested_batch_skips_futile_compression_only_while_space_is_plentiful() {
+    let is_compressed = |(free_bytes, lz4_shrinks_it)| {
+        let directory = tempfile::tempdir().unwrap();
+        let store = RocksStore::create_state(directory.path(), MemoryPlan::for_limit(0)).unwrap();
+        store
+            .tune(free_bytes, pliantdb_storage::store::Workload::default())
+            .unwrap();
+        let mut puts = Batch::default();
+        puts.put(b"key", vec![0; 50_000]);
+        store.ingest_batch(1, &puts, lz4_shrinks_it).unwrap();
+        store.stats().table_bytes < 50_000
+    };
+    assert_eq!(
+        [(u64::MAX, true), (u64::MAX, false), (0, false)].map(is_compressed),
+        [true, false, true]
+    );
 }
