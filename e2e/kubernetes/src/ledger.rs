@@ -38,12 +38,23 @@ impl Ledger {
             "-o",
             "jsonpath={.status.conditions[*].reason}",
         ]);
+        let mut logs = cluster.namespace.command();
+        logs.args([
+            "logs",
+            "--prefix",
+            "--ignore-errors",
+            "--since=90s",
+            "--tail=100",
+            "--selector",
+        ])
+        .arg(format!("app.kubernetes.io/instance={}", cluster.name));
         let (stop, stopped) = mpsc::channel();
         let (prefix, next) = (collection.clone(), Arc::clone(&acknowledged));
         let thread = std::thread::spawn(move || {
             let (mut failures, mut unreported_since) = (Vec::new(), Instant::now());
             while stopped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 let path = format!("{prefix}/{}", next.load(Ordering::SeqCst));
+                let started = Instant::now();
                 let response = run(&mut Database::curl_command(
                     &address,
                     &token,
@@ -56,11 +67,16 @@ impl Ledger {
                     continue;
                 }
                 failures.push(format!(
-                    "{}: {} {}",
+                    "{}, after {:?}: {} {}",
                     jiff::Timestamp::now(),
+                    started.elapsed(),
                     response.stderr.trim(),
                     response.stdout
                 ));
+                if failures.len() == 1 {
+                    // These pods may be gone by the end of the test.
+                    eprintln!("--- logs at the first failed write\n{}", run(&mut logs).stdout);
+                }
                 let reasons = run(&mut reasons).stdout;
                 if !(reasons.contains("NodesReady") && reasons.contains("AsExpected")) {
                     unreported_since = Instant::now();
