@@ -1,4 +1,4 @@
-//! Detects two processes that claim the same node ID on open connections.
+//! The node IDs that incoming connections claim: their source addresses, and conflicts between two processes.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -73,6 +73,16 @@ impl Claims {
         let claims = self.clone();
         (Claim { claims, node, number }, conflict)
     }
+
+    /// The source address of a node's newest open connection; `None` while several processes claim its ID.
+    pub(crate) fn source_of(&self, node: NodeId) -> Option<SocketAddr> {
+        let state = self.0.lock();
+        let (newest, others) = state.by_node.get(&node)?.split_last()?;
+        others
+            .iter()
+            .all(|other| other.process == newest.process)
+            .then_some(newest.address)
+    }
 }
 
 impl Drop for Claim {
@@ -95,5 +105,23 @@ impl Conflict {
         let records = state.by_node.get(&self.node)?;
         let both_remain = self.pair.iter().all(|record| records.contains(record));
         both_remain.then(|| self.pair.map(|record| record.address))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn source_address_needs_an_open_and_undisputed_claim() {
+        let (claims, node) = (Claims::default(), NodeId::FIRST);
+        let [old, new] = [1, 2].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
+        let (first, _) = claims.register(node, 1, old);
+        let (second, _) = claims.register(node, 2, new);
+        assert_eq!(claims.source_of(node), None);
+        drop(first);
+        assert_eq!(claims.source_of(node), Some(new));
+        drop(second);
+        assert_eq!(claims.source_of(node), None);
     }
 }

@@ -26,6 +26,8 @@ const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 /// A connection that lasts this long resets the backoff.
 const STABLE_AFTER: Duration = Duration::from_secs(2);
+/// The head start of a peer's advertised address over its source address.
+const FALLBACK_DELAY: Duration = Duration::from_millis(250);
 
 /// Records a node's address, and starts a dialer if the node is new. An existing address is replaced only if
 /// `is_authoritative`. Returns `false` if the address is too long.
@@ -77,6 +79,7 @@ struct Dialer {
     /// Consecutive failures, which determine the backoff.
     failures: u32,
     attempts: usize,
+    /// Why the last attempt failed; empty if it succeeded.
     last_reason: String,
 }
 
@@ -116,8 +119,42 @@ impl Dialer {
         }
     }
 
+    /// After a failed attempt, this also tries the source address of the peer's own connection, because a node dials from
+    /// the socket on which it listens. Otherwise a node that missed an address change could not respond to the peer, and
+    /// might never receive the metadata with the new address. Both attempts authenticate the peer in the same way.
     async fn connect(&mut self, us: Identity, address: &str) -> Result<Connected, String> {
         self.attempts = self.attempts.wrapping_add(1);
+        let (node, is_retry) = (self.remote.node, !self.last_reason.is_empty());
+        let source = self
+            .shared
+            .claims
+            .source_of(node)
+            .map(|source| source.to_string());
+        let Some(source) = source.filter(|source| is_retry && source != address) else {
+            return self.connect_to(us, address).await;
+        };
+        let mut failure = String::new();
+        let advertised = async {
+            self.connect_to(us, address)
+                .await
+                .map_err(|reason| failure = reason)
+        };
+        let fallback = async {
+            tokio::time::sleep(FALLBACK_DELAY).await;
+            self.connect_to(us, &source).await
+        };
+        let connected = tokio::select! {
+            Ok(connected) = advertised => Some(connected),
+            Ok(connected) = fallback => {
+                tracing::info!(%node, address, source, "connected to peer at its source address");
+                Some(connected)
+            }
+            else => None,
+        };
+        connected.ok_or(failure)
+    }
+
+    async fn connect_to(&self, us: Identity, address: &str) -> Result<Connected, String> {
         let connected = connect(&self.shared, us, address, self.attempts).await;
         let (connection, welcome) = connected?;
         let node = self.remote.node;

@@ -2,6 +2,7 @@
 
 #![allow(clippy::panic, clippy::unwrap_used, reason = "tests")]
 
+mod addresses;
 mod certificates;
 mod envelopes;
 mod join;
