@@ -19,7 +19,12 @@ impl Meta {
     /// Like [`Meta::recompute_desired`], for the given groups only.
     pub(super) fn recompute_desired_for(&mut self, groups: &[GroupId]) {
         let next = self.epoch.next();
-        let mut load = self.load();
+        // Counting visits all groups, and each group settles with a command of its own.
+        let needs_load = groups.iter().any(|group| {
+            self.group(*group)
+                .is_some_and(|record| !self.keeps_voters(*group, record))
+        });
+        let mut load = if needs_load { self.load() } else { BTreeMap::new() };
         let mut is_changed = false;
         for group in groups {
             let Some(record) = self.groups.get(group) else {
@@ -47,6 +52,13 @@ impl Meta {
         load
     }
 
+    /// Whether only the planner chooses new voters for a group.
+    fn keeps_voters(&self, group: GroupId, record: &GroupRecord) -> bool {
+        group != META
+            && self.is_planner_active()
+            && record.voters.iter().any(|node| self.nodes.contains_key(node))
+    }
+
     fn desired(&self, group: GroupId, record: &GroupRecord, load: &mut BTreeMap<NodeId, usize>) -> Desired {
         let target_mode = self.target_mode();
         let all_nodes = || self.nodes.keys().copied().collect::<BTreeSet<_>>();
@@ -56,7 +68,7 @@ impl Meta {
             .copied()
             .filter(|node| self.nodes.contains_key(node));
         let remaining: BTreeSet<NodeId> = remaining.collect();
-        let is_kept = group != META && self.is_planner_active() && !remaining.is_empty();
+        let is_kept = self.keeps_voters(group, record);
         let voters = match target_mode {
             _ if is_kept => remaining,
             // A merge needs the same voters in both shards.

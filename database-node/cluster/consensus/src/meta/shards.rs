@@ -202,22 +202,17 @@ impl Meta {
     pub fn shard_maps(&self) -> Vec<(DatabaseName, ShardMap)> {
         let mut shards: Vec<_> = self.shards().map(|(group, _, shard)| (shard, group)).collect();
         shards.sort_by_key(|(shard, _)| (shard.entry.id, shard.range().start));
+        let mut failovers: BTreeMap<DatabaseId, u32> = BTreeMap::new();
+        for record in self.groups.values() {
+            if let Some(shard) = &record.shard {
+                *failovers.entry(shard.entry.id).or_default() += record.incarnation.predecessor_count();
+            }
+        }
         let databases = shards.chunk_by(|(one, _), (other, _)| one.entry.id == other.entry.id);
         let maps = databases.filter_map(|shards| {
             let ((shard, first), others) = shards.split_first()?;
-            let records = self.groups.values().filter(|record| {
-                record
-                    .shard
-                    .as_ref()
-                    .is_some_and(|other| other.entry == shard.entry)
-            });
             let deleted = self.resharding.sharded.get(&shard.database);
-            let forced = deleted.map(|deleted| {
-                deleted
-                    + records
-                        .map(|record| record.incarnation.predecessor_count())
-                        .sum::<u32>()
-            });
+            let forced = deleted.map(|deleted| deleted + failovers.get(&shard.entry.id).unwrap_or(&0));
             let others = others
                 .iter()
                 .map(|(shard, group)| (shard.range().start, *group))

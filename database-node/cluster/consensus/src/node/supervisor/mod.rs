@@ -534,14 +534,15 @@ impl<L: OrderedStore> Node<L> {
             return;
         };
         let mut halted = Vec::new();
-        for ((group, node), report) in &supervisor.replicas {
+        let reports = supervisor.replicas.iter();
+        for ((group, node), report) in reports.filter(|(_, report)| report.halted.is_some()) {
             let record = meta.group(*group);
             let is_current = record.is_some_and(|record| {
                 record.replicas.get(node) == Some(&report.replica) && record.incarnation == report.incarnation
             });
             // A replica that may have the only copy of some data is left for the administrator to decide on.
             let is_needed = record.is_none_or(|record| supervisor.is_needed(*group, report.replica, record));
-            if is_current && report.halted.is_some() && !is_needed {
+            if is_current && !is_needed {
                 halted.push((*group, report.replica));
             }
         }

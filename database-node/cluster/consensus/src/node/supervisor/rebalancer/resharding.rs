@@ -100,8 +100,7 @@ impl View<'_> {
             });
             let max_shards = if self.meta.apply_version() >= SHARDING_VERSION {
                 self.meta
-                    .max_shards(&name)
-                    .ok()?
+                    .most_shards(slots)
                     .min(self.meta.maximum_shards(&name).unwrap_or(u16::MAX))
             } else {
                 1
