@@ -12,6 +12,7 @@
 //! - module [`history`]: client operations and their results
 //! - module [`invariants`]: the checked properties, one per file
 //! - module [`run`]: runs one seed and reports the result
+//! - module [`scale`]: counts the costs of a large cluster
 
 pub mod bank;
 pub mod clients;
@@ -21,6 +22,7 @@ pub mod history;
 pub mod invariants;
 pub mod probes;
 pub mod run;
+pub mod scale;
 pub mod scenario;
 mod states;
 pub mod steps;

@@ -44,6 +44,9 @@ struct Arguments {
     /// With --seeded-bugs: test only the bug with this name. Can be repeated.
     #[arg(long, value_name = "NAME", value_parser = parse_bug, requires = "seeded-bugs")]
     only: Vec<SeededBug>,
+    /// Count the costs of one cluster of this size instead, and print one JSON line per metric.
+    #[arg(long, num_args = 2, value_names = ["NODES", "SHARDS"], action = clap::ArgAction::Set)]
+    scale: Vec<usize>,
 }
 
 fn parse_bug(name: &str) -> Result<SeededBug, String> {
@@ -82,6 +85,9 @@ fn main() -> std::process::ExitCode {
     if arguments.seeded_bugs {
         return test_seeded_bugs(&arguments);
     }
+    if let [nodes, shards] = arguments.scale[..] {
+        return measure_scale(arguments.seed, nodes, shards);
+    }
     let began = Instant::now();
     let (next, totals, stop) = (
         AtomicU64::new(arguments.seed),
@@ -99,6 +105,24 @@ fn main() -> std::process::ExitCode {
         std::process::ExitCode::SUCCESS
     } else {
         std::process::ExitCode::FAILURE
+    }
+}
+
+#[allow(clippy::print_stdout, clippy::print_stderr, reason = "command-line output")]
+fn measure_scale(seed: u64, nodes: usize, shards: usize) -> std::process::ExitCode {
+    let mut print = |metric: &str, value: f64| {
+        let line = serde_json::json!({
+            "bench": "scale", "metric": metric, "pliantdb": (value * 10.0).round() / 10.0,
+            "peer": null, "peer_name": null, "ratio": null, "spread": null, "goal": null, "met": null,
+        });
+        println!("{line}");
+    };
+    match pliantdb_simulator::scale::measure(seed, nodes, shards, &mut print) {
+        Ok(()) => std::process::ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("scale: {error:#}");
+            std::process::ExitCode::FAILURE
+        }
     }
 }
 

@@ -3,10 +3,12 @@
 use std::fmt;
 use std::sync::Arc;
 
+use pliantdb_storage::store::OrderedStore;
 use serde::de::{Deserializer, Error, SeqAccess, Visitor};
 use serde::ser::{SerializeTuple, Serializer};
 use serde::{Deserialize, Serialize};
 
+use super::Node;
 use crate::group::config::GroupConfig;
 use crate::ids::EntryId;
 use crate::meta::{MAX_SHARDS_VERSION, Meta, Resharding, SHARDING_VERSION};
@@ -42,6 +44,15 @@ impl Checkpoint {
             + u8::from(self.meta.is_paced())
             + u8::from(self.meta.supports_recovery())
             + u8::from(self.meta.supports_segments())
+    }
+}
+
+impl<L: OrderedStore> Node<L> {
+    /// The encoded size of the local meta state.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn meta_bytes(&self) -> Option<usize> {
+        postcard::experimental::serialized_size(self.meta.as_ref()?).ok()
     }
 }
 

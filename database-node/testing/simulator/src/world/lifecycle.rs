@@ -11,7 +11,11 @@ impl World {
     pub fn start(&mut self, host: usize) {
         let seed = self.rng.random();
         let now = self.now;
-        let limits = limits(self.max_apply_version, self.repack_step_bytes);
+        let limits = if self.is_for_measurements() {
+            Limits::default()
+        } else {
+            limits(self.max_apply_version, self.repack_step_bytes)
+        };
         let Some(machine) = self.hosts.get_mut(host) else {
             return;
         };

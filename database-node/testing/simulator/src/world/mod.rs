@@ -11,6 +11,7 @@ mod moves;
 mod network;
 mod observations;
 mod repacks;
+mod traffic;
 mod usage;
 
 use std::cmp::Reverse;
@@ -37,6 +38,7 @@ pub use moves::{MoveEvent, Moves};
 pub use network::Network;
 use observations::Observations;
 use repacks::Repacks;
+pub(crate) use traffic::Traffic;
 
 /// Nanoseconds of true time since the start of the simulation.
 pub type Time = u64;
@@ -101,6 +103,8 @@ pub struct World {
     pub(crate) repack_step_bytes: u32,
     pub(crate) repacks: Repacks,
     pub(crate) handovers: HandoverMonitor,
+    /// Present only in a world [for measurements](World::for_measurements).
+    pub(crate) traffic: Option<Traffic>,
     observations: Observations,
     decision_tracker: DecisionTracker,
     drift_ppm: u32,
@@ -147,6 +151,7 @@ impl World {
             max_apply_version: u16::MAX,
             repack_step_bytes: pliantdb_storage::shard::STEP_BYTES,
             repacks: Repacks::default(),
+            traffic: None,
             observations: Observations::default(),
             decision_tracker: DecisionTracker::default(),
             drift_ppm,
@@ -156,6 +161,20 @@ impl World {
             events: 0,
             is_verbose: false,
         }
+    }
+
+    /// Creates a world with production limits that counts its traffic. It infers no steps from the meta state, because that
+    /// copies the state for every entry on every host.
+    pub(crate) fn for_measurements(seed: u64, hosts: usize) -> Self {
+        let mut world = Self::new(seed, hosts, 0);
+        world.traffic = Some(Traffic::default());
+        world.slow_tasks = 0.0;
+        world.batching.0 = 0;
+        world
+    }
+
+    fn is_for_measurements(&self) -> bool {
+        self.traffic.is_some()
     }
 
     /// Makes the clocks of one or more hosts drift more than leases tolerate.
@@ -534,6 +553,9 @@ impl World {
         let Ok(bytes) = envelope.encode() else {
             return;
         };
+        if let Some(traffic) = &mut self.traffic {
+            traffic.record(from, to, envelope, bytes.len());
+        }
         self.observe_sent(from, to, envelope);
         for delay in self.network.deliveries(from, to, &mut self.rng) {
             let envelope = bytes.clone();

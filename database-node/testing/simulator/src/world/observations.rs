@@ -62,6 +62,9 @@ impl World {
 
     /// Examines a node's state after it has processed input.
     pub(super) fn observe(&mut self, host: usize, outputs: &[Output]) {
+        if self.is_for_measurements() {
+            return;
+        }
         self.observe_moves(host);
         let Some(process) = self.hosts.get(host).and_then(|machine| machine.process.as_ref()) else {
             return;

@@ -3,6 +3,7 @@
 #![allow(clippy::panic, clippy::print_stdout, clippy::unwrap_used, reason = "tests")]
 
 mod replay;
+mod scale;
 mod seeded_bugs;
 mod seeds;
 mod sharding;
