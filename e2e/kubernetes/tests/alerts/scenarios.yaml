@@ -212,6 +212,16 @@
       pliant_operator_archive_last_gap_timestamp_seconds{schedule="nightly"}: 0 0 120x62
   firing: {1m: [], 2m: [PliantDBArchiveGap a/db schedule=nightly], 61m: [PliantDBArchiveGap a/db schedule=nightly], 62m: []}
 
+- name: a gap that is already an hour old when the archiver returns is still reported
+  targets:
+    - cluster: a/db
+      pliant_operator_archive_last_gap_timestamp_seconds{schedule="nightly"}: 0x64 60x34
+      # A new operator pod exports a gap that its predecessor has reported.
+      pliant_operator_archive_last_gap_timestamp_seconds{schedule="known"}: _x65 60x34
+      # The status no longer has a gap.
+      pliant_operator_archive_last_gap_timestamp_seconds{schedule="cleared"}: 60x64 0x34
+  firing: {64m: [], 65m: [PliantDBArchiveGap a/db schedule=nightly], 99m: [PliantDBArchiveGap a/db schedule=nightly]}
+
 - name: a disk fills before the next window
   targets:
     - {cluster: a/filling, pliant_operator_disk_full_timestamp_seconds: 7200x15 0}

@@ -60,6 +60,27 @@ async fn report_of_the_seed_decides_whether_databases_are_loaded() {
 }
 
 #[tokio::test]
+async fn warnings_of_the_seed_become_one_restore_warning() {
+    let warning = json!(["Warning", "shop", "one. Also, two"]);
+    for (warnings, expected) in [(vec!["one", "two"], vec![warning]), (vec![], vec![])] {
+        for is_seeded in [true, false] {
+            let report = json!({"seeded": is_seeded, "warnings": warnings});
+            let api = after_seed(0, &report.to_string()).await;
+            settle(&api).await;
+            assert!(has_nodes(&api), "{report}");
+            let objects = api.objects();
+            let events: Vec<Value> = objects
+                .by_path
+                .values()
+                .filter(|event| event["reason"] == "RestoreWarning")
+                .map(|event| json!([event["type"], event["regarding"]["name"], event["note"]]))
+                .collect();
+            assert_eq!(events, expected, "{report}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn no_node_starts_until_the_seed_is_recorded() {
     let old_crd = after_seed(0, SEEDED).await;
     old_crd.objects().undeclared = Some("restore");
