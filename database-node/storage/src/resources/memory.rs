@@ -39,6 +39,11 @@ impl MemoryPlan {
         }
     }
 
+    /// The size of the document cache, which is not part of the block cache.
+    pub(crate) fn document_cache(self) -> usize {
+        (self.cache / 16).min(256 << 20)
+    }
+
     /// The plan for a process that may use `limit` bytes.
     #[must_use]
     pub fn for_limit(limit: u64) -> Self {

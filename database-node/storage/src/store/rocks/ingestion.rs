@@ -114,8 +114,8 @@ impl RocksStore {
         if blocked_writes.is_some() {
             self.flush()?;
         }
-        self.db
-            .ingest_external_file_opts(&options, files)
+        self.documents
+            .invalidate_all(|| self.db.ingest_external_file_opts(&options, files))
             .map_err(store_error)
     }
 

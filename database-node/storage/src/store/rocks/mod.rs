@@ -1,5 +1,6 @@
 //! The RocksDB store.
 
+mod document_cache;
 mod first_segment;
 mod ingestion;
 mod options;
@@ -45,6 +46,8 @@ pub struct RocksStore {
     kind: Kind,
     memory: MemoryPlan,
     cache: Cache,
+    /// Every change to `db` that can affect a document must invalidate it.
+    documents: document_cache::DocumentCache,
     /// Options for normal and for cache-only reads. They are reused, because creating them costs a tenth of a read.
     read_options: ReadOptions,
     cached_read_options: ReadOptions,
@@ -247,6 +250,7 @@ impl RocksStore {
             kind,
             memory,
             cache,
+            documents: document_cache::DocumentCache::new(memory.document_cache()),
             read_options: ReadOptions::default(),
             cached_read_options,
             written: Mutex::new(0),
@@ -442,11 +446,7 @@ impl OrderedStore for RocksStore {
     }
 
     fn snapshot(&self) -> RocksSnapshot<'_> {
-        RocksSnapshot {
-            reader: self.reclamation.reader(),
-            snapshot: self.db.snapshot(),
-            tier: ReadTier::All,
-        }
+        RocksSnapshot::take(self, ReadTier::All)
     }
 
     fn keep(holder: Arc<dyn Holds<Self>>) -> KeptRocksSnapshot {
@@ -454,11 +454,7 @@ impl OrderedStore for RocksStore {
     }
 
     fn snapshot_cached(&self) -> RocksSnapshot<'_> {
-        RocksSnapshot {
-            reader: self.reclamation.reader(),
-            snapshot: self.db.snapshot(),
-            tier: ReadTier::BlockCache,
-        }
+        RocksSnapshot::take(self, ReadTier::BlockCache)
     }
 
     fn write(&self, batch: &Batch, durability: Durability) -> Result<BatchNumber, StoreError> {
@@ -487,7 +483,9 @@ impl OrderedStore for RocksStore {
         let mut options = WriteOptions::default();
         if !self.kind.has_wal() {
             options.disable_wal(true);
-            self.db.write_opt(rocks, &options).map_err(store_error)?;
+            self.documents
+                .invalidate(batch, || self.db.write_opt(rocks, &options))
+                .map_err(store_error)?;
             *written += 1;
             let number = *written;
             drop(written);
@@ -509,7 +507,9 @@ impl OrderedStore for RocksStore {
         // RocksDB syncs the WAL before it makes a batch visible, so readers never see a write that a crash can undo.
         options.set_sync(durability == Durability::Synced);
         let logged = rocks.size_in_bytes() as u64;
-        self.db.write_opt(rocks, &options).map_err(store_error)?;
+        self.documents
+            .invalidate(batch, || self.db.write_opt(rocks, &options))
+            .map_err(store_error)?;
         self.wal_bytes.fetch_add(logged, Ordering::Relaxed);
         *written += 1;
         if durability == Durability::Synced {

@@ -76,8 +76,8 @@ impl RocksStore {
     /// Removes the table files that have only keys of `range`. That may uncover older values, unless a later deletion hides them.
     pub(crate) fn drop_files(&self, range: &KeyRange) -> Result<(), StoreError> {
         let Some(end) = &range.end else { return Ok(()) };
-        self.db
-            .delete_file_in_range(&range.start, end)
+        self.documents
+            .invalidate_all(|| self.db.delete_file_in_range(&range.start, end))
             .map_err(store_error)
     }
 

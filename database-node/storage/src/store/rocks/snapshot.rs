@@ -1,13 +1,14 @@
 //! RocksDB snapshots and cursors.
 
 use std::cell::Cell;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use pliantdb_core::Order;
 use rocksdb::perf::{PerfStatsLevel, set_perf_stats};
-use rocksdb::{DBRawIterator, ReadOptions, ReadTier};
+use rocksdb::{DB, DBRawIterator, ReadOptions, ReadTier};
 use self_cell::self_cell;
 
+use super::document_cache::{Bucket, DocumentCache, Version};
 use super::reclamation::ReaderGuard;
 use super::{RocksStore, store_error};
 use crate::layout::keys;
@@ -28,13 +29,32 @@ fn disable_perf_counters() {
 
 /// A snapshot of a [`RocksStore`].
 pub struct RocksSnapshot<'a> {
-    pub(super) snapshot: rocksdb::Snapshot<'a>,
+    db: &'a DB,
+    /// Shared by all point reads.
+    get_options: OnceLock<ReadOptions>,
+    snapshot: rocksdb::Snapshot<'a>,
     /// Whether reads may go to disk, or only to the cache.
-    pub(super) tier: ReadTier,
-    pub(super) reader: ReaderGuard,
+    tier: ReadTier,
+    reader: ReaderGuard,
+    documents: &'a DocumentCache,
+    version: Version,
 }
 
-impl RocksSnapshot<'_> {
+impl<'a> RocksSnapshot<'a> {
+    pub(super) fn take(store: &'a RocksStore, tier: ReadTier) -> Self {
+        // Both must precede the snapshot.
+        let (reader, version) = (store.reclamation.reader(), store.documents.version());
+        Self {
+            db: &store.db,
+            get_options: OnceLock::new(),
+            snapshot: store.db.snapshot(),
+            tier,
+            reader,
+            documents: &store.documents,
+            version,
+        }
+    }
+
     fn cursor(
         &self,
         mut options: ReadOptions,
@@ -77,8 +97,22 @@ impl Snapshot for RocksSnapshot<'_> {
         Self: 'a;
 
     fn get<T>(&self, key: &[u8], read: impl FnOnce(&[u8]) -> T) -> Result<Option<T>, StoreError> {
-        let value = self.snapshot.get_pinned_opt(key, self.options());
-        Ok(value.map_err(store_error)?.map(|value| read(&value)))
+        let bucket = self.documents.bucket(key, self.version);
+        if let Some(record) = bucket.as_ref().and_then(Bucket::get) {
+            return Ok(record.get(key.len()..).map(read));
+        }
+        // Another thread may have created the options.
+        disable_perf_counters();
+        let options = self.get_options.get_or_init(|| {
+            let mut options = self.options();
+            options.set_snapshot(&self.snapshot);
+            options
+        });
+        let value = self.db.get_pinned_opt(key, options).map_err(store_error)?;
+        if let (Some(bucket), Some(value)) = (bucket, &value) {
+            bucket.insert(value);
+        }
+        Ok(value.map(|value| read(&value)))
     }
 
     fn scan(&self, range: KeyRange, order: Order) -> Result<RocksCursor<'_>, StoreError> {
