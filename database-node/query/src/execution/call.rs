@@ -286,7 +286,7 @@ impl Endpoint {
             )
             .into());
         }
-        let values = if json == "null" {
+        let values = if matches!(json, "null" | "{}") {
             Some(Object::default())
         } else {
             Object::parse(json)

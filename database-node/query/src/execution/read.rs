@@ -44,21 +44,26 @@ impl Session<'_> {
         for include in &node.includes {
             included.push((&include.name, self.included(include, docs, overlay, &mut size)?));
         }
+        let mut buffer = String::with_capacity(512);
         let item = |(position, doc): (usize, &Doc<'_>)| {
             let is_own = |name: &str| name != ID && included.iter().all(|(other, _)| *other != name);
             let own = node
                 .projection
                 .members(&doc.fields)
                 .filter(|(name, _)| is_own(name));
-            let related = included
-                .iter()
-                .filter_map(|(name, values)| Some((*name, values.get(position)?.as_str().into())));
-            json::object(
-                [(ID, json::quote(doc.id).into())]
-                    .into_iter()
-                    .chain(own)
-                    .chain(related),
-            )
+            buffer.clear();
+            buffer.extend(["{\"", ID, "\":"]);
+            json::push_quoted(&mut buffer, doc.id);
+            for (name, value) in own {
+                json::push_member(&mut buffer, name, &value);
+            }
+            for (name, values) in &included {
+                if let Some(value) = values.get(position) {
+                    json::push_member(&mut buffer, name, value);
+                }
+            }
+            buffer.push('}');
+            buffer.clone()
         };
         Ok(docs.iter().enumerate().map(item).collect())
     }
@@ -221,36 +226,40 @@ impl Session<'_> {
         let limit = include.limit.unwrap_or(MAX_ITEMS + 1);
         let found = lookup(&node.query, &keys, limit)?;
         let first_rows = |keys| {
-            rows_of(&found, keys)
-                .map(|row| (&row.order, &row.document))
-                .collect::<BTreeMap<_, _>>()
-                .into_values()
-                .take(limit)
-                .collect()
+            let mut rows: Vec<_> = rows_of(&found, keys).collect();
+            rows.sort_by(|one, other| one.order.cmp(&other.order));
+            rows.dedup_by(|one, other| one.order == other.order);
+            rows.truncate(limit);
+            rows.shrink_to(limit);
+            rows
         };
-        let lists: Vec<Vec<&Document>> = keys.iter().map(first_rows).collect();
+        let lists: Vec<Vec<&Row>> = keys.iter().map(first_rows).collect();
         if lists.iter().any(|list| list.len() > MAX_ITEMS) {
             return Err(too_many(MAX_ITEMS));
         }
-        let distinct: BTreeMap<_, _> = lists
-            .iter()
-            .flatten()
-            .map(|document| (&document.id, *document))
-            .collect();
+        let mut distinct: Vec<&Document> = lists.iter().flatten().map(|row| &row.document).collect();
+        distinct.sort_unstable_by(|one, other| one.id.cmp(&other.id));
+        distinct.dedup_by(|one, other| one.id == other.id);
         let items = self.items(
             node,
-            &distinct.values().copied().map(Doc::of).collect::<Vec<_>>(),
+            &distinct.iter().copied().map(Doc::of).collect::<Vec<_>>(),
             overlay,
         )?;
-        let items: BTreeMap<_, _> = distinct.into_keys().zip(items).collect();
-        let value = |list: &Vec<&Document>| {
-            let mut items = list.iter().filter_map(|document| items.get(&document.id));
-            *size += items.clone().map(String::len).sum::<usize>();
+        let item_of = |row: &&Row| {
+            items.get(
+                distinct
+                    .binary_search_by(|other| other.id.cmp(&row.document.id))
+                    .ok()?,
+            )
+        };
+        let value = |list: &Vec<&Row>| {
+            let items: Vec<_> = list.iter().filter_map(item_of).collect();
+            *size += items.iter().map(|item| item.len()).sum::<usize>();
             if *size > MAX_RESULT_BYTES {
                 return Err(too_large());
             }
             Ok(if relation.is_to_one() {
-                items.next().map_or("null", String::as_str).to_owned()
+                items.first().map_or("null", |item| item.as_str()).to_owned()
             } else {
                 json::array(items)
             })
@@ -277,22 +286,29 @@ pub(crate) fn page(
     total: Option<u64>,
     next: Option<String>,
 ) -> Result<Body, Error> {
-    let items = json::array(items);
-    if items.len() > MAX_RESULT_BYTES {
+    let items: Vec<_> = items.into_iter().collect();
+    let size = 1 + items.iter().map(|item| item.as_ref().len() + 1).sum::<usize>();
+    if size > MAX_RESULT_BYTES {
         return Err(too_large());
     }
+    let next = next.as_deref().map(json::quote);
+    let next = next.as_deref().unwrap_or("null");
+    let mut body = String::with_capacity(size + next.len() + 64);
+    body.push_str("{\"items\":[");
+    for (position, item) in items.iter().enumerate() {
+        if position > 0 {
+            body.push(',');
+        }
+        body.push_str(item.as_ref());
+    }
+    body.push(']');
+    if let Some(total) = total {
+        json::push_member(&mut body, "total", &total.to_string());
+    }
     // `CursorSeal::has_next` expects the cursor last.
-    let members = [
-        ("items", Some(items)),
-        ("total", total.map(|total| total.to_string())),
-        (
-            "next",
-            Some(next.map_or_else(|| "null".to_owned(), |next| json::quote(&next))),
-        ),
-    ];
-    Ok(Body::from_checked(json::object(
-        members.into_iter().filter_map(|(name, json)| Some((name, json?))),
-    )))
+    json::push_member(&mut body, "next", next);
+    body.push('}');
+    Ok(Body::from_checked(body))
 }
 
 impl Schema {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use pliantdb_core::{Body, CollectionName, Document, Error, Order};
+use pliantdb_core::{Body, CollectionName, Document, DocumentId, Error, Key as _, Order};
 
 use crate::execution::aggregate::{Grouper, Groups};
 use crate::execution::protocol::{
@@ -238,6 +238,12 @@ impl Run<'_> {
     }
 
     fn read_key(&mut self, pass: &mut Pass<'_>, key: &Key, list: usize) -> Result<(), Error> {
+        // Without another constraint, the key is the id to read.
+        if matches!(pass.plan.source, Source::Ids) && pass.constraints.len() == 1 {
+            self.shard_keys = None;
+            return DocumentId::decode(&mut key.as_slice())
+                .map_or(Ok(()), |id| self.scan(Scan::Id(&id), pass, Some(list)).map(drop));
+        }
         if let Some(first) = pass.constraints.first_mut() {
             first.keys = KeySet::points(vec![key.clone()]);
         }
@@ -368,7 +374,7 @@ impl Run<'_> {
             }
             return Ok(false);
         }
-        let order = self.sort.order(&self.sort.position(&doc));
+        let order = self.sort.order_of(&doc);
         if self.after.as_ref().is_some_and(|after| order <= *after) {
             return Ok(false);
         }

@@ -87,7 +87,8 @@ impl Session<'_> {
 
 /// The first rows of each key, or a single list.
 pub(super) fn merge(partials: Vec<Partial>, limit: usize) -> Vec<Vec<Row>> {
-    let mut merged = Vec::<Vec<Row>>::new();
+    let mut partials = partials.into_iter();
+    let mut merged = partials.next().map(|first| first.rows).unwrap_or_default();
     for partial in partials {
         merged.resize_with(partial.rows.len(), Vec::new);
         merged

@@ -256,6 +256,13 @@ impl Expression {
     }
 
     pub(crate) fn evaluate(&self, arguments: &Arguments, doc: &Doc<'_>) -> Result<Value, ExecutionError> {
+        // Most operands are a bare parameter, which needs no interpreter.
+        if let (Expr::Ident(variable), [(name, Input::Parameter(path))]) =
+            (&self.tree.expr, self.inputs.as_slice())
+            && variable == name
+        {
+            return Ok(read(path, &Doc::new("", &arguments.params)));
+        }
         self.bind(arguments).evaluate(doc)
     }
 

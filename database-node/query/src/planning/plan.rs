@@ -189,16 +189,12 @@ impl<'c, 'a> Constraints<'c, 'a> {
         for path in index.paths.iter().take(used) {
             let keys = self.keys(path);
             // Every field but the last has single keys, so the start of a range is a prefix for the next field.
-            let narrow = |(prefix, _): &KeyRange| {
-                let within = |(start, end): &KeyRange| {
-                    (
-                        [prefix.as_slice(), start].concat(),
-                        [prefix.as_slice(), end].concat(),
-                    )
-                };
-                keys.0.iter().map(within).collect::<Vec<_>>()
-            };
-            ranges = ranges.iter().flat_map(narrow).collect();
+            let mut narrowed = Vec::with_capacity(ranges.len() * keys.0.len());
+            for (prefix, _) in &ranges {
+                let within = |key: &[u8]| [prefix.as_slice(), key].concat();
+                narrowed.extend(keys.0.iter().map(|(start, end)| (within(start), within(end))));
+            }
+            ranges = narrowed;
         }
         ranges
     }

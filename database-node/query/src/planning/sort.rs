@@ -3,6 +3,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use pliantdb_core::Key as _;
+use pliantdb_core::key::encode_str;
 use serde::{Deserialize, Serialize};
 
 use crate::expression::Expression;
@@ -81,6 +82,24 @@ impl Sort {
             parts: self.fields.iter().map(|(path, _)| path.key(doc)).collect(),
             id: doc.id.to_owned(),
         }
+    }
+
+    /// The [`Sort::order`] of a document's position, with one allocation.
+    pub(crate) fn order_of(&self, doc: &Doc<'_>) -> Vec<u8> {
+        let mut order = Vec::with_capacity(64);
+        let mut add = |descends: bool, encode: &dyn Fn(&mut Key)| {
+            let start = order.len();
+            encode(&mut order);
+            if descends {
+                order.iter_mut().skip(start).for_each(|byte| *byte = !*byte);
+            }
+        };
+        for (path, descends) in &self.fields {
+            add(*descends, &|to| path.append_key(doc, to));
+        }
+        add(self.id_descends, &|to| encode_str(doc.id, to));
+        debug_assert_eq!(order, self.order(&self.position(doc)));
+        order
     }
 
     /// Bytes that sort like the positions.

@@ -85,21 +85,33 @@ pub(crate) fn object<'n>(members: impl IntoIterator<Item = (&'n str, impl AsRef<
     let mut json = String::with_capacity(256);
     json.push('{');
     for (name, value) in members {
-        if json.len() > 1 {
-            json.push(',');
-        }
-        if name
-            .bytes()
-            .all(|byte| byte >= b' ' && byte != b'"' && byte != b'\\')
-        {
-            json.extend(["\"", name, "\""]);
-        } else {
-            json.push_str(&quote(name));
-        }
-        json.extend([":", value.as_ref()]);
+        push_member(&mut json, name, value.as_ref());
     }
     json.push('}');
     json
+}
+
+/// Appends to an object that lacks its closing brace.
+pub(crate) fn push_member(object: &mut String, name: &str, value: &str) {
+    if object.len() > 1 {
+        object.push(',');
+    }
+    push_quoted(object, name);
+    object.push(':');
+    object.push_str(value);
+}
+
+pub(crate) fn push_quoted(json: &mut String, text: &str) {
+    if text
+        .bytes()
+        .all(|byte| byte >= b' ' && byte != b'"' && byte != b'\\')
+    {
+        json.push('"');
+        json.push_str(text);
+        json.push('"');
+    } else {
+        json.push_str(&serde_json::to_string(text).unwrap_or_default());
+    }
 }
 
 /// Builds an array from values as JSON.
@@ -115,7 +127,9 @@ pub(crate) fn array(members: impl IntoIterator<Item = impl AsRef<str>>) -> Strin
 }
 
 pub(crate) fn quote(text: &str) -> String {
-    serde_json::to_string(text).unwrap_or_default()
+    let mut json = String::with_capacity(text.len() + 2);
+    push_quoted(&mut json, text);
+    json
 }
 
 /// The members of an array, as JSON. Any other value has none.

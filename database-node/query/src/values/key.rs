@@ -84,7 +84,10 @@ impl KeySet {
         keys.dedup();
         Self(
             keys.into_iter()
-                .map(|key| (key.clone(), successor(&key)))
+                .map(|key| {
+                    let end = successor(&key);
+                    (key, end)
+                })
                 .collect(),
         )
     }

@@ -153,10 +153,14 @@ impl FieldPath {
     /// The key of a path that does not enter an array.
     pub(crate) fn key(&self, doc: &Doc<'_>) -> Key {
         let mut key = Vec::with_capacity(24);
-        self.visit(doc, &mut |json| {
-            key::encode(&Value::of(json), self.is_timestamp(), &mut key);
-        });
+        self.append_key(doc, &mut key);
         key
+    }
+
+    pub(crate) fn append_key(&self, doc: &Doc<'_>, to: &mut Key) {
+        self.visit(doc, &mut |json| {
+            key::encode(&Value::of(json), self.is_timestamp(), to)
+        });
     }
 
     /// The distinct keys, in order.
