@@ -1,5 +1,6 @@
 //! Authorizes and executes the calls of declared endpoints, for every protocol.
 
+use std::borrow::Cow;
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
@@ -274,8 +275,10 @@ impl Dispatcher {
         {
             return Err(NotCalled::UnsupportedKey);
         }
-        let mut parameters = request.parameters.clone();
-        parameters.text.extend(in_path);
+        let mut parameters = Cow::Borrowed(&request.parameters);
+        for parameter in in_path {
+            parameters.to_mut().text.push(parameter);
+        }
         let call = endpoint
             .call(schema, &parameters, &user, self.databases.now_ms())
             .map_err(NotCalled::Parameters)?;

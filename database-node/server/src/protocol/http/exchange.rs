@@ -116,7 +116,11 @@ pub(crate) fn header<T: std::str::FromStr>(
     name: &'static str,
     expected: &str,
 ) -> Result<Option<T>, Problem> {
-    let mut values = parts.headers.get_all(name).iter();
+    // Comparing a request's few names is cheaper than normalizing and hashing this one.
+    let mut values = parts
+        .headers
+        .iter()
+        .filter_map(|(other, value)| other.as_str().eq_ignore_ascii_case(name).then_some(value));
     let Some(value) = values.next() else {
         return Ok(None);
     };

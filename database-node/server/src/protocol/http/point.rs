@@ -96,13 +96,18 @@ async fn respond(
     request: Request,
 ) -> Response {
     let (app, position) = (&app, &ResponsePosition::default());
-    let handled = |mut request: Request| async move {
+    let handled = |request: Request| async move {
         let response = match resource {
             Resource::Point(segments) => handle(app, peer, route, segments, position, request).await,
             Resource::Endpoint(target) => {
-                request.extensions_mut().insert(peer);
-                request.extensions_mut().insert(position.clone());
-                Box::pin(endpoints::serve(Arc::clone(app), target, request)).await
+                Box::pin(endpoints::serve(
+                    app,
+                    target,
+                    Some(peer),
+                    position.clone(),
+                    request,
+                ))
+                .await
             }
         };
         response.into_response()

@@ -48,8 +48,12 @@ pub(crate) async fn caller(access: &Access, headers: &HeaderMap, peer: Peer) -> 
 }
 
 /// Like [`caller`], but a request without credentials is not refused.
-pub(crate) async fn caller_or_anonymous(access: &Access, parts: &Parts) -> Result<Caller, Problem> {
-    let peer = parts.extensions.get::<Peer>().map_or(Peer::UNKNOWN, |peer| *peer);
+pub(crate) async fn caller_or_anonymous(
+    access: &Access,
+    parts: &Parts,
+    peer: Option<Peer>,
+) -> Result<Caller, Problem> {
+    let peer = peer.unwrap_or(Peer::UNKNOWN);
     if parts.headers.contains_key(AUTHORIZATION) {
         caller(access, &parts.headers, peer).await
     } else {
@@ -64,7 +68,7 @@ pub(crate) async fn identify(
     next: Next,
 ) -> Result<Response, Problem> {
     let (mut parts, body) = request.into_parts();
-    let caller = caller_or_anonymous(&access, &parts).await?;
+    let caller = caller_or_anonymous(&access, &parts, parts.extensions.get().copied()).await?;
     parts.extensions.insert(caller);
     Ok(next.run(Request::from_parts(parts, body)).await)
 }

@@ -15,6 +15,7 @@ use pliantdb_core::{Body, DatabaseName, Error};
 use pliantdb_query::{Parameters, Schema, definition};
 
 use super::{live, tasks};
+use crate::access::Peer;
 use crate::dispatch::{Called, EndpointRequest, NotCalled, rate_limited};
 use crate::protocol::app::App;
 use crate::protocol::http::Problem;
@@ -98,7 +99,13 @@ pub(crate) async fn serve_or_authenticate(
             .dispatcher()
             .schema_satisfies(&database, consistency, |schema| target.is_in(schema));
         match tokio::time::timeout(app.request_timeout, Box::pin(finding)).await {
-            Ok(Ok(true)) => return Box::pin(serve(app, target, request)).await.into_response(),
+            Ok(Ok(true)) => {
+                let peer = request.extensions().get().copied();
+                let position = request.extensions().get().cloned().unwrap_or_default();
+                return Box::pin(serve(&app, target, peer, position, request))
+                    .await
+                    .into_response();
+            }
             Ok(Ok(false)) => {}
             Ok(Err(error)) => return Problem::from(error).into_response(),
             Err(_) => return Problem::timed_out(app.request_timeout).into_response(),
@@ -112,17 +119,17 @@ pub(crate) async fn serve_or_authenticate(
     .await
 }
 
-pub(crate) async fn serve(app: Arc<App>, target: Target, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn serve(
+    app: &Arc<App>,
+    target: Target,
+    peer: Option<Peer>,
+    position: consistency::ResponsePosition,
+    request: Request,
+) -> Result<Response, Problem> {
     let (parts, content) = request.into_parts();
-    let caller = auth::caller_or_anonymous(app.access(), &parts).await?;
-    let segments = vec![("db".into(), target.database.to_string())];
-    let exchange = Exchange::new(
-        &app,
-        caller,
-        segments,
-        &parts,
-        parts.extensions.get().cloned().unwrap_or_default(),
-    )?;
+    let caller = auth::caller_or_anonymous(app.access(), &parts, peer).await?;
+    let segments = vec![("db".into(), target.database.as_str().to_owned())];
+    let exchange = Exchange::new(app, caller, segments, &parts, position)?;
     let (method, uri) = (parts.method.clone(), parts.uri.clone());
     let mut text = parameters::decode_all(RawQuery(uri.query().map(str::to_owned)))?;
     let version: Option<u32> = header(&parts, "Schema-Version", "a version such as 1")?;
@@ -136,14 +143,14 @@ pub(crate) async fn serve(app: Arc<App>, target: Target, request: Request) -> Re
         .into_iter()
         .find(|known| known.as_str() == name)
     else {
-        return Err(target.unmatched(&app, version, method, uri).await);
+        return Err(target.unmatched(app, version, method, uri).await);
     };
     let (json, _memory) = if is_read_only {
         conditions = Some(parts.headers);
         (None, None)
     } else {
         conditions::reject_on_call(&parts.headers)?;
-        body::optional_document(&app, Request::from_parts(parts, content))
+        body::optional_document(app, Request::from_parts(parts, content))
             .await?
             .unzip()
     };
@@ -168,7 +175,7 @@ pub(crate) async fn serve(app: Arc<App>, target: Target, request: Request) -> Re
         Err(NotCalled::Task(task)) => tasks::response(&target.database, &task, wait.is_some()),
         Err(NotCalled::UnsupportedKey) => exchange.refuse_key().and_then(|()| Err(unexpected())),
         Err(NotCalled::Unknown | NotCalled::ReadOnlyRequest) => {
-            Err(target.unmatched(&app, version, method, uri).await)
+            Err(target.unmatched(app, version, method, uri).await)
         }
         Err(NotCalled::Parameters(violations)) => {
             let detail = violations
