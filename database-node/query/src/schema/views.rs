@@ -12,9 +12,10 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::error::Violations;
 use crate::execution::protocol::RawDocument;
 use crate::schema::Schema;
-use crate::schema::index::Index;
+use crate::schema::index::{Index, TUPLE_END, TUPLE_START};
 use crate::schema::shard_key::SHARD_BY_VIEW;
 use crate::values::json::Doc;
+use crate::values::path::FieldPath;
 
 /// Starts the names of the views, collections, namespaces and APIs that PliantDB itself uses.
 pub const RESERVED_PREFIX: &str = "pliantdb.";
@@ -22,6 +23,7 @@ pub const RESERVED_PREFIX: &str = "pliantdb.";
 pub const CONVERSION_VIEW: &str = "pliantdb.conversion";
 /// Its key is `false` if a migration would lose a value, and `true` otherwise. Its value is the [`Violations`].
 pub(crate) const INVALID_VIEW: &str = "pliantdb.invalid";
+const INDEX_VALUE: &[u8] = b"0";
 const GUARD_PREFIX: &str = "pliantdb.guards.";
 const COLOCATED_GUARD_PREFIX: &str = "pliantdb.guards.shardBy.";
 const QUEUE_PREFIX: &str = "pliantdb.queue.";
@@ -128,6 +130,35 @@ impl Schema {
         indexes.find(|index| index.view == *view)
     }
 
+    /// A faster [`Schema::entries`] for many documents, which overwrites the previous document's entry. `None` for a unique
+    /// index, an index of an array, any other view, and during a migration.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn index_mapper(
+        &self,
+        collection: &CollectionName,
+        view: &ViewName,
+    ) -> Option<impl Fn(RawDocument<'_>, &mut Vec<ViewEntry>)> {
+        let index = self.index(collection, view)?;
+        if index.unique || index.paths.iter().any(FieldPath::is_multiple) || self.is_migrating(collection) {
+            return None;
+        }
+        Some(move |stored: RawDocument<'_>, entries: &mut Vec<ViewEntry>| {
+            let doc = Doc::new(stored.id, stored.body);
+            let mut entry = entries.pop().unwrap_or_else(|| ViewEntry {
+                key: Vec::new(),
+                value: INDEX_VALUE.to_vec(),
+            });
+            entry.key.clear();
+            entry.key.push(TUPLE_START);
+            for path in &index.paths {
+                path.append_key(&doc, &mut entry.key);
+            }
+            entry.key.push(TUPLE_END);
+            entries.push(entry);
+        })
+    }
+
     /// A stored document's entries in each of `views`.
     pub fn entries<'v>(
         &self,
@@ -182,7 +213,7 @@ impl Schema {
                 .flatten()
                 .map(|key| ViewEntry {
                     key,
-                    value: b"0".to_vec(),
+                    value: INDEX_VALUE.to_vec(),
                 })
                 .collect()
         };

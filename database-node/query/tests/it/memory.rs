@@ -109,6 +109,12 @@ impl<'a> Memory<'a> {
                 let keys = schema
                     .entries(&collection, raw(id, &body), [view].into_iter())
                     .remove(0);
+                if let Some(map) = schema.index_mapper(&collection, view) {
+                    let mut mapped = Vec::new();
+                    map(raw("previous", "{}"), &mut mapped);
+                    map(raw(id, &body), &mut mapped);
+                    assert_eq!(mapped, keys, "{view}: {body}");
+                }
                 entries.extend(
                     keys.into_iter()
                         .map(|entry| ([&entry.key, id.as_bytes()].concat(), id.clone())),

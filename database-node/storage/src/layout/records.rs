@@ -270,7 +270,10 @@ pub(crate) fn encode(kind: &str, record: &impl Serialize) -> Result<Vec<u8>, Sto
 }
 
 fn encode_version(version: u8, kind: &str, record: &impl Serialize) -> Result<Vec<u8>, StoreError> {
-    postcard::to_extend(record, vec![version])
+    // Most records fit without a reallocation.
+    let mut bytes = Vec::with_capacity(32);
+    bytes.push(version);
+    postcard::to_extend(record, bytes)
         .map_err(|error| StoreError::Engine(format!("cannot encode a record of kind {kind}: {error}")))
 }
 

@@ -4,11 +4,11 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, sync_channel};
 
 use pliantdb_core::{
-    DatabaseName, Document, DocumentId, Error, IndexedDocument, Operation, Order, Outcome, Timestamp,
+    Body, DatabaseName, Document, DocumentId, Error, IndexedDocument, Operation, Order, Outcome, Timestamp,
     ViewPolicy,
 };
 
-use pliantdb_query::CONVERSION_VIEW;
+use pliantdb_query::{CONVERSION_VIEW, RawDocument};
 
 use super::ingestion::Ingestion;
 use super::update::BATCH_BYTES;
@@ -345,6 +345,15 @@ impl<C: Cursor> SegmentDocuments<C> {
     }
 
     pub(super) fn next(&mut self) -> Result<Option<Document>, StoreError> {
+        let next = self.next_with(|stored| (stored.revision, Body::from_checked(stored.body.to_owned())))?;
+        Ok(next.map(|(id, (revision, body))| Document { id, revision, body }))
+    }
+
+    /// Passes the next document to `read` without copying it.
+    pub(super) fn next_with<T>(
+        &mut self,
+        read: impl FnOnce(RawDocument<'_>) -> T,
+    ) -> Result<Option<(DocumentId, T)>, StoreError> {
         let Some((key, value)) = self.cursor.entry() else {
             return Ok(None);
         };
@@ -353,8 +362,14 @@ impl<C: Cursor> SegmentDocuments<C> {
             .map_err(|error| corrupt("document", error))?
             .parse()
             .map_err(|error| corrupt("document", error))?;
-        let (revision, body) = records::decode_document(value)?;
+        let (revision, body) = records::split_document(value)?;
+        let body = simdutf8::compat::from_utf8(body).map_err(|error| corrupt("document", error))?;
+        let result = read(RawDocument {
+            id: id.as_str(),
+            revision,
+            body,
+        });
         self.cursor.advance()?;
-        Ok(Some(Document { id, revision, body }))
+        Ok(Some((id, result)))
     }
 }

@@ -159,32 +159,44 @@ impl<'a, S: OrderedStore> Ingestion<'a, S> {
             [Space::Entries, Space::Emitted].map(|space| self.prefix(segment, space));
         let (prefix_length, capacity) = (entry_key.len(), self.tables.sort_bytes());
         let (mut entries, mut emitted, mut last) = (Batch::default(), Batch::default(), None);
-        while entries.size() + ENTRY_OVERHEAD * entries.len() < capacity
-            && let Some(document) = store_result(documents.next())?
-        {
+        // Growing would copy the run. Unused capacity does not become resident.
+        entries.reserve(capacity / ENTRY_OVERHEAD, capacity);
+        let (view, mut mapped) = (self.view, Vec::new());
+        let definition = &view.record.definition;
+        let mapper = view
+            .declared
+            .as_ref()
+            .and_then(|schema| schema.index_mapper(&definition.collection, &definition.name));
+        while entries.size() + ENTRY_OVERHEAD * entries.len() < capacity {
+            let next = match &mapper {
+                Some(map) => store_result(documents.next_with(|stored| map(stored, &mut mapped)))?
+                    .map(|(id, ())| (id, None)),
+                None => store_result(documents.next())?.map(|document| (document.id.clone(), Some(document))),
+            };
+            let Some((id, unmapped)) = next else { break };
             if !(self.keep_running)() {
                 return Err(Error::Closed);
             }
             emitted_key.truncate(prefix_length);
-            emitted_key.extend_from_slice(document.id.as_str().as_bytes());
-            let mapped = match store_result(indexed.get(&emitted_key, prefix_length))? {
+            emitted_key.extend_from_slice(id.as_str().as_bytes());
+            if store_result(indexed.get(&emitted_key, prefix_length))?.is_some() {
                 // A write or an interrupted build has already indexed the document.
-                Some(_) => Vec::new(),
-                None => self.view.entries_of(&document)?,
-            };
+                mapped.clear();
+            } else if let Some(document) = unmapped {
+                mapped = view.entries_of(&document)?;
+            }
             if mapped
                 .iter()
                 .map(|entry| entry.key.len() + entry.value.len())
                 .sum::<usize>()
                 > MAX_DOCUMENT_BYTES
             {
-                return Err(self.view.failed(format_args!(
-                    "the entries of {} are too large to ingest",
-                    document.id
-                )));
+                return Err(self
+                    .view
+                    .failed(format_args!("the entries of {id} are too large to ingest")));
             }
             let view_keys: Vec<&[u8]> = mapped.iter().map(|entry| entry.key.as_slice()).collect();
-            for (suffix, entry) in numbered(view_keys.iter().copied(), &document.id).zip(&mapped) {
+            for (suffix, entry) in numbered(view_keys.iter().copied(), &id).zip(&mapped) {
                 entry_key.truncate(prefix_length);
                 entry_key.extend_from_slice(&suffix);
                 entries.put(&entry_key, &entry.value);
@@ -194,10 +206,10 @@ impl<'a, S: OrderedStore> Ingestion<'a, S> {
             }
             if emitted.size() >= CHUNK_BYTES {
                 self.check(emitted.size())?;
-                append(std::mem::take(&mut emitted))?;
+                append(table::take_chunk(&mut emitted))?;
             }
             self.runtime.documents.fetch_add(1, Ordering::Relaxed);
-            last = Some(document.id);
+            last = Some(id);
         }
         append(emitted)?;
         Ok((entries, last))

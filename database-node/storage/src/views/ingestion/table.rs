@@ -15,6 +15,13 @@ const QUEUED_CHUNKS: usize = 8;
 /// Accepts puts in ascending key order.
 pub(super) type Append<'a> = &'a dyn Fn(Batch) -> Result<(), Error>;
 
+/// Replaces a full chunk with an empty one that will not have to grow.
+pub(super) fn take_chunk(chunk: &mut Batch) -> Batch {
+    let mut next = Batch::default();
+    next.reserve(chunk.len() * 9 / 8, chunk.size() * 9 / 8);
+    std::mem::replace(chunk, next)
+}
+
 /// Writes a table on a second thread while `produce` computes its records. Without records, there is no table.
 pub(super) fn write<T>(
     store: &impl OrderedStore,
@@ -70,7 +77,7 @@ pub(super) fn append_sorted(puts: &Batch, prefix_length: usize, append: Append<'
                 chunk.put(key, value);
             }
             if chunk.size() >= CHUNK_BYTES {
-                append(std::mem::take(&mut chunk))?;
+                append(take_chunk(&mut chunk))?;
             }
         }
     }

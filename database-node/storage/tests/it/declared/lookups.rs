@@ -86,3 +86,27 @@ endpoints:
     let items: Result<Vec<Value>, _> = page.map(|page| page.items);
     assert!(items.unwrap_err().to_string().contains("2000"));
 }
+
+#[test]
+fn index_of_a_collection_large_enough_for_ingestion_is_complete() {
+    let (_directory, database) = open();
+    let insert = |number: u32| Change {
+        collection: "customers".parse().unwrap(),
+        action: ChangeAction::Put {
+            id: format!("c{number:05}").parse().unwrap(),
+            body: Body::of(&json!({"city": number % 9000})).unwrap(),
+            precondition: Precondition::None,
+        },
+    };
+    for start in (0..18_000).step_by(1000) {
+        database
+            .execute(Request::Transact((start..start + 1000).map(insert).collect()))
+            .unwrap();
+    }
+    database.apply_schema(ORDERS).unwrap();
+    wait_for(&database, State::Ready);
+    for city in (0..9000).step_by(97).chain([8999]) {
+        let items = [city, city + 9000].map(|number| json!({"id": format!("c{number:05}"), "city": city}));
+        assert_eq!(call(&database, "first", &json!({"city": city})), json!(items));
+    }
+}
