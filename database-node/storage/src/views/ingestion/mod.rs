@@ -3,6 +3,8 @@
 //! A run is a range of documents whose entries fit in memory. Its ingestion has the same effect as their `BuildView`
 //! commands, so commands can continue the build after any run, and after a crash.
 
+#[cfg(test)]
+mod crash_tests;
 mod table;
 #[cfg(test)]
 mod tests;

@@ -19,7 +19,7 @@ use crate::resources::memory::MemoryPlan;
 use crate::store::{Cursor, EncryptedStore, MemoryStore, RocksStore};
 
 /// A build takes two runs.
-const MEMORY: MemoryPlan = MemoryPlan {
+pub(super) const MEMORY: MemoryPlan = MemoryPlan {
     cache: 8 << 20,
     write_buffer: 512 << 10,
     table_file: 1 << 20,
@@ -27,7 +27,7 @@ const MEMORY: MemoryPlan = MemoryPlan {
 
 #[derive(Debug, Serialize, Deserialize, Collection)]
 #[collection(name = "items", id = u64, views = [ByLabel])]
-struct Item(u64);
+pub(super) struct Item(u64);
 
 #[derive(View)]
 #[view(collection = Item, name = "by-label", key = String, value = u64, policy = eager)]
@@ -41,20 +41,24 @@ impl Map for ByLabel {
     }
 }
 
-fn name() -> DatabaseName {
+pub(super) fn name() -> DatabaseName {
     DatabaseName::default_database()
 }
 
-fn start<S: OrderedStore>(store: S) -> Standalone<S> {
+pub(super) fn open<S: OrderedStore>(store: S) -> Standalone<S> {
     let disk = DiskSpace::new(std::env::temp_dir(), Some(0), MEMORY);
-    let node = Standalone::start(Arc::new(store), disk, Box::new(|_| {}), Box::new(|_| {})).unwrap();
+    Standalone::start(Arc::new(store), disk, Box::new(|_| {}), Box::new(|_| {})).unwrap()
+}
+
+pub(super) fn start<S: OrderedStore>(store: S) -> Standalone<S> {
+    let node = open(store);
     node.engine
         .create_database(&name(), SlotCount::default())
         .unwrap();
     node
 }
 
-fn put(engine: &Engine<impl OrderedStore>, ids: Range<u64>, offset: u64) {
+pub(super) fn put(engine: &Engine<impl OrderedStore>, ids: Range<u64>, offset: u64) {
     let change = |id: u64| Change {
         collection: "items".parse().unwrap(),
         action: ChangeAction::Put {
@@ -68,7 +72,7 @@ fn put(engine: &Engine<impl OrderedStore>, ids: Range<u64>, offset: u64) {
         .unwrap();
 }
 
-fn view_records(engine: &Engine<impl OrderedStore>) -> Batch {
+pub(super) fn view_records(engine: &Engine<impl OrderedStore>) -> Batch {
     let (snapshot, state) = engine.snapshot_of(&name()).unwrap();
     assert_eq!(state.makeup.views[0].state, ViewState::Ready);
     let mut records = Batch::default();
