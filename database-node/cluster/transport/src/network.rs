@@ -15,6 +15,7 @@ use quinn_proto::RandomConnectionIdGenerator;
 
 use crate::certificates::{CertificateError, Credentials};
 use crate::connection::hello::Identity;
+use crate::connection::remote::Origin;
 use crate::connection::{dialer, listener, tls};
 use crate::counters::{Counters, DropReason};
 use crate::hooks::Hooks;
@@ -162,7 +163,7 @@ impl Network {
     /// Sets or updates a node's `host:port`, which is resolved for each connection. Returns `false` if the address
     /// exceeds 261 bytes.
     pub fn set_address(&self, node: NodeId, address: &str) -> bool {
-        dialer::set_address(&self.shared, node, address.to_owned(), true)
+        dialer::set_address(&self.shared, node, address.to_owned(), Origin::Metadata)
     }
 
     /// Forgets a node that has left the cluster.

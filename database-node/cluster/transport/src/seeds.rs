@@ -11,6 +11,7 @@ use tokio::task::JoinSet;
 use crate::connection::codes::CloseCode;
 use crate::connection::dialer::{connect, set_address};
 use crate::connection::hello::Identity;
+use crate::connection::remote::Origin;
 use crate::shared::Shared;
 
 /// How often the seeds are probed.
@@ -88,7 +89,7 @@ async fn probe(
     // These addresses are hints; the cluster metadata overrides them later.
     let known = welcome.addresses().chain([(node, seed.clone())]);
     let registered =
-        known.filter_map(|(node, address)| set_address(&shared, node, address, false).then_some(node));
+        known.filter_map(|(node, address)| set_address(&shared, node, address, Origin::Seed).then_some(node));
     let registered = registered.collect();
     (seed, Ok(registered))
 }

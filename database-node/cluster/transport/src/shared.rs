@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
 use pliantdb_cluster::NodeId;
@@ -17,7 +18,7 @@ use crate::certificates::Credentials;
 use crate::connection::claims::Claims;
 use crate::connection::codes::CloseCode;
 use crate::connection::hello::{Identity, MAX_ADDRESSES};
-use crate::connection::remote::Remote;
+use crate::connection::remote::{Origin, Remote};
 use crate::counters::AtomicCounters;
 use crate::hooks::Hooks;
 use crate::join::JoinService;
@@ -114,23 +115,21 @@ impl Shared {
         self.remotes.lock().get(&node).cloned()
     }
 
+    /// All peers but the provisional ones, which may have left the cluster.
     pub(crate) fn remotes(&self) -> Vec<Arc<Remote>> {
         let mut remotes: Vec<_> = self.remotes.lock().values().cloned().collect();
+        remotes.retain(|remote| !remote.is_provisional.load(Ordering::Relaxed));
         remotes.sort_by_key(|remote| remote.node);
         remotes
     }
 
-    /// Records a node's address. An existing address is replaced only if `is_authoritative`. Returns the peer if it is
-    /// new and therefore needs a dialer.
-    pub(crate) fn upsert_remote(
-        &self,
-        node: NodeId,
-        address: String,
-        is_authoritative: bool,
-    ) -> Option<Arc<Remote>> {
+    /// Records a node's address. Returns the peer if it is new and therefore needs a dialer.
+    pub(crate) fn upsert_remote(&self, node: NodeId, address: String, origin: Origin) -> Option<Arc<Remote>> {
         let mut remotes = self.remotes.lock();
         if let Some(remote) = remotes.get(&node) {
-            if is_authoritative {
+            let confirms =
+                origin != Origin::Connection && remote.is_provisional.swap(false, Ordering::Relaxed);
+            if confirms || origin == Origin::Metadata {
                 remote.set_address(address);
             }
             return None;
@@ -141,6 +140,9 @@ impl Shared {
             self.options.bounds(),
             self.stop.child_token(),
         ));
+        remote
+            .is_provisional
+            .store(origin == Origin::Connection, Ordering::Relaxed);
         remotes.insert(node, Arc::clone(&remote));
         Some(remote)
     }
@@ -148,6 +150,20 @@ impl Shared {
     pub(crate) fn remove_address(&self, node: NodeId) {
         let removed = self.remotes.lock().remove(&node);
         if let Some(removed) = removed {
+            removed.stop.cancel();
+        }
+    }
+
+    /// Removes a provisional peer once its last connection has closed.
+    pub(crate) fn remove_provisional(&self, node: NodeId) {
+        let mut remotes = self.remotes.lock();
+        let is_provisional = remotes
+            .get(&node)
+            .is_some_and(|remote| remote.is_provisional.load(Ordering::Relaxed));
+        if is_provisional
+            && !self.claims.contains(node)
+            && let Some(removed) = remotes.remove(&node)
+        {
             removed.stop.cancel();
         }
     }

@@ -74,6 +74,14 @@ impl Claims {
         (Claim { claims, node, number }, conflict)
     }
 
+    pub(crate) fn contains(&self, node: NodeId) -> bool {
+        self.0
+            .lock()
+            .by_node
+            .get(&node)
+            .is_some_and(|claims| !claims.is_empty())
+    }
+
     /// The source address of a node's newest open connection; `None` while several processes claim its ID.
     pub(crate) fn source_of(&self, node: NodeId) -> Option<SocketAddr> {
         let state = self.0.lock();

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use crate::connection::codes::CloseCode;
 use crate::connection::diagnostics::{describe_error, failure_reason};
 use crate::connection::hello::{Hello, Identity, MAX_WELCOME, Welcome};
-use crate::connection::remote::Remote;
+use crate::connection::remote::{Origin, Remote};
 use crate::connection::{address, tls};
 use crate::shared::Shared;
 use crate::streams::outbox::Class;
@@ -29,18 +29,12 @@ const STABLE_AFTER: Duration = Duration::from_secs(2);
 /// The head start of a peer's advertised address over its source address.
 const FALLBACK_DELAY: Duration = Duration::from_millis(250);
 
-/// Records a node's address, and starts a dialer if the node is new. An existing address is replaced only if
-/// `is_authoritative`. Returns `false` if the address is too long.
-pub(crate) fn set_address(
-    shared: &Arc<Shared>,
-    node: NodeId,
-    address: String,
-    is_authoritative: bool,
-) -> bool {
+/// Records a node's address, and starts a dialer if the node is new. Returns `false` if the address is too long.
+pub(crate) fn set_address(shared: &Arc<Shared>, node: NodeId, address: String, origin: Origin) -> bool {
     if address.len() > address::MAX_LENGTH {
         return false;
     }
-    if let Some(remote) = shared.upsert_remote(node, address, is_authoritative) {
+    if let Some(remote) = shared.upsert_remote(node, address, origin) {
         shared.runtime.spawn(maintain(Arc::clone(shared), remote));
     }
     true

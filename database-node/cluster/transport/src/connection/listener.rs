@@ -13,7 +13,9 @@ use tokio::task::JoinSet;
 use crate::connection::claims::Conflict;
 use crate::connection::codes::CloseCode;
 use crate::connection::diagnostics::{LogLimiter, describe_error, failure_reason};
+use crate::connection::dialer::set_address;
 use crate::connection::hello::{Hello, Identity, MAX_HELLO, Welcome};
+use crate::connection::remote::Origin;
 use crate::connection::tls::{ENVELOPE_STREAMS, JOIN_ALPN, NODE_ALPN, REQUEST_STREAMS};
 use crate::hooks::TransportEvent;
 use crate::join::{self, JoinLimiter};
@@ -124,6 +126,9 @@ async fn accept(
         Some(fault) => fault,
         None => (CloseCode::Done, "the node is shutting down".to_owned()),
     };
+    if let Some(node) = hello.from.node() {
+        shared.remove_provisional(node);
+    }
     if code == CloseCode::Done {
         tracing::debug!(%remote, from = ?hello.from.peer, reason, "incoming peer connection closed");
     } else {
@@ -198,6 +203,14 @@ async fn serve(shared: &Arc<Shared>, connection: &Connection, hello: &Hello) -> 
         }
         claim
     });
+    // A node must respond to the meta leader before it gets the metadata with that leader's address. It lacks the address if it
+    // restarted during its join, or if the leader joined while it was down.
+    let us = *shared.identity.borrow();
+    if let Some(node) = from.node()
+        && us.is_some_and(|us| us.cluster == from.cluster && us.peer != from.peer)
+    {
+        set_address(shared, node, remote.to_string(), Origin::Connection);
+    }
     let mut streams = JoinSet::new();
     // The peer is evidently up, so let the dialer skip its backoff.
     if let Some(dialed) = from.node().and_then(|node| shared.remote(node)) {

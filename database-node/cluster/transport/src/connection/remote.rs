@@ -1,6 +1,7 @@
 //! Per-peer state: the address, the send queue and the outgoing connection.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use pliantdb_cluster::NodeId;
 use pliantdb_core::sync::Mutex;
@@ -10,6 +11,15 @@ use tokio_util::sync::CancellationToken;
 
 use crate::streams::outbox::{Bounds, Outbox};
 use crate::streams::pool::LIMITS;
+
+/// Where an address comes from. A later variant overrides an earlier one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// The source of the peer's own connection.
+    Connection,
+    Seed,
+    Metadata,
+}
 
 pub(crate) struct Remote {
     pub(crate) node: NodeId,
@@ -22,6 +32,8 @@ pub(crate) struct Remote {
     /// By pool.
     pub(crate) permits: [Arc<Semaphore>; LIMITS.len()],
     pub(crate) stop: CancellationToken,
+    /// Whether the peer is known only from its own connection. It changes under the lock of all peers.
+    pub(crate) is_provisional: AtomicBool,
     address: watch::Sender<String>,
 }
 
@@ -49,6 +61,7 @@ impl Remote {
             peer_seen: Notify::new(),
             permits: LIMITS.map(|limit| Arc::new(Semaphore::new(limit as usize))),
             stop,
+            is_provisional: AtomicBool::new(false),
             address: watch::Sender::new(address),
         }
     }

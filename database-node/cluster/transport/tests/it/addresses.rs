@@ -1,4 +1,4 @@
-//! Peers whose recorded address is outdated.
+//! Peers whose recorded address is outdated or missing.
 
 use std::net::{SocketAddr, UdpSocket};
 
@@ -37,4 +37,33 @@ async fn responds_to_a_moved_peer_whose_former_address_has_another_node() {
     let at_other = start_receiving(&other);
     assert_responds_to_moved_peer(&testbed, other.local_address()).await;
     assert!(at_other.try_recv().is_err());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn responds_to_an_unknown_member_while_that_is_connected() {
+    let testbed = Testbed::new();
+    let (restarted, leader) = (testbed.network(1), testbed.network(2));
+    let (_at_restarted, at_leader) = (start_receiving(&restarted), start_receiving(&leader));
+    let respond = || restarted.sender().send(peer(2), envelope(1, 2, vec![beat(2)]));
+    let exchange = || {
+        leader.sender().send(peer(1), envelope(2, 1, vec![beat(1)]));
+        respond();
+        at_leader.try_recv().is_ok() && restarted.is_connected(id(2))
+    };
+    introduce(&leader, 1, &restarted);
+    wait_until("the leader receives a response", exchange).await;
+    assert!(restarted.peers().is_empty());
+
+    let dropped = restarted.counters().dropped_no_address;
+    leader.remove_address(id(1));
+    wait_until("the address is forgotten", || {
+        respond();
+        restarted.counters().dropped_no_address > dropped
+    })
+    .await;
+
+    introduce(&leader, 1, &restarted);
+    wait_until("the leader receives a response again", exchange).await;
+    introduce(&restarted, 2, &leader);
+    assert_eq!(restarted.peers().len(), 1);
 }
