@@ -171,3 +171,40 @@ async fn join_requires_an_unused_token() {
         member.stop().await.unwrap();
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn join_completes_after_a_restart_before_the_first_metadata() {
+    let (testbed, timeout) = (Testbed::new(), Duration::from_secs(30));
+    let first = testbed.bootstrap("first").await;
+    let (token, _) = first.create_join_token(2 * timeout).await.unwrap();
+    let startup = Startup::Join {
+        seeds: vec![first.network().local_address().to_string()],
+        token: Some(token),
+    };
+    let (mut before, after) = (
+        testbed.options("second", startup),
+        testbed.options("second", bootstrap_startup()),
+    );
+    // The id arrives on the node's own connection, but the metadata goes to this address.
+    before.advertise = Some(after.listen.to_string());
+    let second = Member::start(before).await.unwrap();
+    let has_id = async {
+        while second
+            .handle()
+            .inspect(pliantdb_cluster::Node::id)
+            .unwrap()
+            .is_none()
+        {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(timeout, has_id).await.unwrap();
+    let meta_view = second.handle().meta_view();
+    second.stop().await.unwrap();
+    drop(second);
+    assert!(meta_view.borrow().meta.is_none());
+
+    let second = Member::start(after).await.unwrap();
+    let joined = tokio::time::timeout(timeout, second.joined()).await;
+    assert_eq!(joined.unwrap().unwrap().0, node(2));
+}
