@@ -159,7 +159,7 @@ impl FieldPath {
 
     pub(crate) fn append_key(&self, doc: &Doc<'_>, to: &mut Key) {
         self.visit(doc, &mut |json| {
-            key::encode(&Value::of(json), self.is_timestamp(), to)
+            key::encode(&Value::of(json), self.is_timestamp(), to);
         });
     }
 

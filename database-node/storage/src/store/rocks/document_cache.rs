@@ -231,7 +231,7 @@ mod tests {
                     }
                 }
                 if step % 40 == 15 {
-                    store.ingest_batch(1, &batch).unwrap();
+                    store.ingest_batch(1, &batch, true).unwrap();
                 } else {
                     store.write(&batch, Durability::Buffered).unwrap();
                 }
