@@ -23,9 +23,10 @@ pub struct Database<'a> {
 impl<'a> Database<'a> {
     /// The manifest of a small database, with `spec` merged over the defaults.
     pub fn manifest(name: &str, spec: &Value) -> Value {
+        // CPU is shared in proportion to the requests. With less than the default, the pods of the guides would starve these.
         let mut merged = json!({
             "storage": {"size": "256Mi"},
-            "resources": {"requests": {"cpu": "10m", "memory": "64Mi"}, "limits": {"memory": "256Mi"}}
+            "resources": {"requests": {"cpu": "100m", "memory": "64Mi"}, "limits": {"memory": "256Mi"}}
         });
         if let (Some(merged), Some(spec)) = (merged.as_object_mut(), spec.as_object()) {
             merged.extend(spec.clone());

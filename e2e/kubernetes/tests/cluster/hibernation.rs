@@ -107,7 +107,7 @@ fn stuck_rollouts_are_reported_and_resume_with_the_pods_that_last_worked() {
     cluster.await_document("ada", &json!(1815));
     assert_eq!(cluster.status()["readyNodes"], 2);
 
-    cluster.change(&cpus("10m"));
+    cluster.change(&cpus("100m"));
     cluster.change(&json!({"servers": {"resources": null}}));
     cluster.await_ready();
     namespace.await_condition("db", "Degraded", "False", "AsExpected");

@@ -285,7 +285,7 @@ impl<'a> Owner<'a> {
 
     fn repair_spec(&mut self) {
         if std::mem::take(&mut self.is_broken) {
-            self.change(&json!({"resources": {"requests": {"cpu": "10m"}}, "podTemplate": null}));
+            self.change(&json!({"resources": {"requests": {"cpu": "100m"}}, "podTemplate": null}));
         }
     }
 
