@@ -5,6 +5,11 @@
 //! before it is taken. If it has noted every announced change of a key, it has the same value as any other such snapshot.
 //! Otherwise it bypasses the cache.
 
+#![cfg_attr(
+    not(test),
+    expect(clippy::indexing_slicing, reason = "each index is a remainder of the length")
+)]
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
