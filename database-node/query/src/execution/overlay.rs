@@ -67,7 +67,7 @@ impl<'a> Overlay<'a> {
             };
             for list in query.lists_of(&doc, keys) {
                 if let Some(rows) = rows.get_mut(list) {
-                    rows.push(Row::new(sort.order(&sort.position(&doc)), document.clone()));
+                    rows.push(Row::new(sort.order_of(&doc), document.clone()));
                 }
             }
         }

@@ -2,7 +2,6 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use pliantdb_core::Key as _;
 use pliantdb_core::key::encode_str;
 use serde::{Deserialize, Serialize};
 
@@ -27,9 +26,17 @@ pub(crate) fn direction(entry: &str) -> (&str, bool) {
         .map_or((entry, false), |name| (name, true))
 }
 
-/// Appends a key. Keys are prefix-free, so inverting their bytes reverses their order.
 pub(crate) fn append(order: &mut Vec<u8>, key: &[u8], descends: bool) {
-    order.extend(key.iter().map(|byte| if descends { !byte } else { *byte }));
+    append_with(order, descends, |to| to.extend_from_slice(key));
+}
+
+/// Appends the key that `encode` writes. Keys are prefix-free, so inverting their bytes reverses their order.
+fn append_with(order: &mut Vec<u8>, descends: bool, encode: impl FnOnce(&mut Key)) {
+    let start = order.len();
+    encode(order);
+    if descends {
+        order.iter_mut().skip(start).for_each(|byte| *byte = !*byte);
+    }
 }
 
 impl Sort {
@@ -86,29 +93,28 @@ impl Sort {
 
     /// The [`Sort::order`] of a document's position, with one allocation.
     pub(crate) fn order_of(&self, doc: &Doc<'_>) -> Vec<u8> {
-        let mut order = Vec::with_capacity(64);
-        let mut add = |descends: bool, encode: &dyn Fn(&mut Key)| {
-            let start = order.len();
-            encode(&mut order);
-            if descends {
-                order.iter_mut().skip(start).for_each(|byte| *byte = !*byte);
-            }
-        };
-        for (path, descends) in &self.fields {
-            add(*descends, &|to| path.append_key(doc, to));
-        }
-        add(self.id_descends, &|to| encode_str(doc.id, to));
-        debug_assert_eq!(order, self.order(&self.position(doc)));
-        order
+        self.order_with(self.paths(), doc.id, |path, to| path.append_key(doc, to))
     }
 
     /// Bytes that sort like the positions.
     pub(crate) fn order(&self, position: &Cursor) -> Vec<u8> {
+        self.order_with(position.parts.iter(), &position.id, |part, to| {
+            to.extend_from_slice(part)
+        })
+    }
+
+    /// `parts` has one item for each field, and `encode` appends its key.
+    fn order_with<P>(
+        &self,
+        parts: impl Iterator<Item = P>,
+        id: &str,
+        encode: impl Fn(P, &mut Key),
+    ) -> Vec<u8> {
         let mut order = Vec::with_capacity(64);
-        for ((_, descends), part) in self.fields.iter().zip(&position.parts) {
-            append(&mut order, part, *descends);
+        for ((_, descends), part) in self.fields.iter().zip(parts) {
+            append_with(&mut order, *descends, |to| encode(part, to));
         }
-        append(&mut order, &position.id.encoded(), self.id_descends);
+        append_with(&mut order, self.id_descends, |to| encode_str(id, to));
         order
     }
 }

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use pliantdb_core::ViewName;
+use pliantdb_core::key::encode_str;
 use pliantdb_core::name::MAX_NAME_LENGTH;
-use pliantdb_core::{Key as _, ViewName};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::expression::{Expression, Variables, syntax};
@@ -186,14 +187,29 @@ impl Index {
 
     pub(crate) fn key(&self, parts: &[Key], id: &str) -> Key {
         let mut key = Vec::with_capacity(2 + parts.iter().map(Vec::len).sum::<usize>());
-        key.push(TUPLE_START);
-        parts.iter().for_each(|part| key.extend(part));
-        // As in SQL, documents without a value do not conflict.
-        if self.unique && parts.iter().any(|part| part == key::NULL) {
-            id.to_owned().encode(&mut key);
-        }
-        key.push(TUPLE_END);
+        self.append_key_with(parts, id, &mut key, |part, to| to.extend_from_slice(part));
         key
+    }
+
+    /// Appends a document's only key. The index must not contain an array.
+    pub(crate) fn append_key(&self, doc: &Doc<'_>, key: &mut Key) {
+        self.append_key_with(&self.paths, doc.id, key, |path, to| path.append_key(doc, to));
+    }
+
+    /// `parts` has one item for each field, and `encode` appends its key.
+    fn append_key_with<P>(&self, parts: &[P], id: &str, to: &mut Key, encode: impl Fn(&P, &mut Key)) {
+        let mut needs_id = false;
+        to.push(TUPLE_START);
+        for part in parts {
+            let start = to.len();
+            encode(part, to);
+            // As in SQL, documents without a value do not conflict.
+            needs_id |= self.unique && to.get(start..) == Some(key::NULL);
+        }
+        if needs_id {
+            encode_str(id, to);
+        }
+        to.push(TUPLE_END);
     }
 
     pub(crate) fn fields(&self) -> Vec<String> {

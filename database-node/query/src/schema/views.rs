@@ -12,7 +12,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::error::Violations;
 use crate::execution::protocol::RawDocument;
 use crate::schema::Schema;
-use crate::schema::index::{Index, TUPLE_END, TUPLE_START};
+use crate::schema::index::Index;
 use crate::schema::shard_key::SHARD_BY_VIEW;
 use crate::values::json::Doc;
 use crate::values::path::FieldPath;
@@ -130,8 +130,8 @@ impl Schema {
         indexes.find(|index| index.view == *view)
     }
 
-    /// A faster [`Schema::entries`] for many documents, which overwrites the previous document's entry. `None` for a unique
-    /// index, an index of an array, any other view, and during a migration.
+    /// A faster [`Schema::entries`] for many documents, which overwrites the previous document's entry. `None` for an index
+    /// of an array, any other view, and during a migration.
     #[doc(hidden)]
     #[must_use]
     pub fn index_mapper(
@@ -140,7 +140,7 @@ impl Schema {
         view: &ViewName,
     ) -> Option<impl Fn(RawDocument<'_>, &mut Vec<ViewEntry>)> {
         let index = self.index(collection, view)?;
-        if index.unique || index.paths.iter().any(FieldPath::is_multiple) || self.is_migrating(collection) {
+        if index.paths.iter().any(FieldPath::is_multiple) || self.is_migrating(collection) {
             return None;
         }
         Some(move |stored: RawDocument<'_>, entries: &mut Vec<ViewEntry>| {
@@ -150,11 +150,7 @@ impl Schema {
                 value: INDEX_VALUE.to_vec(),
             });
             entry.key.clear();
-            entry.key.push(TUPLE_START);
-            for path in &index.paths {
-                path.append_key(&doc, &mut entry.key);
-            }
-            entry.key.push(TUPLE_END);
+            index.append_key(&doc, &mut entry.key);
             entries.push(entry);
         })
     }

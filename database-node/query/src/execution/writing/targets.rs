@@ -144,7 +144,7 @@ impl Transaction<'_> {
         }
         if step.limit.is_some() || step.scope.sort.is_some() {
             let sort = step.scope.sort_for(&filter).unwrap_or_default();
-            targets.sort_by_cached_key(|target| sort.order(&sort.position(&target.doc())));
+            targets.sort_by_cached_key(|target| sort.order_of(&target.doc()));
             targets.truncate(step.limit.unwrap_or(usize::MAX));
         }
         step.check_count(targets.len(), max).map(|()| targets)
