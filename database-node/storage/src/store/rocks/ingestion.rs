@@ -237,3 +237,28 @@ impl Tables for RocksStore {
             .sum()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::thread;
+    use std::time::Duration;
+
+    use super::RocksStore;
+    use crate::resources::memory::MemoryPlan;
+
+    #[test]
+    fn checkpoint_with_a_wal_waits_for_an_ingestion() {
+        let (source, target) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let store = RocksStore::create(source.path(), MemoryPlan::for_limit(1 << 30)).unwrap();
+        let copy = target.path().join("copy");
+        thread::scope(|scope| {
+            let ingestion = store.reclamation.file_changes.lock();
+            let checkpoint = scope.spawn(|| store.checkpoint(&copy));
+            thread::sleep(Duration::from_millis(200));
+            assert_eq!(target.path().read_dir().unwrap().count(), 0);
+            drop(ingestion);
+            checkpoint.join().unwrap().unwrap();
+        });
+        assert!(copy.exists());
+    }
+}

@@ -316,6 +316,9 @@ impl RocksStore {
     /// # Errors
     /// Any [`StoreError`].
     pub fn checkpoint(&self, path: &Path) -> Result<(), StoreError> {
+        // RocksDB lists the tables before it measures the WAL. The copy would lack an ingestion in between, but have
+        // the writes that depend on it.
+        let _exclusive = self.kind.has_wal().then(|| self.reclamation.file_changes.lock());
         let checkpoint = Checkpoint::new(&self.db).map_err(store_error)?;
         checkpoint.create_checkpoint(path).map_err(store_error)
     }

@@ -32,7 +32,7 @@ pub(super) struct Reclamation {
     pub(super) deleted: Mutex<Vec<(KeyRange, u32)>>,
     /// Keys of ingested tables that must be rewritten, because only a compaction writes blob files.
     pub(super) large: Mutex<Vec<Vec<u8>>>,
-    /// Keeps an ingestion from adding files to a range whose files are being dropped.
+    /// Keeps an ingestion from adding files to a range whose files are being dropped, or during a checkpoint with a WAL.
     pub(super) file_changes: Mutex<()>,
     /// Shared by new snapshots.
     current: Mutex<ReaderGuard>,
