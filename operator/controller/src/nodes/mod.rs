@@ -20,7 +20,7 @@ mod report;
 pub mod samples;
 mod schema;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 pub use accounts::{ListedKey, ListedUser};
 pub use client::{InvalidCredentials, NodeClient};

@@ -91,6 +91,14 @@ async fn node(authority: &Authority, replies: Vec<Reply>) -> Node {
     Node { address, requests }
 }
 
+/// A fake node that responds with these bodies in order, and a client for it.
+pub(crate) async fn scripted_node(code: u16, bodies: &[Value]) -> (NodeClient, Address) {
+    let authority = authority();
+    let replies = bodies.iter().map(|body| response(code, body)).collect();
+    let node = node(&authority, replies).await;
+    (client(&authority), node.address)
+}
+
 fn status() -> ClusterStatus {
     serde_json::from_value(json!({
         "cluster": "00", "node": "shop-0", "mode": "OneLeader", "leader": "shop-0", "survivesMinorities": false,

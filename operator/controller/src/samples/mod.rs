@@ -7,13 +7,15 @@ pub mod model;
 use std::sync::Arc;
 
 use clap::Parser;
+use jiff::Timestamp;
 use pliant_crds::PliantCluster;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::controllers::cluster::observe::poller::StatusPoller;
 use crate::controllers::cluster::validate::{ValidCluster, validate};
 use crate::metrics::Metrics;
 use crate::runtime::context::Context;
+use crate::runtime::names;
 use crate::settings::Settings;
 use api::Api;
 
@@ -54,4 +56,32 @@ pub fn end_job(api: &Api, path: &str, exit_code: i32, message: &str) {
     objects
         .by_path
         .insert("/api/v1/namespaces/store/pods/attempt".into(), pod);
+}
+
+/// Adds a running sidecar to the pod from [`end_job`].
+pub fn keep_job_active(api: &Api, path: &str) {
+    let mut objects = api.objects();
+    objects.by_path.get_mut(path).expect("the Job")["status"] = json!({"active": 1});
+    let pod = objects
+        .by_path
+        .get_mut("/api/v1/namespaces/store/pods/attempt")
+        .expect("the pod");
+    let sidecar = json!({"name": "proxy", "image": "", "imageID": "", "ready": true, "restartCount": 0, "state": {"running": {}}});
+    pod["status"]["containerStatuses"]
+        .as_array_mut()
+        .expect("containers")
+        .push(sidecar);
+}
+
+/// A running pod that started and became unready at these minutes since the Unix epoch.
+pub fn unready_pod(started: i64, unready: i64) -> Value {
+    let time = |minute: i64| Timestamp::from_second(minute * 60).expect("a time").to_string();
+    let state = json!({"running": {"startedAt": time(started)}});
+    json!({
+        "metadata": {"name": "shop-0", "namespace": "store", "labels": names::labels("shop")},
+        "status": {
+            "conditions": [{"type": "Ready", "status": "False", "lastTransitionTime": time(unready)}],
+            "containerStatuses": [{"name": "node", "image": "", "imageID": "", "ready": false, "restartCount": 0, "state": state}],
+        },
+    })
 }

@@ -6,8 +6,8 @@ use jiff::Timestamp;
 use kube::ResourceExt;
 use pliant_crds::{PliantCluster, Roles};
 
-use super::observe::diagnosis;
 use super::observe::fetch::Observed;
+use super::observe::{diagnosis, pods};
 use super::reconcile_result::{Activity, Problem, ReconcileResult};
 use super::{EarlyExit, Reconciliation, plan};
 use crate::maintenance::window_status;
@@ -84,6 +84,9 @@ impl Reconciliation<'_> {
             !status.unhealthy().is_empty() || self.observed.is_budget_closed == Some(true)
         });
         let interval = shorter(interval, is_recovering.then_some(intervals::REQUEUE_IN_PROGRESS));
+        // No watch reports when an unready pod's grace period or catch-up ends.
+        let has_unready_pod = self.observed.pods().any(|pod| pods::unready_since(pod).is_some());
+        let interval = shorter(interval, has_unready_pod.then_some(intervals::REQUEUE_STUCK));
         shorter(
             shorter(interval, has_roles.then_some(intervals::REQUEUE_ROLES)),
             self.observed.rebalance.as_ref().and_then(|report| report.requeue),

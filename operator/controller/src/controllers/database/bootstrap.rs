@@ -100,13 +100,14 @@ async fn restore(
                 LoadState::Succeeded(report) => report,
                 _ => Report::default(),
             };
-            delete_job(context, database).await.map_err(retrying)?;
-            *status = Some(report.status());
             let note = format!("restored the database {name} from {}", report.describe());
             resource_events::normal(context, database, "RestoredBackup", &note).await;
             if let Some(note) = report.warning() {
                 resource_events::warning(context, database, "RestoreWarning", &note).await;
             }
+            // After the events, because the Job's pod has the only copy of the report.
+            delete_job(context, database).await.map_err(retrying)?;
+            *status = Some(report.status());
             return Ok(());
         }
         LoadState::Missing => {

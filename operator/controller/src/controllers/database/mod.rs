@@ -15,6 +15,8 @@ mod layout;
 mod reconcile;
 mod schema;
 mod status;
+#[cfg(test)]
+mod tests;
 
 use std::sync::Arc;
 

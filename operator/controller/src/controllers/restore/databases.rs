@@ -57,6 +57,7 @@ pub async fn reconcile(
         LoadState::Running(progress) => status.progress = progress,
         LoadState::Early(error) | LoadState::Failed(error) => return blocked(failed(error)),
         LoadState::Succeeded(report) => {
+            load.delete_if_active(context).await?;
             (status.phase, status.finished_at) = (RestorePhase::Completed, Some(Time(resources::now())));
             let note = format!("restored {}", report.describe());
             resource_events::normal(context, cluster, "RestoredBackup", &note).await;

@@ -45,7 +45,7 @@ impl<K: Namespaced> Load<'_, K> {
         names::restore_job(&self.cluster.name_any(), &self.owner.uid().unwrap_or_default())
     }
 
-    /// Also deletes a Job that should not wait for its expiry.
+    /// Also deletes a Job that should not wait for its expiry. A successful one stays, so that a retry still finds its report.
     pub async fn observe(&self, context: &Context) -> Result<LoadState, Error> {
         let Some(job) = resources::read::<Job>(context, self.owner, &self.job_name()).await? else {
             return Ok(LoadState::Missing);
@@ -60,7 +60,7 @@ impl<K: Namespaced> Load<'_, K> {
         let (is_obsolete, state) = match jobs::state(context, &job, Timestamp::now()).await? {
             JobState::Succeeded(report) => {
                 let report = serde_json::from_str(&report.unwrap_or_default()).unwrap_or_default();
-                (!jobs::has_ended(&job), LoadState::Succeeded(report))
+                (false, LoadState::Succeeded(report))
             }
             _ if job.annotations().get(REQUEST_ANNOTATION) != Some(&self.request) => {
                 (true, LoadState::Running(None))
@@ -80,6 +80,14 @@ impl<K: Namespaced> Load<'_, K> {
             jobs::delete(context, &job).await?;
         }
         Ok(state)
+    }
+
+    /// Deletes a Job that a sidecar keeps active, and that would therefore never expire.
+    pub async fn delete_if_active(&self, context: &Context) -> Result<(), Error> {
+        match resources::read::<Job>(context, self.owner, &self.job_name()).await? {
+            Some(job) if !jobs::has_ended(&job) => jobs::delete(context, &job).await,
+            _ => Ok(()),
+        }
     }
 
     /// Creates the Job, unless no node is ready.

@@ -39,6 +39,26 @@ pub fn ready_transition_time(pod: &Pod) -> Option<Timestamp> {
     ready.last_transition_time.as_ref().map(|Time(time)| *time)
 }
 
+/// Since when the node has been running in an unready pod. `None` if the pod is terminating or has a known failure.
+pub fn unready_since(pod: &Pod) -> Option<Timestamp> {
+    if is_ready(pod) || is_terminating(pod) || failure_message(pod).is_some() {
+        return None;
+    }
+    let container = node(pod)?;
+    let started = container.state.as_ref()?.running.as_ref()?.started_at.as_ref()?.0;
+    let unready = ready_transition_time(pod).unwrap_or(started);
+    // A node that a probe keeps restarting may exit cleanly, and must not look newly started forever.
+    if container.restart_count >= CRASH_LOOP_RESTARTS {
+        return Some(unready);
+    }
+    Some(unready.max(started))
+}
+
+/// Unlike [`is_ready`], this ignores sidecars and readiness gates.
+pub fn is_node_container_ready(pod: &Pod) -> bool {
+    node(pod).is_some_and(|container| container.ready)
+}
+
 pub fn is_terminating(pod: &Pod) -> bool {
     pod.metadata.deletion_timestamp.is_some()
 }

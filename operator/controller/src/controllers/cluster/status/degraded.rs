@@ -1,10 +1,11 @@
 //! The `Degraded` condition.
 
+use jiff::Timestamp;
 use kube::ResourceExt;
 use pliant_crds::{ConditionType, PliantCluster};
 use pliantdb_core::admin::{FailoverPolicy, NodeStatus};
 
-use super::{ConditionUpdate, health, members};
+use super::{ConditionUpdate, health, members, readiness_timeout};
 use crate::controllers::cluster::observe::fetch::Observed;
 use crate::controllers::cluster::observe::pods;
 use crate::controllers::cluster::plan;
@@ -15,6 +16,7 @@ pub(super) fn degraded(
     cluster: &PliantCluster,
     observed: &Observed,
     result: &ReconcileResult,
+    now: Timestamp,
 ) -> ConditionUpdate {
     let type_ = ConditionType::Degraded;
     let found = |reason, message| ConditionUpdate {
@@ -59,8 +61,12 @@ pub(super) fn degraded(
     let redundancy = health::lost_quorum(observed)
         .or_else(|| health::under_replicated_shards(plan::cluster_health(&observed.nodes)?))
         .filter(|_| is_running);
+    let unready = readiness_timeout::overdue_pods(observed, now).filter(|_| is_running);
     // The first finding gives the reason. All are in the message, so that a persistent problem hides no other.
-    let (reasons, messages): (Vec<_>, Vec<_>) = [outage, failure, redundancy].into_iter().flatten().unzip();
+    let (reasons, messages): (Vec<_>, Vec<_>) = [outage, failure, redundancy, unready]
+        .into_iter()
+        .flatten()
+        .unzip();
     match reasons.first() {
         Some(reason) => found(*reason, messages.join("; ")),
         None => ConditionUpdate {

@@ -8,6 +8,7 @@ pub mod health;
 pub mod members;
 mod mode;
 mod progressing;
+mod readiness_timeout;
 mod ready;
 #[cfg(test)]
 mod tests;
@@ -59,7 +60,7 @@ pub fn status(
     let updates = [
         Some(ready(cluster, observed, result)),
         Some(progressing(cluster, observed, result)),
-        Some(degraded(cluster, observed, result)),
+        Some(degraded(cluster, observed, result, now)),
         result
             .cluster
             .as_ref()

@@ -134,3 +134,17 @@ async fn only_the_load_job_completes_a_restore_and_it_stays_completed() {
     assert_eq!(restore(&api)["phase"], "Completed");
     assert_eq!(job(&api), None);
 }
+
+#[tokio::test]
+async fn successful_load_job_is_deleted_if_a_sidecar_keeps_it_active() {
+    let api = after_seed(0, SEEDED).await;
+    settle(&api).await;
+    let path = format!("{JOBS}/shop-restore-u-1");
+    let load = json!({"metadata": {"name": "shop-restore-u-1", "namespace": "store", "uid": "j"}});
+    put(&api, &path, load);
+    samples::end_job(&api, &path, 0, "{}");
+    samples::keep_job_active(&api, &path);
+    settle(&api).await;
+    assert_eq!(restore(&api)["phase"], "Completed");
+    assert_eq!(job(&api), None);
+}

@@ -1,6 +1,7 @@
 //! Failures that other controllers report only as Events.
 
 use super::*;
+use crate::runtime::intervals;
 
 const LONG_AGO: &str = "2020-01-01T00:00:00Z";
 
@@ -61,5 +62,35 @@ async fn load_balancer_failure_is_reported_until_there_is_an_address() {
         service["status"] = json!({"loadBalancer": {"ingress": [{"hostname": "lb.example.test"}]}});
     });
     run_reconcile(&context, &cluster(true)).await;
+    assert_eq!(condition(&api, "Degraded").0, "AsExpected");
+}
+
+#[tokio::test]
+async fn unready_pod_is_polled_and_degrades_the_cluster_after_the_grace_period() {
+    let api = api(&cluster(true));
+    let context = samples::context(&api);
+    // A paused cluster has no other reason for an early requeue.
+    set_spec(&api, "paused", json!(true));
+    let path = format!("{CORE}/pods/shop-0");
+    let tomorrow = jiff::Timestamp::now().as_second() / 60 + 24 * 60;
+    put(&api, &path, samples::unready_pod(tomorrow, tomorrow));
+    let action = run_reconcile(&context, &cluster(true)).await;
+    assert_eq!(action, Action::requeue(intervals::REQUEUE_STUCK));
+    assert_eq!(condition(&api, "Degraded").0, "AsExpected");
+
+    put(&api, &path, samples::unready_pod(0, 0));
+    run_reconcile(&context, &cluster(true)).await;
+    let (reason, message) = condition(&api, "Degraded");
+    assert_eq!(reason, "ReadinessTimeout");
+    assert!(
+        message.contains("kubectl logs shop-0 -n store -c node"),
+        "{message}"
+    );
+
+    edit(&api, &path, |pod| {
+        pod["status"]["conditions"][0]["status"] = json!("True");
+    });
+    let action = run_reconcile(&context, &cluster(true)).await;
+    assert_eq!(action, Action::requeue(intervals::REQUEUE_IDLE));
     assert_eq!(condition(&api, "Degraded").0, "AsExpected");
 }
