@@ -99,7 +99,7 @@ impl Sort {
     /// Bytes that sort like the positions.
     pub(crate) fn order(&self, position: &Cursor) -> Vec<u8> {
         self.order_with(position.parts.iter(), &position.id, |part, to| {
-            to.extend_from_slice(part)
+            to.extend_from_slice(part);
         })
     }
 
