@@ -67,8 +67,7 @@ async fn load_balancer_failure_is_reported_until_there_is_an_address() {
 
 #[tokio::test]
 async fn unready_pod_is_polled_and_degrades_the_cluster_after_the_grace_period() {
-    let api = api(&cluster(true));
-    let context = samples::context(&api);
+    let (api, context) = reconciled().await;
     // A paused cluster has no other reason for an early requeue.
     set_spec(&api, "paused", json!(true));
     let path = format!("{CORE}/pods/shop-0");
