@@ -20,14 +20,18 @@ const CPU_SHARE: f64 = 0.25;
 /// One transfer cannot keep more processors busy.
 const MAX_CORES: f64 = 1.5;
 
+/// The processors that transfers use at the calibrated rate.
+pub(crate) fn transfer_cores() -> f64 {
+    (CPU_SHARE * available_parallelism().map_or(1, usize::from) as f64).min(MAX_CORES)
+}
+
 /// Returns bytes per second. It goes by processor time, so that a passing load does not distort it.
 pub(crate) fn send_rate(store: &Arc<StateStore>, group: GroupId) -> Option<u64> {
     let cpu_time = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).ok();
     let (snapshot, start) = (GroupSnapshot::read(store, group).ok()??, cpu_time()?);
     let bytes = rehearse_transfer(store.as_ref(), &snapshot, SAMPLE_BYTES, CHUNK_BYTES).ok()?;
     let seconds = (cpu_time()? - start).as_secs_f64().max(0.001) * NETWORK_FACTOR;
-    let cores = (CPU_SHARE * available_parallelism().map_or(1, usize::from) as f64).min(MAX_CORES);
-    let rate = (cores * bytes as f64 / seconds) as u64;
+    let rate = (transfer_cores() * bytes as f64 / seconds) as u64;
     tracing::debug!(%group, bytes_per_second = rate, "Calibrated the send rate");
     Some(rate)
 }

@@ -17,6 +17,7 @@ use tokio::time::sleep;
 use crate::changes::inspect;
 use crate::resources::calibration::{self, MIN_SHARD_BYTES};
 use crate::resources::disk_space::DiskSpaceMonitor;
+use crate::resources::foreground_load::{ForegroundLoad, idle_seconds};
 use crate::resources::table_files::is_moving;
 
 /// How often the measurements are passed to the node.
@@ -30,32 +31,6 @@ const LIFETIME_FACTOR: u32 = 1000;
 const MAX_LIFETIME: Duration = Duration::from_secs(30);
 /// The send rate is measured again after this long, or when the largest shard has doubled.
 const CALIBRATION_INTERVAL: Duration = Duration::from_secs(3600);
-/// A node with a lower apply load has capacity to spare, and sends up to twice as fast.
-const BUSY_LOAD: f64 = 0.25;
-/// The weight of each interval in the apply load.
-const LOAD_WEIGHT: f64 = 0.2;
-/// A plan's next step starts within this many intervals.
-const STEP_GAP: u32 = 4;
-
-/// The fraction of its time that the node spends applying entries while no data moves. A plan raises that itself, and must keep
-/// the rate from which its duration was announced. The background budget protects the clients meanwhile.
-#[derive(Default)]
-struct ApplyLoad {
-    average: f64,
-    ignored_intervals: u32,
-}
-
-impl ApplyLoad {
-    fn record(&mut self, busy: f64, is_moving: bool) {
-        if is_moving {
-            self.ignored_intervals = STEP_GAP;
-        } else if self.ignored_intervals > 0 {
-            self.ignored_intervals -= 1;
-        } else {
-            self.average += LOAD_WEIGHT * (busy - self.average);
-        }
-    }
-}
 
 /// The size of one group.
 struct Gauge {
@@ -151,9 +126,10 @@ pub(crate) async fn measure_usage(
     disk_space: DiskSpaceMonitor,
     store: Weak<StateStore>,
 ) {
-    let (mut measurements, mut load) = (Measurements::default(), ApplyLoad::default());
+    let (mut measurements, mut load) = (Measurements::default(), ForegroundLoad::default());
+    let transfer_cores = calibration::transfer_cores();
     loop {
-        let (start, apply_time) = (Instant::now(), handle.apply_time());
+        let (start, apply_time, idle) = (Instant::now(), handle.apply_time(), idle_seconds());
         let meta = handle.meta_view().borrow().meta.clone();
         let mut led = BTreeMap::new();
         if meta.as_ref().is_some_and(|meta| meta.is_planner_active()) {
@@ -186,8 +162,8 @@ pub(crate) async fn measure_usage(
                 .collect(),
             send_rate: measurements
                 .send_rate
-                .map(|rate| (rate as f64 * (BUSY_LOAD / load.average).clamp(1.0, 2.0)) as u64),
-            apply_load: load.average,
+                .map(|rate| (rate as f64 * load.speedup(transfer_cores)) as u64),
+            apply_load: load.apply,
             is_near_write_stall,
         };
         if handle.set_usage(usage).is_err() {
@@ -195,29 +171,14 @@ pub(crate) async fn measure_usage(
         }
         sleep(INTERVAL.saturating_sub(start.elapsed())).await;
         let busy = (handle.apply_time() - apply_time).div_duration_f64(start.elapsed());
-        load.record(busy, is_moving(&handle.meta_view().borrow()));
+        let idle_cores = idle
+            .zip(idle_seconds())
+            .map(|(before, after)| (after - before) / start.elapsed().as_secs_f64());
+        load.record(busy, idle_cores, is_moving(&handle.meta_view().borrow()));
     }
 }
 
 pub(crate) fn usable_space(disk_space: &DiskSpaceMonitor) -> Option<u64> {
     let (free, reserve) = disk_space.measure().ok()?;
     Some(free.saturating_sub(reserve))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn apply_load_ignores_a_plan_and_the_gaps_between_its_steps() {
-        let mut load = ApplyLoad::default();
-        for is_moving in [true, false, false, true] {
-            load.record(1.0, is_moving);
-        }
-        assert!(load.average < 0.01);
-        for _ in 0..30 {
-            load.record(1.0, false);
-        }
-        assert!(load.average > 0.9);
-    }
 }
