@@ -27,6 +27,7 @@ var (
 	postgresURL  = flag.String("postgres", "", "postgres:// URL of an empty database, if any")
 	documents    = flag.Int("documents", 1_000_000, "number of orders, a multiple of 10000")
 	large        = flag.Int("large", 0, "afterwards, grow PliantDB to this many orders and repeat the lookups")
+	lookupsOnly  = flag.Bool("lookups", false, "compare only the lookups")
 	clients      = flag.Int("clients", 16, "number of concurrent clients")
 	rounds       = flag.Int("rounds", 3, "runs per job and database")
 	milliseconds = flag.Int("milliseconds", 3000, "duration of a timed run")
@@ -156,7 +157,11 @@ func run() error {
 		}
 		log.Printf("loaded %s in %v", name, time.Since(started).Round(time.Second))
 	}
-	small, err := measure(targets, allJobs(*documents))
+	jobs := allJobs
+	if *lookupsOnly {
+		jobs = lookups
+	}
+	small, err := measure(targets, jobs(*documents))
 	if err != nil {
 		return err
 	}
