@@ -1,8 +1,8 @@
 //! RocksDB options for each kind of store.
 
 use rocksdb::{
-    BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, DataBlockIndexType, LogLevel, Options,
-    SliceTransform, WriteBufferManager,
+    BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, DataBlockIndexType,
+    LogLevel, Options, SliceTransform, WriteBufferManager,
 };
 
 use crate::layout::keys;
@@ -16,6 +16,9 @@ const MAX_LOG_RANGE_DELETIONS: usize = 1000;
 /// The size of the base level in table files, and the growth per level, of a store that saves space.
 pub(super) const DENSE_BASE_FILES: usize = 4;
 pub(super) const DENSE_MULTIPLIER: u8 = 10;
+/// A table's whole filter takes megabytes, and must fit into one of the cache's 64 shards, or each lookup reads it again.
+/// Partitioned filters have no such limit, but cost a cached lookup about a tenth more.
+const MIN_CACHE_FOR_WHOLE_FILTERS: usize = 2 << 30;
 /// Recorded in each table file. RocksDB uses a file's prefix filter only if this name matches.
 const ENTRY_PREFIXES: &str = "pliantdb.EntryPrefix.1";
 
@@ -58,6 +61,10 @@ pub(super) fn options(cache: &Cache, memory: MemoryPlan, kind: Kind) -> Result<O
     if !is_log {
         // Every insert misses in each level, and a false positive reads a block into the cache.
         blocks.set_bloom_filter(14.0, false);
+        if memory.cache < MIN_CACHE_FOR_WHOLE_FILTERS {
+            blocks.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
+            blocks.set_partition_filters(true);
+        }
         // A search within a block costs mostly cache misses.
         blocks.set_data_block_index_type(DataBlockIndexType::BinaryAndHash);
         blocks.set_block_restart_interval(4);
@@ -164,4 +171,50 @@ pub(super) fn options(cache: &Cache, memory: MemoryPlan, kind: Kind) -> Result<O
     options.set_max_log_file_size(1 << 20);
     options.set_keep_log_file_num(2);
     Ok(options)
+}
+
+#[cfg(test)]
+mod tests {
+    use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
+
+    use super::*;
+    use crate::store::{Batch, OrderedStore, RocksStore, Snapshot};
+
+    #[test]
+    fn lookups_read_little_when_a_filter_exceeds_the_cache() {
+        let directory = tempfile::tempdir().unwrap();
+        let memory = MemoryPlan {
+            cache: 64 << 10,
+            ..MemoryPlan::for_limit(0)
+        };
+        let store = RocksStore::create_state(directory.path(), memory).unwrap();
+        let prefix = |number: u16| {
+            [
+                [0, 0, 0, 1, 0, 0, 4, 0, 0, 0, 1, 0x16].as_slice(),
+                &number.to_be_bytes(),
+            ]
+            .concat()
+        };
+        let entries = |number| [b"a", b"b", b"c"].map(|id| [prefix(number), id.to_vec()].concat());
+        let (numbers, mut puts) = (256..30_000, Batch::default());
+        for entry in numbers.clone().flat_map(entries) {
+            puts.put(entry, b"0");
+        }
+        store.tables().unwrap().ingest_batch(1, &puts, true).unwrap();
+
+        let (snapshot, mut context) = (store.snapshot(), PerfContext::default());
+        // A thread's first read disables the counters.
+        snapshot.few_keys(&[]).unwrap();
+        set_perf_stats(PerfStatsLevel::EnableCount);
+        // Some prefixes begin a partition of the filter, and others span two.
+        for number in numbers {
+            context.reset();
+            assert_eq!(
+                snapshot.few_keys(&[prefix(number)]).unwrap().unwrap(),
+                entries(number)
+            );
+            let bytes = context.metric(PerfMetric::BlockReadByte);
+            assert!(bytes < 64 << 10, "the lookup of {number} read {bytes} bytes");
+        }
+    }
 }
