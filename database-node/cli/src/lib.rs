@@ -65,7 +65,7 @@ pub enum Command {
     Dump(directory::DumpArgs),
     /// Validate a dump, then load it into a data directory, which is created if missing
     Load(directory::LoadArgs),
-    /// Check the integrity of a stopped node's data directory and report every fault
+    /// Check the integrity of a stopped standalone node's data directory and report every fault
     #[command(after_help = "Exits with code 1 if it finds a fault.")]
     CheckData(directory::DataArgs),
     /// Rewrite a standalone node's databases as one segment each, which speeds up index lookups and listings

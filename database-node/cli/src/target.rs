@@ -141,8 +141,8 @@ impl TargetArgs {
                     "; pass a token with --token-file or PLIANT_TOKEN, or log in with --user"
                 }
                 (Error::Unreachable(_), None) => {
-                    "; check that a node is running on this host, or pass --server URL, or --data DIR for a \
-                     stopped node"
+                    "; check that a node is running on this host and that PLIANT_DATA names its data directory, \
+                     or pass --server URL, or --data DIR for a stopped node"
                 }
                 (Error::Unreachable(_), Some(_)) => "; check the address, and that the server's certificate is trusted (--fingerprint, --ca-file)",
                 _ => "",

@@ -84,6 +84,13 @@ impl Check {
 
 impl fmt::Display for Check {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.count == 0 && !self.complete {
+            return write!(
+                f,
+                "{}: only the first stored documents were checked, and they fit the schema",
+                self.collection
+            );
+        }
         let bound = if self.complete { "" } else { "at least " };
         write!(
             f,

@@ -246,7 +246,9 @@ pub enum Refusal {
     )]
     DiskFull,
     /// The write was not applied, and can be retried once the transaction is resolved.
-    #[error("a transaction across shards has locked the document or the schema; retry shortly")]
+    #[error(
+        "the write is blocked by the build of a unique index, a schema change or a transaction across shards; retry shortly"
+    )]
     Locked,
     /// The replica is too stale for the read.
     #[error("the replica may be {behind:?} behind, but the read allows at most {allowed:?}")]
