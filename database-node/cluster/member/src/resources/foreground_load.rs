@@ -1,9 +1,9 @@
-//! The load on the node and on its machine while no data moves, and the spare capacity that this leaves for transfers.
+//! The load on the node and on its machine without transfers, and the spare capacity that this leaves for them.
 //!
-//! A plan raises the load itself, and must keep the rate from which its duration was announced. The background budget protects
-//! the clients meanwhile.
+//! A plan raises the load itself, and must keep the rate from which its duration was announced. So while it runs, a measurement
+//! counts only if it shows that the earlier load has passed. The background budget protects the clients meanwhile.
 
-/// A node with a lower apply load has capacity to spare.
+/// If the machine reports no idle time, a node with a lower apply load has capacity to spare.
 const BUSY_LOAD: f64 = 0.25;
 /// The part of the machine's idle processor time up to which transfers speed up.
 const IDLE_SHARE: f64 = 0.6;
@@ -14,33 +14,70 @@ const WEIGHT: f64 = 0.2;
 const STEP_GAP: u32 = 4;
 
 #[derive(Default)]
-pub(super) struct ForegroundLoad {
-    /// The fraction of its time that the node spends applying entries.
-    pub(super) apply: f64,
-    /// Reads and other processes use the machine without raising `apply`.
+struct Averages {
+    apply: f64,
     idle_cores: Option<f64>,
+}
+
+impl Averages {
+    fn add(&mut self, apply: f64, idle_cores: Option<f64>) {
+        let average = |before: f64, sample: f64| before + WEIGHT * (sample - before);
+        self.apply = average(self.apply, apply);
+        self.idle_cores = idle_cores.map(|sample| average(self.idle_cores.unwrap_or(sample), sample));
+    }
+}
+
+#[derive(Default)]
+pub(super) struct ForegroundLoad {
+    /// The processors that transfers use at the calibrated rate.
+    transfer_cores: f64,
+    at_rest: Averages,
+    recent: Averages,
     ignored_intervals: u32,
 }
 
 impl ForegroundLoad {
+    pub(super) fn new(transfer_cores: f64) -> Self {
+        Self {
+            transfer_cores,
+            ..Self::default()
+        }
+    }
+
     pub(super) fn record(&mut self, apply: f64, idle_cores: Option<f64>, is_moving: bool) {
-        let average = |before: f64, sample: f64| before + WEIGHT * (sample - before);
+        let used = if is_moving {
+            self.transfer_cores * self.speedup()
+        } else {
+            0.0
+        };
+        self.recent.add(apply, idle_cores.map(|idle| idle + used));
         if is_moving {
             self.ignored_intervals = STEP_GAP;
         } else if self.ignored_intervals > 0 {
             self.ignored_intervals -= 1;
         } else {
-            self.apply = average(self.apply, apply);
-            self.idle_cores = idle_cores.map(|sample| average(self.idle_cores.unwrap_or(sample), sample));
+            self.at_rest.add(apply, idle_cores);
         }
     }
 
-    /// The factor for a calibrated rate that uses `transfer_cores` processors.
-    pub(super) fn speedup(&self, transfer_cores: f64) -> f64 {
-        let of_machine = self
+    /// The fraction of its time that the node spends applying entries.
+    pub(super) fn apply(&self) -> f64 {
+        self.at_rest.apply.min(self.recent.apply)
+    }
+
+    /// The factor for the calibrated rate.
+    pub(super) fn speedup(&self) -> f64 {
+        let idle_cores = self
+            .at_rest
             .idle_cores
-            .map_or(MAX_SPEEDUP, |idle| IDLE_SHARE * idle / transfer_cores);
-        (BUSY_LOAD / self.apply).min(of_machine).clamp(1.0, MAX_SPEEDUP)
+            .into_iter()
+            .chain(self.recent.idle_cores)
+            .reduce(f64::max);
+        idle_cores
+            .map_or(BUSY_LOAD / self.apply(), |idle| {
+                IDLE_SHARE * idle / self.transfer_cores
+            })
+            .clamp(1.0, MAX_SPEEDUP)
     }
 }
 
@@ -59,36 +96,49 @@ pub(super) fn idle_seconds() -> Option<f64> {
 mod tests {
     use super::*;
 
-    #[test]
-    fn load_ignores_a_plan_and_the_gaps_between_its_steps() {
-        let mut load = ForegroundLoad::default();
-        for is_moving in [true, false, false, true] {
-            load.record(1.0, Some(0.0), is_moving);
-        }
-        assert!(load.apply < 0.01 && load.speedup(0.5) >= MAX_SPEEDUP);
+    fn at_rest(apply: f64, idle_cores: Option<f64>) -> ForegroundLoad {
+        let mut load = ForegroundLoad::new(0.5);
         for _ in 0..30 {
-            load.record(1.0, None, false);
+            load.record(apply, idle_cores, false);
         }
-        assert!(load.apply > 0.9);
+        load
     }
 
     #[test]
-    fn transfers_speed_up_only_if_the_node_and_its_machine_have_spare_capacity() {
+    fn load_ignores_a_plan_and_the_gaps_between_its_steps() {
+        let mut load = at_rest(0.0, Some(2.0));
+        for is_moving in [true, false, false, true] {
+            load.record(1.0, Some(0.0), is_moving);
+        }
+        assert!(load.apply() < 0.01 && load.speedup() >= MAX_SPEEDUP);
+        for _ in 0..30 {
+            load.record(1.0, None, false);
+        }
+        assert!(load.apply() > 0.9);
+    }
+
+    #[test]
+    fn transfers_speed_up_only_with_spare_capacity() {
         for (apply, idle_cores, expected) in [
             (0.05, Some(1.9), 2.0),
             (0.05, None, 2.0),
             (0.05, Some(1.25), 1.5),
             (0.05, Some(0.3), 1.0),
-            (0.6, Some(30.0), 1.0),
+            (0.6, None, 1.0),
         ] {
-            let mut load = ForegroundLoad::default();
-            for _ in 0..30 {
-                load.record(apply, idle_cores, false);
-            }
             assert!(
-                (load.speedup(0.5) - expected).abs() < 0.01,
+                (at_rest(apply, idle_cores).speedup() - expected).abs() < 0.01,
                 "{apply}, {idle_cores:?}"
             );
         }
+    }
+
+    #[test]
+    fn plan_speeds_up_when_an_earlier_load_has_passed() {
+        let mut load = at_rest(0.6, Some(0.0));
+        for _ in 0..30 {
+            load.record(0.1, Some(1.25 - 0.5 * load.speedup()), true);
+        }
+        assert!(load.apply() < 0.11 && (load.speedup() - 1.5).abs() < 0.01);
     }
 }

@@ -126,8 +126,8 @@ pub(crate) async fn measure_usage(
     disk_space: DiskSpaceMonitor,
     store: Weak<StateStore>,
 ) {
-    let (mut measurements, mut load) = (Measurements::default(), ForegroundLoad::default());
-    let transfer_cores = calibration::transfer_cores();
+    let mut measurements = Measurements::default();
+    let mut load = ForegroundLoad::new(calibration::transfer_cores());
     loop {
         let (start, apply_time, idle) = (Instant::now(), handle.apply_time(), idle_seconds());
         let meta = handle.meta_view().borrow().meta.clone();
@@ -162,8 +162,8 @@ pub(crate) async fn measure_usage(
                 .collect(),
             send_rate: measurements
                 .send_rate
-                .map(|rate| (rate as f64 * load.speedup(transfer_cores)) as u64),
-            apply_load: load.apply,
+                .map(|rate| (rate as f64 * load.speedup()) as u64),
+            apply_load: load.apply(),
             is_near_write_stall,
         };
         if handle.set_usage(usage).is_err() {
