@@ -63,6 +63,16 @@ impl Usage {
         })
     }
 
+    /// The CPU time of all nodes' compaction threads.
+    pub async fn compaction_seconds(cluster: &Cluster) -> Result<f64, Failure> {
+        let nodes = Self::read_all(cluster).await?;
+        let threads = nodes.iter().flat_map(|node| node.threads.values());
+        Ok(threads
+            .filter(|thread| thread.name == "rocksdb:low")
+            .map(|thread| thread.seconds)
+            .sum())
+    }
+
     pub async fn read_all(cluster: &Cluster) -> Result<Vec<Self>, Failure> {
         futures::future::try_join_all(cluster.nodes().map(|(_, node)| Self::read(node))).await
     }

@@ -26,6 +26,8 @@ use crate::nodes::profile::{Profile, Role, Usage};
 
 const BASELINE: &str = "baseline node";
 const SOURCES: usize = 3;
+/// The writes alone may keep compaction busy.
+const MAX_WARM_UPS: usize = 12;
 /// How long the sources have to free their disk space.
 const CLEANUP: Duration = Duration::from_secs(10);
 
@@ -141,7 +143,13 @@ async fn spread(
     eprintln!("rebalance: warming up, PIDs {pids:?}");
     // Size scans and the compactions from loading must not count as usage at rest.
     progress::announcement(cluster, admin).await?;
-    progress::rest(cluster, admin, &writers, config.rest / 2).await?;
+    for _ in 0..MAX_WARM_UPS {
+        let before = Usage::compaction_seconds(cluster).await?;
+        let period = progress::rest(cluster, admin, &writers, config.rest / 2).await?;
+        if Usage::compaction_seconds(cluster).await? - before < 0.1 * seconds(&period) {
+            break;
+        }
+    }
 
     eprintln!("rebalance: measuring at rest");
     let before = Usage::read_all(cluster).await?;
