@@ -181,7 +181,7 @@ pub(crate) fn encode_response(response: MemberResponse) -> Bytes {
             postcard::to_extend(&index, done).unwrap_or_default().into()
         }
         MemberResponse::RebalanceProgress(ref progress) => {
-            postcard::to_extend(&progress.rates, encode(&response).to_vec())
+            postcard::to_extend(&(&progress.rates, progress.slowdown), encode(&response).to_vec())
                 .unwrap_or_default()
                 .into()
         }
@@ -203,7 +203,8 @@ pub(crate) fn decode_response(bytes: &[u8]) -> Result<MemberResponse, String> {
     Ok(match (response, postcard::from_bytes(rest)) {
         (MemberResponse::Done(outcome), Ok(index)) => MemberResponse::Changed(outcome, index),
         (MemberResponse::RebalanceProgress(mut progress), _) => {
-            progress.rates = postcard::from_bytes(rest).unwrap_or_default();
+            let (rates, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
+            (progress.rates, progress.slowdown) = (rates, postcard::from_bytes(rest).unwrap_or_default());
             MemberResponse::RebalanceProgress(progress)
         }
         (MemberResponse::ShardUsage(mut usage), _) => {

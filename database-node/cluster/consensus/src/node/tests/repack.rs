@@ -138,6 +138,19 @@ fn small_shard_repacks_in_three_entries_without_waiting_for_a_tick() {
 }
 
 #[test]
+fn new_shard_has_a_size_as_soon_as_it_exists() {
+    let mut cluster = Cluster::filled();
+    cluster.change(split());
+    cluster.until(600, |cluster| cluster.meta().shards().count() == 2);
+    let usage = cluster
+        .node(cluster.leader(META).unwrap())
+        .shard_usage(cluster.now())
+        .unwrap();
+    let sizes = Vec::from_iter(usage.values().map(|shard| shard.bytes));
+    assert_eq!(sizes, [SIZE * 5 / 16, SIZE * 11 / 16].map(Some));
+}
+
+#[test]
 fn manual_split_outlasts_the_prepare_timeout_and_a_leader_crash() {
     let mut cluster = Cluster::filled();
     cluster.set_rate(RATE / 5);
@@ -198,6 +211,25 @@ fn repack_slows_down_while_a_follower_is_near_a_write_stall() {
     cluster.node_mut(follower).usage.usage.is_near_write_stall = true;
     cluster.advance(320);
     assert!((RATE..4 * RATE).contains(&cluster.repacked().unwrap()));
+}
+
+#[test]
+fn estimate_follows_a_repack_that_yields_and_ignores_a_pause() {
+    let slowdowns = [1.0, 0.25].map(|share| {
+        let mut cluster = Cluster::filled();
+        for host in 0..3 {
+            cluster.node_mut(host).set_background_share(share);
+        }
+        cluster.require_shards(2);
+        cluster.next_plan();
+        assert_eq!(cluster.progress().slowdown, None);
+        cluster.permit(0, Some(4));
+        cluster.advance(300);
+        cluster.permit(0, None);
+        cluster.until(400, |cluster| cluster.repacked() > Some(SIZE * 3 / 4));
+        cluster.progress().slowdown.unwrap().round() as u32
+    });
+    assert_eq!(slowdowns, [1, 3]);
 }
 
 #[test]

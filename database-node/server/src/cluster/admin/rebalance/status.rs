@@ -30,6 +30,7 @@ pub(super) fn unavailable(meta: &Meta) -> RebalanceProgress {
         blocked: Vec::new(),
         obstacles: BTreeMap::new(),
         rates: BTreeMap::new(),
+        slowdown: None,
     }
 }
 
@@ -230,6 +231,9 @@ impl Source<'_> {
                 ))
             }))
         };
+        let remaining = seconds(&|change| {
+            (end.is_none() && !has_ended(change)).then(|| change.bytes - change.bytes_moved)
+        });
         let (phase, message) = match end {
             None => self.phase(plan, &moves),
             Some(PlanEnd::Completed) => (Phase::Completed, None),
@@ -269,9 +273,7 @@ impl Source<'_> {
             bytes_total: counted.clone().map(|change| change.bytes).sum(),
             bytes_moved: counted.clone().map(|change| change.bytes_moved).sum(),
             expected_seconds: seconds(&|change| (change.state != MoveState::Skipped).then_some(change.bytes)),
-            remaining_seconds: seconds(&|change| {
-                (end.is_none() && !has_ended(change)).then(|| change.bytes - change.bytes_moved)
-            }),
+            remaining_seconds: (remaining as f64 * self.progress.slowdown.unwrap_or(1.0)).ceil() as u64,
             nodes: nodes.collect(),
             moves,
         }

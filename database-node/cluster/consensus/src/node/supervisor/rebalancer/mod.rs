@@ -8,11 +8,12 @@
 //! - `repacks`: the same for repacks
 //! - `cooldown`: pauses between splits and merges
 //! - `full_disks`: leadership transfers away from full disks
-//! - `progress`, `shard_usage`: the status for users
+//! - `progress`, `pace`, `shard_usage`: the status for users
 
 mod cooldown;
 mod executor;
 mod full_disks;
+mod pace;
 mod planning;
 mod progress;
 mod repacks;
@@ -35,8 +36,8 @@ use view::View;
 use super::{Supervisor, UNREACHABLE_AFTER};
 use crate::ids::NodeId;
 use crate::meta::{
-    Meta, MetaCommand, Move, MoveRates, RebalanceCommand, ReshardCommand, SHARDING_VERSION, TransferPhase,
-    width,
+    Meta, MetaCommand, Move, MoveRates, RebalanceCommand, ReshardCommand, SHARDING_VERSION, Transfer,
+    TransferPhase, width,
 };
 use crate::node::Node;
 use crate::timing::{Instant, Now};
@@ -58,6 +59,7 @@ pub(super) struct Rebalancer {
     sizes: BTreeMap<GroupId, u64>,
     pub(super) segments: BTreeMap<GroupId, SegmentReport>,
     rates: MoveRates,
+    pace: Option<pace::Pace>,
     cooldowns: cooldown::Cooldowns,
     /// Each group's last log index, and its average writes per second.
     load: BTreeMap<GroupId, (u64, f64)>,
@@ -83,6 +85,16 @@ pub(super) struct Rebalancer {
     blocked_placement: Vec<Blocked>,
     /// Whether the planner's last run found nothing to balance.
     is_balanced: bool,
+}
+
+/// One group's part of the slots that both groups of a transfer have.
+fn slot_share(meta: &Meta, transfer: &Transfer, group: GroupId) -> f64 {
+    let slots = |group| {
+        meta.group(group)
+            .and_then(|record| record.shard.as_ref())
+            .map_or(0.0, |shard| f64::from(width(&shard.range(), shard.entry.slots)))
+    };
+    slots(group) / (slots(transfer.donor) + slots(transfer.recipient))
 }
 
 impl Rebalancer {
@@ -131,24 +143,15 @@ impl Rebalancer {
             .filter(|transfer| transfer.phase == TransferPhase::Settling)
         {
             let load = |group| self.load.get(&group).map_or(0.0, |(_, load)| *load);
-            let slots = |group| {
-                meta.group(group)
-                    .and_then(|record| record.shard.as_ref())
-                    .map_or(0.0, |shard| f64::from(width(&shard.range(), shard.entry.slots)))
-            };
-            let per_slot = (load(transfer.donor) + load(transfer.recipient))
-                / (slots(transfer.donor) + slots(transfer.recipient));
-            let bytes = transfer
+            let total_load = load(transfer.donor) + load(transfer.recipient);
+            let sizes = transfer
                 .groups()
-                .iter()
-                .filter_map(|group| self.sizes.get(group))
-                .sum::<u64>() as f64
-                / (slots(transfer.donor) + slots(transfer.recipient));
+                .map(|group| (group, self.divided_size(meta, transfer, group)));
+            self.sizes.extend(sizes);
             for group in transfer.groups() {
                 self.load
                     .entry(group)
-                    .and_modify(|(_, load)| *load = per_slot * slots(group));
-                self.sizes.insert(group, (bytes * slots(group)).round() as u64);
+                    .and_modify(|(_, load)| *load = total_load * slot_share(meta, transfer, group));
                 self.estimated.insert(group);
                 self.resized.insert(group, now);
             }
@@ -156,6 +159,15 @@ impl Rebalancer {
         self.estimated.retain(|group| meta.group(*group).is_some());
         self.resized
             .retain(|group, at| now.since(*at) < STALE_SIZE && meta.group(*group).is_some());
+    }
+
+    fn divided_size(&self, meta: &Meta, transfer: &Transfer, group: GroupId) -> u64 {
+        let bytes: u64 = transfer
+            .groups()
+            .iter()
+            .filter_map(|group| self.sizes.get(group))
+            .sum();
+        (bytes as f64 * slot_share(meta, transfer, group)).round() as u64
     }
 
     fn sample_load(supervisor: &mut Supervisor, meta: &Meta, elapsed: Duration) {
@@ -238,6 +250,16 @@ impl Rebalancer {
             || now.monotonic.since(supervisor.since) >= UNREACHABLE_AFTER;
         if !is_informed || applied < supervisor.rebalancer.proposed {
             return Vec::new();
+        }
+        // Until the nodes have reported their progress, a new leader would credit it to the time since its election.
+        if now.monotonic.since(supervisor.since) >= UNREACHABLE_AFTER {
+            let pace = supervisor.rebalancer.pace.take();
+            supervisor.rebalancer.pace = View {
+                meta,
+                supervisor,
+                now,
+            }
+            .observe_pace(pace);
         }
         let view = View {
             meta,

@@ -35,9 +35,12 @@ pub struct RebalanceProgress {
     pub blocked: Vec<Blocked>,
     /// Why steps of the plan cannot start under its permit, by index.
     pub obstacles: BTreeMap<usize, String>,
-    /// It is sent after the rest, where older releases ignore it.
+    /// This field and the next are sent after the rest, where older releases ignore them.
     #[serde(skip)]
     pub rates: MoveRates,
+    /// How many times as long as these rates predict the plan is taking.
+    #[serde(skip)]
+    pub slowdown: Option<f64>,
 }
 
 impl View<'_> {
@@ -78,6 +81,7 @@ impl View<'_> {
             blocked: blocked.filter(|_| is_active).cloned().collect(),
             obstacles: self.obstacles(),
             rates: rebalancer.rates.clone(),
+            slowdown: self.slowdown(),
         }
     }
 

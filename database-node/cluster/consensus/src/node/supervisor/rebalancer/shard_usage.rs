@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::view::View;
 use crate::ids::NodeId;
+use crate::meta::TransferPhase;
 use crate::node::Node;
 use crate::timing::Now;
 
@@ -41,9 +42,14 @@ impl<L: OrderedStore> Node<L> {
         let is_measured = meta.is_planner_active();
         let usage = |group| {
             let load = supervisor.rebalancer.load.get(&group);
+            // A manual split returns before the tick at which the rebalancer divides the sizes.
+            let settling = meta
+                .transfer_of(group)
+                .filter(|transfer| transfer.phase == TransferPhase::Settling);
+            let divided = settling.map(|transfer| supervisor.rebalancer.divided_size(meta, transfer, group));
             ShardUsage {
                 leader: view.leader(group).map(|leader| leader.replica.node()),
-                bytes: view.size(group).filter(|_| is_measured),
+                bytes: divided.or(view.size(group)).filter(|_| is_measured),
                 writes_per_second: load.filter(|_| is_measured).map(|(_, average)| *average),
                 segments: view
                     .segments(group)
