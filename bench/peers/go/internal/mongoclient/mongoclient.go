@@ -2,6 +2,8 @@
 package mongoclient
 
 import (
+	"time"
+
 	"go.mongodb.org/mongo-driver/v2/mongo"
 	"go.mongodb.org/mongo-driver/v2/mongo/options"
 	"go.mongodb.org/mongo-driver/v2/mongo/writeconcern"
@@ -12,6 +14,8 @@ func Connect(url string, clients int) (*mongo.Client, error) {
 	journal := true
 	settings := options.Client().ApplyURI(url).
 		SetWriteConcern(&writeconcern.WriteConcern{W: "majority", Journal: &journal}).
+		// It also bounds the wait for a connection. An open loop that overloads the server must get latencies, not errors.
+		SetServerSelectionTimeout(5 * time.Minute).
 		// No client waits for a connection, and the pool fills during the warm-up.
 		SetMaxPoolSize(uint64(clients)).
 		SetMaxConnecting(uint64(clients))
