@@ -57,7 +57,7 @@ impl OutputTables {
             self.owners.entry(owner).or_default();
             let writer = match writers.entry(owner) {
                 Entry::Occupied(writer) => writer.into_mut(),
-                Entry::Vacant(vacant) => vacant.insert(files.create(owner)?),
+                Entry::Vacant(vacant) => vacant.insert(files.create_in_background(owner)?),
             };
             writer.append(&store.encrypt(puts)?)?;
         }

@@ -24,6 +24,12 @@ pub trait Tables {
         self.create(owner)
     }
 
+    /// Starts a table for a caller that clients wait for. Another thread may write it, so an error can be reported late.
+    #[doc(hidden)]
+    fn create_in_background(&self, owner: u64) -> Result<Box<dyn TableWriter>, StoreError> {
+        self.create(owner)
+    }
+
     /// The memory that a caller may use to sort a table's records.
     fn sort_bytes(&self) -> usize {
         1 << 20

@@ -443,7 +443,7 @@ impl<L: OrderedStore> Node<L> {
         self.apply.record_applied(id, position.index);
         self.dirty.extend(&self.apply.waiting);
         self.begin_tenure(now, id, position.timestamp);
-        let has_repack_advanced = self.record_segments(now, id, segments, &results);
+        let may_advance_repack = self.record_segments(now, id, segments, &results);
         for (at, result) in results {
             self.complete_write(now, id, at, result);
         }
@@ -454,7 +454,7 @@ impl<L: OrderedStore> Node<L> {
         self.refuse_overwritten(id, position);
         self.dirty.insert(id);
         self.flush_if_due(id);
-        if has_repack_advanced {
+        if may_advance_repack {
             self.advance_repack(now, id);
         }
     }

@@ -305,10 +305,10 @@ impl<L: OrderedStore> Node<L> {
             .is_some_and(|group| group.leadership().is_some() && group.committed() < group.last().index)
     }
 
-    /// Whether a request or a repack waits for this node to apply a group's entries. If not, the driver may batch [`Task::Apply`].
+    /// Whether a request waits for this node to apply a group's entries. If not, the driver may batch [`Task::Apply`].
     #[must_use]
     pub fn is_apply_awaited(&self, group: GroupId) -> bool {
-        self.leads(group) || self.clients.has_pending(group) || self.repacks.is_unfinished(group)
+        self.leads(group) || self.clients.has_pending(group)
     }
 
     /// Whether the local replica is fetching or installing a snapshot.

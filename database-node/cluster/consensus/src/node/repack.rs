@@ -110,7 +110,7 @@ fn wanted(meta: &Meta, id: GroupId, segments: &SegmentStatus) -> Option<Vec<Subs
 }
 
 impl<L: OrderedStore> Node<L> {
-    /// Records a replica's segments after it has applied entries. Returns whether its repack has advanced.
+    /// Records a replica's segments after it has applied entries. Returns whether its repack may advance.
     pub(super) fn record_segments(
         &mut self,
         now: Now,
@@ -174,7 +174,8 @@ impl<L: OrderedStore> Node<L> {
         if has_advanced {
             local.reported = None;
         }
-        has_advanced
+        // Steps that waited for a tick would run back to back, and delay the writes among them.
+        has_advanced || (own.is_none() && !local.steps.is_empty() && self.leads(id))
     }
 
     pub(super) fn advance_repacks(&mut self, now: Now) {

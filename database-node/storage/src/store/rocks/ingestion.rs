@@ -10,6 +10,7 @@ use self_cell::self_cell;
 
 use super::first_segment::FirstSegment;
 use super::options::options;
+use super::writer_thread::WriterThread;
 use super::{RocksStore, store_error};
 use crate::resources::time_slice;
 use crate::store::{Batch, Change, KeyRange, StoreError, TableId, TableWriter, Tables};
@@ -159,6 +160,11 @@ impl Tables for RocksStore {
         Ok(self.create_table(owner, UNFINISHED, |options| {
             options.set_bottommost_compression_type(DBCompressionType::Lz4);
         })?)
+    }
+
+    fn create_in_background(&self, owner: u64) -> Result<Box<dyn TableWriter>, StoreError> {
+        let file_bytes = self.tuning.lock().file_bytes;
+        Ok(Box::new(WriterThread::start(self.create(owner)?, file_bytes)?))
     }
 
     fn sort_bytes(&self) -> usize {

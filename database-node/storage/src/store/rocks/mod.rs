@@ -8,6 +8,7 @@ mod reclamation;
 mod record_types;
 mod snapshot;
 mod tuning;
+mod writer_thread;
 
 use std::any::Any;
 use std::path::Path;

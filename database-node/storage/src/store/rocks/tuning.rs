@@ -12,6 +12,8 @@ const MIN_FILE_BYTES: usize = 16 << 20;
 const FILES: u64 = 256;
 /// Compactions are deferred until level 0 has this many files. Every range scan reads them all.
 const MAX_DEFERRED_FILES: u64 = 24;
+/// For ingested tables. It halves the time to compress them, and can make them a quarter larger until they are compacted.
+const LZ4_ACCELERATION: i32 = 4;
 
 /// So small that all levels are in use. RocksDB ingests a table into level 0 if each level in use has a file that spans it, as
 /// between two other shards. A whole shard there would stall writes.
@@ -78,6 +80,8 @@ impl Tuning {
     pub(super) fn set_compression(self, options: &mut Options) {
         if !self.is_dense {
             options.set_bottommost_compression_type(DBCompressionType::Lz4);
+            // Only the level differs from the defaults.
+            options.set_bottommost_compression_options(-14, -LZ4_ACCELERATION, 0, 0, true);
         }
     }
 }

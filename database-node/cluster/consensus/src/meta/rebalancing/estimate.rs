@@ -14,10 +14,10 @@ use crate::meta::Meta;
 pub const KERNEL: &str = "pliantdb.dev/kernel";
 /// The bytes per second of a node that has too little data to measure its rate.
 const UNCALIBRATED_RATE: u64 = 32 << 20;
-/// The most bytes per second that one replica repacks. It does so on the thread that applies its clients' writes.
+/// The most bytes per second that one replica repacks. It reads them on the thread that applies its clients' writes.
 const MAX_REPACK_RATE: f64 = (32 << 20) as f64;
-/// What remains of that while the node yields a little to its clients, and with small records, which cost more per byte.
-const MAX_EXPECTED_REPACK_RATE: f64 = 0.6 * MAX_REPACK_RATE;
+/// The part of its rate that a repack reaches. The node yields to its clients, and small records cost more per byte.
+const REPACK_EFFICIENCY: f64 = 0.6;
 /// By default, a node sends and receives at most this many moves at once.
 pub(crate) const MOVES_PER_NODE: usize = 2;
 /// The seconds that a split, or the membership changes of a move, are assumed to take.
@@ -31,10 +31,10 @@ pub(crate) fn transfer_cooldown(shards: usize) -> Duration {
     Duration::from_millis(1_000 + 20 * shards as u64)
 }
 
-/// The repack rates of a whole machine and of one replica. Without the network, a byte costs about half as much as in a move.
+/// The repack rates of a whole machine and of one replica. Without the network, a byte costs about a third as much as in a move.
 pub(crate) fn repack_rates(move_rate: f64) -> (f64, f64) {
     let of_replica = move_rate.min(MAX_REPACK_RATE);
-    (2.0 * of_replica, of_replica)
+    (3.0 * of_replica, of_replica)
 }
 
 /// The bytes per second at which each node expects to move its shards.
@@ -87,7 +87,8 @@ impl Meta {
                 )
             });
             if change.is_repack() {
-                let (of_machine, of_replica) = repack_rates(MAX_EXPECTED_REPACK_RATE.min(*rate as f64));
+                let (of_machine, of_replica) =
+                    repack_rates(REPACK_EFFICIENCY * MAX_REPACK_RATE.min(*rate as f64));
                 let seconds = change.bytes as f64 / of_replica;
                 for kernel in self.kernels(change.group) {
                     *machines.entry(kernel).or_insert(0.0) += change.bytes as f64 / of_machine;

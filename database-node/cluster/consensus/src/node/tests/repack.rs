@@ -214,6 +214,23 @@ fn repack_slows_down_while_a_follower_is_near_a_write_stall() {
 }
 
 #[test]
+fn steps_alternate_with_writes_between_ticks() {
+    let mut cluster = Cluster::filled();
+    cluster.start_repack(false);
+    // About five steps per tick.
+    cluster.set_rate(10 * RATE);
+    let (leader, mut steps) = (cluster.leader(GROUP).unwrap(), 0);
+    for _ in 0..20 {
+        cluster.now = cluster.now.after(TICK / 20);
+        let write = cluster.write(leader, GROUP).index;
+        let following = cluster.node(leader).groups[&GROUP].last().index - write;
+        assert!(following <= 1, "{following} steps in a row");
+        steps += following;
+    }
+    assert!((3..=6).contains(&steps), "{steps} steps");
+}
+
+#[test]
 fn estimate_follows_a_repack_that_yields_and_ignores_a_pause() {
     let slowdowns = [1.0, 0.25].map(|share| {
         let mut cluster = Cluster::filled();
