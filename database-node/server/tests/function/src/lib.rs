@@ -46,7 +46,9 @@ impl Guest for Probe {
             .to_string(),
             "verbose" => {
                 for line in 0..1000 {
-                    eprintln!("{line:0100}");
+                    // Padding the unbuffered stream would call the host once per character.
+                    let padded = format!("{line:0100}");
+                    eprintln!("{padded}");
                 }
                 assert!(argument.is_empty(), "{argument}");
                 "true".to_owned()
