@@ -3,6 +3,8 @@
 //! A plan raises the load itself, and must keep the rate from which its duration was announced. So while it runs, a measurement
 //! counts only if it shows that the earlier load has passed. The background budget protects the clients meanwhile.
 
+use std::collections::VecDeque;
+
 /// If the machine reports no idle time, a node with a lower apply load has capacity to spare.
 const BUSY_LOAD: f64 = 0.25;
 /// The part of the machine's idle processor time up to which transfers speed up.
@@ -12,6 +14,8 @@ const MAX_SPEEDUP: f64 = 2.0;
 const WEIGHT: f64 = 0.2;
 /// A plan's next step starts within this many intervals.
 const STEP_GAP: u32 = 4;
+/// An apply load counts once it has lasted this many intervals. A compaction raises it for fewer, and a plan defers compactions.
+const SUSTAINED_INTERVALS: usize = 45;
 
 #[derive(Default)]
 struct Averages {
@@ -33,6 +37,8 @@ pub(super) struct ForegroundLoad {
     transfer_cores: f64,
     at_rest: Averages,
     recent: Averages,
+    /// The last averages of the apply load at rest.
+    apply_history: VecDeque<f64>,
     ignored_intervals: u32,
 }
 
@@ -57,12 +63,15 @@ impl ForegroundLoad {
             self.ignored_intervals -= 1;
         } else {
             self.at_rest.add(apply, idle_cores);
+            self.apply_history.push_front(self.at_rest.apply);
+            self.apply_history.truncate(SUSTAINED_INTERVALS);
         }
     }
 
     /// The fraction of its time that the node spends applying entries.
     pub(super) fn apply(&self) -> f64 {
-        self.at_rest.apply.min(self.recent.apply)
+        let current = self.at_rest.apply.min(self.recent.apply);
+        self.apply_history.iter().copied().fold(current, f64::min)
     }
 
     /// The factor for the calibrated rate.
@@ -98,7 +107,7 @@ mod tests {
 
     fn at_rest(apply: f64, idle_cores: Option<f64>) -> ForegroundLoad {
         let mut load = ForegroundLoad::new(0.5);
-        for _ in 0..30 {
+        for _ in 0..90 {
             load.record(apply, idle_cores, false);
         }
         load
@@ -111,10 +120,17 @@ mod tests {
             load.record(1.0, Some(0.0), is_moving);
         }
         assert!(load.apply() < 0.01 && load.speedup() >= MAX_SPEEDUP);
-        for _ in 0..30 {
+        for _ in 0..90 {
             load.record(1.0, None, false);
         }
         assert!(load.apply() > 0.9);
+    }
+
+    #[test]
+    fn compaction_does_not_raise_the_apply_load() {
+        let mut load = at_rest(0.2, None);
+        (0..20).for_each(|_| load.record(0.8, None, false));
+        assert!((load.apply() - 0.2).abs() < 0.01);
     }
 
     #[test]
@@ -136,7 +152,7 @@ mod tests {
     #[test]
     fn plan_speeds_up_when_an_earlier_load_has_passed() {
         let mut load = at_rest(0.6, Some(0.0));
-        for _ in 0..30 {
+        for _ in 0..90 {
             load.record(0.1, Some(1.25 - 0.5 * load.speedup()), true);
         }
         assert!(load.apply() < 0.11 && (load.speedup() - 1.5).abs() < 0.01);
