@@ -136,7 +136,17 @@ impl RocksStore {
             } else {
                 ("28", "36")
             };
+            // Fewer and larger files prolong a deferral. The write buffer manager permits no more, and charges it to the cache.
+            let quarters = if tuning.defers_compaction && !tuning.batches_compaction {
+                7
+            } else {
+                4
+            };
             let options = [
+                (
+                    "write_buffer_size",
+                    &*(self.memory.write_buffer / 4 * quarters).to_string(),
+                ),
                 ("bottommost_compression", compression),
                 ("max_bytes_for_level_multiplier", &multiplier.to_string()),
                 ("max_bytes_for_level_base", &base_bytes.to_string()),
