@@ -16,6 +16,7 @@
 //! - `transition`: the effect of each operation
 //! - `progress`, `step`: the cursor, and the copy that advances it
 //! - `run`, `output_tables`: the same copy through table files
+//! - `read_ahead`: keeps its reads off the apply thread
 //! - `mirror`: repeats writes in the outputs
 //! - `owner`: the outputs that a record belongs to
 
@@ -24,6 +25,7 @@ mod operation;
 mod output_tables;
 mod owner;
 mod progress;
+mod read_ahead;
 mod run;
 mod step;
 mod transition;
@@ -40,8 +42,10 @@ use std::ops::Range;
 
 use pliantdb_core::Subslot;
 
+use crate::layout::keys;
 use crate::layout::segment::Segment;
 use crate::layout::segment_map::SegmentMap;
+use crate::store::{Batch, Change};
 
 /// The outputs that have any of these subslots.
 fn outputs_in<'m>(segments: &'m SegmentMap, range: &Range<Subslot>) -> &'m [Segment] {
@@ -53,6 +57,32 @@ fn outputs_in<'m>(segments: &'m SegmentMap, range: &Range<Subslot>) -> &'m [Segm
 
 fn is_input(segments: &SegmentMap, segment: Segment) -> bool {
     !outputs_in(segments, &segment.range()).is_empty()
+}
+
+/// The relative keys within `range` that a batch changes in the inputs. `None` if a range deletion overlaps it.
+fn changed_keys<'b>(
+    segments: &SegmentMap,
+    batch: &'b Batch,
+    range: &Range<Vec<u8>>,
+) -> Option<Vec<&'b [u8]>> {
+    let (start, end, mut changed) = (range.start.as_slice(), range.end.as_slice(), Vec::new());
+    for change in batch.changes() {
+        if !segments
+            .containing(change.key())
+            .is_some_and(|segment| is_input(segments, segment))
+        {
+            continue;
+        }
+        let key = keys::relative(change.key());
+        if let Change::DeleteRange(_, until) = change {
+            if key < end && until.is_none_or(|until| start < keys::relative(until)) {
+                return None;
+            }
+        } else if (start..end).contains(&key) {
+            changed.push(key);
+        }
+    }
+    Some(changed)
 }
 
 /// The active segments that the running repack replaces.

@@ -7,19 +7,22 @@
 use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Range;
+use std::sync::Arc;
 
 use pliantdb_core::Timestamp;
+use pliantdb_core::sync::Mutex;
 
 use super::output_tables::OutputTables;
 use super::owner::destinations;
 use super::progress::Run;
+use super::read_ahead::ReadAhead;
 use super::step::{Copies, step, step_until};
-use super::{Progress, STEP_BYTES, inputs, is_input};
+use super::{Progress, STEP_BYTES, changed_keys, inputs};
 use crate::layout::catalog::StoredDatabase;
 use crate::layout::counts::{Tallies, Tally};
 use crate::layout::keys::{self, Space};
 use crate::layout::records::corrupt;
-use crate::store::{Batch, BatchNumber, Change, Cursor, KeyRange, OrderedStore, Snapshot, StoreError};
+use crate::store::{Batch, BatchNumber, Cursor, KeyRange, OrderedStore, Snapshot, StoreError};
 
 /// Each record of these spaces goes to one output, and keeps its relative key.
 const SPACES: Range<u8> = Space::Documents as u8..Space::Partials as u8;
@@ -62,19 +65,8 @@ impl Staged {
 
     /// Takes back the copies that a batch is about to outdate. `None` if that is not possible.
     fn retract(&mut self, store: &impl OrderedStore, state: &StoredDatabase, batch: &Batch) -> Option<()> {
-        let (start, end) = (self.range.start.as_slice(), self.range.end.as_slice());
-        for change in batch.changes() {
-            let segment = state.segments.containing(change.key());
-            if !segment.is_some_and(|segment| is_input(&state.segments, segment)) {
-                continue;
-            }
-            let key = keys::relative(change.key());
-            if let Change::DeleteRange(_, until) = change {
-                if key < end && until.is_none_or(|until| start < keys::relative(until)) {
-                    return None;
-                }
-            } else if (start..end).contains(&key)
-                && self.changed.insert(key.to_vec())
+        for key in changed_keys(&state.segments, batch, &self.range)? {
+            if self.changed.insert(key.to_vec())
                 && let Some((copy, value)) = current_copy(store, state, key).ok()?
             {
                 self.tallies
@@ -127,8 +119,11 @@ fn current_copy(
 /// Applies the bulk steps of one replica.
 pub(crate) struct RunWriter {
     staged: Option<Staged>,
+    /// The lock keeps the replica unwind safe.
+    ahead: Mutex<ReadAhead>,
     /// A crash keeps an ingested table, so this batch, which follows the creation of the outputs, must be durable first.
     prerequisite: BatchNumber,
+    last_step: Timestamp,
 }
 
 impl fmt::Debug for RunWriter {
@@ -141,12 +136,29 @@ impl RunWriter {
     pub(crate) fn new(prerequisite: BatchNumber) -> Self {
         Self {
             staged: None,
+            ahead: Mutex::default(),
             prerequisite,
+            last_step: Timestamp::ZERO,
         }
     }
 
-    /// Needed whenever the database's metadata changes, because that can assign a record to another output.
+    /// Needed whenever the database's schema or views change, because that can assign a record to another output.
     pub(crate) fn discard(&mut self, store: &impl OrderedStore) {
+        self.ahead = Mutex::default();
+        self.discard_tables(store);
+    }
+
+    /// Whether the next step would start its run over, so that the caches are useless.
+    pub(crate) fn is_suspended(&self, time: Timestamp) -> bool {
+        time.millis().saturating_sub(self.last_step.millis()) > MAX_AGE_MS
+    }
+
+    /// Call it after a step's batch was written.
+    pub(crate) fn read_ahead(&self, store: &Arc<impl OrderedStore>, state: &StoredDatabase) {
+        self.ahead.lock().refill(store, state);
+    }
+
+    fn discard_tables(&mut self, store: &impl OrderedStore) {
         if let Some((staged, files)) = self.staged.take().zip(store.tables()) {
             staged.tables.remove(files);
         }
@@ -154,10 +166,11 @@ impl RunWriter {
 
     /// Must see each of the replica's other batches before it is written.
     pub(crate) fn observe(&mut self, store: &impl OrderedStore, state: &StoredDatabase, batch: &Batch) {
+        self.ahead.lock().observe(state, batch);
         if let Some(staged) = &mut self.staged
             && staged.retract(store, state, batch).is_none()
         {
-            self.discard(store);
+            self.discard_tables(store);
         }
     }
 
@@ -170,6 +183,7 @@ impl RunWriter {
         (bytes, run_bytes): (u32, u32),
         time: Timestamp,
     ) -> Result<(Batch, Batch), StoreError> {
+        self.last_step = time;
         if progress
             .run
             .as_ref()
@@ -187,12 +201,15 @@ impl RunWriter {
             batch: copies,
             tallies,
             is_last,
-        } = step_until(store, state, progress, bytes, &tail.start)?;
+        } = self
+            .ahead
+            .lock()
+            .step(store, state, progress, bytes, &tail.start)?;
         if progress.failure.is_some() {
             return Ok(Default::default());
         }
         if progress.run.is_none() {
-            self.discard(store);
+            self.discard_tables(store);
             if is_last {
                 *progress = before;
                 return Ok((step(store, state, progress, bytes)?, Batch::default()));
@@ -214,7 +231,7 @@ impl RunWriter {
         {
             staged.range.end.clone_from(&progress.next);
         } else {
-            self.discard(store);
+            self.discard_tables(store);
         }
         if !is_last
             && run.bytes < u64::from(run_bytes)
@@ -224,7 +241,7 @@ impl RunWriter {
             return Ok((Batch::default(), copies));
         }
         let ended = self.end_run(store, state, progress, run.start);
-        self.discard(store);
+        self.discard_tables(store);
         if is_last {
             (progress.next, progress.tail) = (tail.end, None);
         }
@@ -245,7 +262,7 @@ impl RunWriter {
             .and_then(|staged| staged.correct(store, state))
             .is_some();
         if !is_complete {
-            self.discard(store);
+            self.discard_tables(store);
         }
         let staged = self.staged.get_or_insert_default();
         let mut cursor = Progress {

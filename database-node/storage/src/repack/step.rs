@@ -51,6 +51,16 @@ pub(super) fn step(
     Ok(step.batch)
 }
 
+fn limit(bytes: u32) -> usize {
+    bytes.clamp(1, MAX_BYTES) as usize
+}
+
+/// Whether a bulk step with these copies takes no further key.
+pub(super) fn is_full(copies: &Batch, bytes: u32) -> bool {
+    copies.size() + RECORD_COST_BYTES * copies.len() >= limit(bytes)
+}
+
+#[derive(Default)]
 pub(super) struct Copies {
     pub(super) batch: Batch,
     pub(super) tallies: Tallies,
@@ -68,7 +78,8 @@ pub(super) fn step_until(
 ) -> Result<Copies, StoreError> {
     let snapshot = Uncached(store.snapshot());
     let mut step = Step::new(&snapshot, state, bytes);
-    step.record_cost = RECORD_COST_BYTES;
+    step.is_full = is_full;
+    step.batch.reserve(0, limit(bytes) / 8 * 9);
     let is_last = step.copy_until(progress, Some(end))?;
     if is_last {
         end.clone_into(&mut progress.next);
@@ -84,8 +95,8 @@ struct Step<'a, S> {
     snapshot: &'a S,
     state: &'a StoredDatabase,
     inputs: Vec<Segment>,
-    limit: usize,
-    record_cost: usize,
+    bytes: u32,
+    is_full: fn(&Batch, u32) -> bool,
     batch: Batch,
     tallies: Tallies,
 }
@@ -96,8 +107,8 @@ impl<'a, S: Snapshot> Step<'a, S> {
             snapshot,
             state,
             inputs: inputs(&state.segments),
-            limit: bytes.clamp(1, MAX_BYTES) as usize,
-            record_cost: 0,
+            bytes,
+            is_full: |copies, bytes| copies.size() >= limit(bytes),
             batch: Batch::default(),
             tallies: Tallies::default(),
         }
@@ -136,7 +147,7 @@ impl<'a, S: Snapshot> Step<'a, S> {
             };
             if !outputs.is_empty() {
                 if relative != last {
-                    if self.batch.size() + self.record_cost * self.batch.len() >= self.limit {
+                    if (self.is_full)(&self.batch, self.bytes) {
                         return self.stop_at(progress, &key).map(|()| false);
                     }
                     relative.clone_into(&mut last);

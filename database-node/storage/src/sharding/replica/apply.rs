@@ -8,6 +8,7 @@ use pliantdb_core::access::Accounts;
 use super::local_data::delete_removed_views;
 use super::{GroupState, LogEntry, Position, records};
 use crate::error::StorageError;
+use crate::layout::catalog::{DatabaseMetadata, StoredDatabase};
 use crate::layout::keys::{self, GroupRecord};
 use crate::machine::recovery::RecoveryState;
 use crate::machine::{Applied, Applier, CommandResult, Scope, check_command};
@@ -110,6 +111,7 @@ impl<S: OrderedStore> GroupState<S> {
             self.runs.discard(store);
             self.runs = RunWriter::new(self.last_batch);
         }
+        self.runs.read_ahead(&self.store, &self.stored);
         self.log_clock.advance_to(time);
         let (mut locks, segments) = (self.monitor.status().locks, &self.stored.segments);
         if is_commit {
@@ -194,7 +196,6 @@ impl<S: OrderedStore> GroupState<S> {
                 self.commit(&mut batch, position)?;
             }
             Some(changed) => {
-                self.runs.discard(store);
                 let before = &self.stored;
                 let after = changed
                     .stored(&self.shard.database)
@@ -209,6 +210,11 @@ impl<S: OrderedStore> GroupState<S> {
                     self.monitor.announce(&batch, &writes, false);
                 }
                 delete_removed_views(&mut batch, &before.segments, &before.makeup, &after.makeup);
+                if is_only_trimmed(before, &after) && !self.runs.is_suspended(position.timestamp) {
+                    self.runs.observe(store, before, &batch);
+                } else {
+                    self.runs.discard(store);
+                }
                 let (local_data, catalog) = (Arc::clone(&self.local_data), self.catalog.clone());
                 local_data.pause(|| {
                     catalog.read().retire_replaced(&changed);
@@ -296,4 +302,13 @@ fn as_repack(entry: &Entry) -> Option<(&ShardCommand, &RepackOperation)> {
         ShardOperation::Repack(operation) => Some((command, operation)),
         _ => None,
     }
+}
+
+/// The change log is trimmed every few seconds, which must not make a repack read its records again.
+fn is_only_trimmed(before: &StoredDatabase, after: &StoredDatabase) -> bool {
+    let trimmed = DatabaseMetadata {
+        changes_from: after.makeup.changes_from,
+        ..(*before.makeup).clone()
+    };
+    before.segments == after.segments && trimmed == *after.makeup
 }

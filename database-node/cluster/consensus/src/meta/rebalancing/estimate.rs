@@ -14,7 +14,7 @@ use crate::meta::Meta;
 pub const KERNEL: &str = "pliantdb.dev/kernel";
 /// The bytes per second of a node that has too little data to measure its rate.
 const UNCALIBRATED_RATE: u64 = 32 << 20;
-/// The most bytes per second that one replica repacks. It reads them on the thread that applies its clients' writes.
+/// The most bytes per second that one replica repacks. They pass through the thread that applies its clients' writes.
 const MAX_REPACK_RATE: f64 = (32 << 20) as f64;
 /// The part of its rate that a repack reaches. The node yields to its clients, and small records cost more per byte.
 const REPACK_EFFICIENCY: f64 = 0.6;

@@ -3,6 +3,7 @@
 mod bulk;
 mod handovers;
 mod lifecycle;
+mod read_ahead;
 mod schemas;
 mod twin;
 
