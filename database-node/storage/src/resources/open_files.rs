@@ -14,8 +14,9 @@ pub fn cached(limit: u64) -> u64 {
     u64::from(for_data(limit)) + u64::from(for_log(limit))
 }
 
+/// Repacks and restores leave many small tables. Under a low limit, connections need the descriptors more.
 pub(crate) fn for_data(limit: u64) -> u16 {
-    cache_size(limit / 4)
+    cache_size(limit / 4) + (limit.saturating_sub(16_384) / 2).min(1536) as u16
 }
 
 /// Raft logs are truncated continually, so their store has few files.

@@ -5,6 +5,7 @@
 //! that have lost their last link. The kernel frees the rest if the process ends.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -35,7 +36,8 @@ pub fn held_files(limit: u64) -> u64 {
 
 #[derive(Default)]
 struct HeldFiles {
-    live: BTreeMap<PathBuf, File>,
+    /// By path. A `PathBuf` is parsed for every comparison.
+    live: BTreeMap<OsString, File>,
     /// Each with its remaining length.
     deleted: Vec<(File, u64)>,
 }
@@ -45,7 +47,11 @@ impl HeldFiles {
         let mut tables = BTreeSet::new();
         for directory in directories {
             for entry in fs::read_dir(directory)? {
-                tables.extend(Some(entry?.path()).filter(|path| path.extension() == Some("sst".as_ref())));
+                tables.extend(
+                    Some(entry?.path())
+                        .filter(|path| path.extension() == Some("sst".as_ref()))
+                        .map(PathBuf::into_os_string),
+                );
             }
         }
         for (_, file) in self.live.extract_if(.., |path, _| !tables.contains(path)) {

@@ -12,8 +12,11 @@ const MIN_FILE_BYTES: usize = 16 << 20;
 const FILES: u64 = 256;
 /// Compactions are deferred until level 0 has this many files. Every range scan reads them all.
 const MAX_DEFERRED_FILES: u64 = 24;
-/// For ingested tables. It halves the time to compress them, and can make them a quarter larger until they are compacted.
+/// For ingested tables, and during moves and bulk writes. It halves the time to compress a table, and can make it a quarter larger
+/// until its next compaction.
 const LZ4_ACCELERATION: i32 = 4;
+/// RocksDB's `kDefaultCompressionLevel`.
+const DEFAULT_LEVEL: i32 = 32767;
 
 /// So small that all levels are in use. RocksDB ingests a table into level 0 if each level in use has a file that spans it, as
 /// between two other shards. A whole shard there would stall writes.
@@ -142,12 +145,15 @@ impl RocksStore {
             } else {
                 4
             };
+            let is_busy = tuning.batches_compaction || (tuning.has_moves && !tuning.is_dense);
+            let level = if is_busy { -LZ4_ACCELERATION } else { DEFAULT_LEVEL };
             let options = [
                 (
                     "write_buffer_size",
                     &*(self.memory.write_buffer / 4 * quarters).to_string(),
                 ),
                 ("bottommost_compression", compression),
+                ("compression_opts.level", &level.to_string()),
                 ("max_bytes_for_level_multiplier", &multiplier.to_string()),
                 ("max_bytes_for_level_base", &base_bytes.to_string()),
                 ("target_file_size_base", &tuning.file_bytes.to_string()),
