@@ -1,6 +1,7 @@
 //! Compares a running plan's progress with its estimate.
 //!
-//! The senders' rates miss slow repacks, long catch-ups, and a load that has changed since the plan started.
+//! The senders' rates miss slow repacks, long catch-ups, and a load that has changed since the plan started. Repacks and moves
+//! have different bottlenecks, so the pace of a repack does not predict the moves after it.
 
 use std::time::Duration;
 
@@ -13,9 +14,18 @@ use crate::timing::Instant;
 /// The estimate weighs as much as this part of the plan, so that the first steps cannot overturn it.
 const ESTIMATE_WEIGHT: f64 = 0.1;
 
-/// What this leader has seen of one plan under unchanged limits.
+/// A part of a plan with one pace.
+#[derive(PartialEq)]
+struct Stage {
+    plan: u64,
+    limits: MoveLimits,
+    /// Whether no move has started yet.
+    precedes_moves: bool,
+}
+
+/// What this leader has seen of one stage.
 pub(super) struct Pace {
-    key: (u64, MoveLimits),
+    stage: Stage,
     /// The bytes that each unfinished step had left when the observation began.
     initial: Vec<Option<u64>>,
     /// Excludes the time between permits.
@@ -27,9 +37,9 @@ impl View<'_> {
     pub(super) fn observe_pace(self, before: Option<Pace>) -> Option<Pace> {
         let (rebalancing, now) = (self.meta.rebalancing(), self.now.monotonic);
         let plan = rebalancing.plan.as_ref()?;
-        let key = (plan.id, rebalancing.limits);
-        let mut pace = before.filter(|pace| pace.key == key).unwrap_or_else(|| Pace {
-            key,
+        let stage = self.stage(plan);
+        let mut pace = before.filter(|pace| pace.stage == stage).unwrap_or_else(|| Pace {
+            stage,
             initial: self.bytes_left(plan),
             running: Duration::ZERO,
             observed: now,
@@ -41,19 +51,17 @@ impl View<'_> {
         Some(pace)
     }
 
-    /// How many times as long as estimated the plan is taking.
+    /// How many times as long as estimated the rest of the plan will take.
     pub(super) fn slowdown(self) -> Option<f64> {
         let (rebalancing, rebalancer) = (self.meta.rebalancing(), &self.supervisor.rebalancer);
         let (plan, pace) = (rebalancing.plan.as_ref()?, rebalancer.pace.as_ref()?);
-        if pace.key != (plan.id, rebalancing.limits) || pace.running.is_zero() {
+        if pace.stage != self.stage(plan) || pace.running.is_zero() {
             return None;
         }
-        let seconds = |left: &[Option<u64>]| {
-            let steps = plan
-                .steps
-                .iter()
-                .zip(left)
-                .filter(|(step, _)| step.state != MoveState::Skipped);
+        let seconds = |left: &[Option<u64>], omits_moves: bool| {
+            let steps = plan.steps.iter().zip(left).filter(|(step, _)| {
+                step.state != MoveState::Skipped && !(omits_moves && is_move(&step.change))
+            });
             let moves = steps.filter_map(|(step, bytes)| {
                 Some((
                     Move {
@@ -65,10 +73,31 @@ impl View<'_> {
             });
             self.meta.duration(&rebalancer.rates, moves).as_secs_f64()
         };
-        let total = seconds(&pace.initial);
-        let done = (total - seconds(&self.bytes_left(plan))).max(0.0);
+        let bytes_left = self.bytes_left(plan);
+        let [total, left] =
+            [&pace.initial, &bytes_left].map(|bytes| seconds(bytes, pace.stage.precedes_moves));
         let weight = (ESTIMATE_WEIGHT * total).max(1.0);
-        Some((pace.running.as_secs_f64() + weight) / (done + weight))
+        let of_stage = (pace.running.as_secs_f64() + weight) / ((total - left).max(0.0) + weight);
+        let share = left / seconds(&bytes_left, false).max(left).max(1.0);
+        Some(1.0 + share * (of_stage - 1.0))
+    }
+
+    fn stage(self, plan: &Plan) -> Stage {
+        let rebalancing = self.meta.rebalancing();
+        let done = plan.steps.iter().filter(|step| step.state == MoveState::Done);
+        let started = rebalancing
+            .moves
+            .values()
+            .chain(rebalancing.suspended.values())
+            .filter(|started| started.step.is_some());
+        Stage {
+            plan: plan.id,
+            limits: rebalancing.limits,
+            precedes_moves: !done
+                .map(|step| &step.change)
+                .chain(started.map(|started| &started.change))
+                .any(is_move),
+        }
     }
 
     fn bytes_left(self, plan: &Plan) -> Vec<Option<u64>> {
@@ -83,4 +112,8 @@ impl View<'_> {
         });
         left.collect()
     }
+}
+
+fn is_move(change: &Move) -> bool {
+    change.copy_target().is_some()
 }

@@ -38,7 +38,7 @@ pub struct RebalanceProgress {
     /// This field and the next are sent after the rest, where older releases ignore them.
     #[serde(skip)]
     pub rates: MoveRates,
-    /// How many times as long as these rates predict the plan is taking.
+    /// How many times as long as these rates predict the rest of the plan will take.
     #[serde(skip)]
     pub slowdown: Option<f64>,
 }
