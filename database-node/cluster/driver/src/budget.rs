@@ -33,6 +33,10 @@ const MIN_SHARE: f64 = 0.125;
 /// The share stays above this unless writes take twice as long as slow ones. A split alone can make them slow, and
 /// yielding further would then overrun the plan's estimate without helping the clients.
 const MILD_SHARE: f64 = 0.75;
+/// A repack slows writes at any speed, because they are mirrored while compaction waits. Yielding further mostly prolongs that, so it
+/// needs writes that are this many times slower again.
+const REPACK_SHARE: f64 = 0.5;
+const OVERLOAD_FACTOR: u32 = 4;
 /// A [`Pacer`] pauses after this much work.
 const WORK_SLICE: Duration = Duration::from_millis(20);
 const MAX_PAUSE: Duration = Duration::from_secs(1);
@@ -67,13 +71,20 @@ impl Budget {
     }
 
     /// Returns the new share.
-    pub(crate) fn tick(&mut self, is_working: bool) -> f64 {
+    pub(crate) fn tick(&mut self, is_working: bool, is_repacking: bool) -> f64 {
         let recent = self.latencies.iter().skip(self.judged);
         let exceed = |limit| {
             is_working && recent.len() < 50 * recent.clone().filter(|latency| **latency > limit).count()
         };
-        let goal = if exceed(MIN_VERY_SLOW.max(2 * self.slow)) {
+        let very_slow = MIN_VERY_SLOW.max(2 * self.slow);
+        let goal = if exceed(if is_repacking {
+            OVERLOAD_FACTOR * very_slow
+        } else {
+            very_slow
+        }) {
             MIN_SHARE
+        } else if exceed(very_slow) {
+            REPACK_SHARE
         } else if exceed(self.slow) {
             MILD_SHARE
         } else {
@@ -175,7 +186,7 @@ mod tests {
             for millis in millis {
                 budget.record(Duration::from_millis(*millis));
             }
-            budget.tick(is_working);
+            budget.tick(is_working, false);
         }
         budget.share
     }
@@ -204,6 +215,19 @@ mod tests {
         let mut budget = Budget::new();
         share_after(&mut budget, false, &[3; 20]);
         assert!((0.75..0.76).contains(&share_after(&mut budget, true, &[15; 20])));
+    }
+
+    #[test]
+    fn repack_keeps_half_its_speed_unless_the_node_is_overloaded() {
+        let mut budget = Budget::new();
+        share_after(&mut budget, false, &[10; 20]);
+        for (millis, expected) in [(60, 0.5), (200, MIN_SHARE), (60, 0.5)] {
+            for _ in 0..100 {
+                budget.record(Duration::from_millis(millis));
+                budget.tick(true, true);
+            }
+            assert!((budget.share - expected).abs() < 0.01, "{millis} ms");
+        }
     }
 
     #[test]

@@ -158,9 +158,8 @@ impl<L: OrderedStore, T: Transport> EventLoop<L, T> {
                 for group in self.lease_states.take_read() {
                     self.node.record_lease_read(group);
                 }
-                let share = self
-                    .budget
-                    .tick(self.shared_budget.take_used() || self.node.is_data_moving());
+                let is_working = self.shared_budget.take_used() || self.node.is_data_moving();
+                let share = self.budget.tick(is_working, self.node.is_repacking());
                 self.shared_budget.set_share(share);
                 self.node.set_background_share(share);
                 self.feed(Input::Tick);

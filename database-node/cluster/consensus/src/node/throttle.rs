@@ -148,7 +148,8 @@ impl<L: OrderedStore> Node<L> {
     }
 
     /// Whether one of this node's replicas has a repack that is not suspended.
-    fn is_repacking(&self) -> bool {
+    #[must_use]
+    pub fn is_repacking(&self) -> bool {
         self.meta().is_some_and(|meta| {
             meta.repack_candidates()
                 .any(|group| self.repacks.is_unfinished(group))
