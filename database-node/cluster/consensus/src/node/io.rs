@@ -51,7 +51,7 @@ pub struct Limits {
     pub chunk_bytes: usize,
     /// The approximate bytes that one entry of a repack copies.
     pub repack_step_bytes: u32,
-    /// The approximate bytes that a repack collects in table files before it ingests them.
+    /// The approximate bytes that a repack collects in table files before it ingests them, for every four outputs.
     pub repack_run_bytes: u32,
     /// The node announces no higher apply version than this, which keeps a rollback possible. If the cluster's version
     /// has already risen, the node still applies it.

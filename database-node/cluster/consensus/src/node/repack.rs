@@ -26,8 +26,13 @@ use crate::wire::{Message, Peer, RepackAck, SegmentReport};
 const MAX_LAG_STEPS: usize = 8;
 /// One step is in flight at a time, so over a slow link it grows by up to this factor.
 const MAX_STEP_FACTOR: u32 = 8;
-/// A repack slows down this much while a voter is near a write stall. It must finish even if clients alone cause that.
+/// A repack waits this long for a voter that is near a write stall. Tables that are ingested during a compaction of level 0 stay in
+/// that level, so they would prolong the stall. The wait must stay well below the meta leader's timeouts for progress.
+const STALL_WAIT: Duration = Duration::from_secs(10);
+/// It must finish even if clients alone cause the stall. So it then gives up its run, and takes plain steps this much more slowly.
 const STALL_DIVISOR: u64 = 16;
+/// A run ends with one table per output, so it is longer if there are more outputs than this.
+const OUTPUTS_PER_RUN: usize = 4;
 /// Repacked bytes count this much less toward a flush, because their tables leave the memtable almost empty.
 const FLUSH_DIVISOR: u64 = 16;
 /// A voter that has not reported for this long no longer holds a repack back.
@@ -53,6 +58,7 @@ struct Local {
     /// The log indexes of the last entries that this leader proposed for the current repack, newest first.
     steps: VecDeque<u64>,
     bucket: Bucket,
+    last_bulk_step: Option<Instant>,
     acks: BTreeMap<NodeId, (RepackAck, Instant)>,
     failure: Option<(String, Instant)>,
     /// The meta term and the time of the last report of these segments.
@@ -129,6 +135,7 @@ impl<L: OrderedStore> Node<L> {
             round_trip: Duration::ZERO,
             steps: VecDeque::new(),
             bucket: Bucket::default(),
+            last_bulk_step: None,
             acks: BTreeMap::new(),
             failure: None,
             reported: None,
@@ -169,7 +176,7 @@ impl<L: OrderedStore> Node<L> {
             }
         }
         if local.segments.repack.is_none() {
-            (local.steps, local.bucket) = Default::default();
+            (local.steps, local.bucket, local.last_bulk_step) = Default::default();
         }
         if has_advanced {
             local.reported = None;
@@ -226,10 +233,13 @@ impl<L: OrderedStore> Node<L> {
         let step_bytes = self.settings.limits.repack_step_bytes;
         let needed = local.steps.get(MAX_LAG_STEPS - 1).copied().unwrap_or(0);
         let is_lagging = local.recent_acks(now.monotonic).any(|ack| ack.applied < needed);
+        let is_within_wait = |at: Instant| now.monotonic.since(at) < STALL_WAIT;
+        // An overloaded voter may report late.
         let is_near_write_stall = self.usage.usage.is_near_write_stall
             || local
-                .recent_acks(now.monotonic)
-                .any(|ack| ack.is_near_write_stall);
+                .acks
+                .values()
+                .any(|(ack, at)| ack.is_near_write_stall && is_within_wait(*at));
         let mut operation = local.segments.next_operation(&wanted, step_bytes)?;
         let is_due = match operation {
             RepackOperation::Abort => true,
@@ -241,12 +251,17 @@ impl<L: OrderedStore> Node<L> {
                         .div_ceil(if is_near_write_stall { STALL_DIVISOR } else { 1 });
                 let local = self.repacks.groups.get_mut(&id)?;
                 let per_round_trip = (rate as f64 * local.round_trip.as_secs_f64()) as u32;
-                operation = RepackOperation::BulkStep {
-                    bytes: per_round_trip.clamp(step_bytes, step_bytes.saturating_mul(MAX_STEP_FACTOR)),
-                    run_bytes: self.settings.limits.repack_run_bytes,
-                };
+                let bytes = per_round_trip.clamp(step_bytes, step_bytes.saturating_mul(MAX_STEP_FACTOR));
+                let runs = wanted.len().saturating_sub(1).div_ceil(OUTPUTS_PER_RUN).max(1) as u32;
+                let run_bytes = self.settings.limits.repack_run_bytes.saturating_mul(runs);
+                let is_waiting = is_near_write_stall && local.last_bulk_step.is_some_and(is_within_wait);
                 // A step is charged once it is applied, so a small shard never waits.
-                !is_lagging && local.bucket.reserve(now.monotonic, rate, 0)
+                let is_due = !is_waiting && !is_lagging && local.bucket.reserve(now.monotonic, rate, 0);
+                if is_due && !is_near_write_stall {
+                    operation = RepackOperation::BulkStep { bytes, run_bytes };
+                    local.last_bulk_step = Some(now.monotonic);
+                }
+                is_due
             }
         };
         is_due.then_some(operation)

@@ -214,6 +214,21 @@ fn repack_slows_down_while_a_follower_is_near_a_write_stall() {
 }
 
 #[test]
+fn repack_pauses_for_a_write_stall_and_finishes_if_it_lasts() {
+    for is_planned in [false, true] {
+        let mut cluster = Cluster::filled();
+        let follower = cluster.start_repack(is_planned);
+        cluster.node_mut(follower).usage.usage.is_near_write_stall = true;
+        cluster.advance(10);
+        let copied = cluster.repacked();
+        cluster.advance(80);
+        assert_eq!(cluster.repacked(), copied);
+        cluster.until(3_000, |cluster| cluster.repacked().is_none());
+        cluster.until_packed(2);
+    }
+}
+
+#[test]
 fn steps_alternate_with_writes_between_ticks() {
     let mut cluster = Cluster::filled();
     cluster.start_repack(false);
@@ -248,6 +263,39 @@ fn estimate_follows_a_repack_that_yields_and_ignores_a_pause() {
         cluster.progress().slowdown.unwrap().round() as u32
     });
     assert_eq!(slowdowns, [1, 3]);
+}
+
+#[test]
+fn slow_repack_does_not_lengthen_the_estimate_of_the_moves() {
+    let mut cluster = Cluster::filled();
+    cluster.require_shards(2);
+    cluster.add_nodes(3);
+    cluster.measure(SIZE, 1 << 30);
+    cluster.set_rate(RATE);
+    for host in 0..3 {
+        cluster.node_mut(host).set_background_share(0.15);
+    }
+    let is_move = |change: &crate::meta::Move| change.kind == StepKind::MoveReplica;
+    cluster.until(600, |cluster| {
+        cluster
+            .plan()
+            .is_some_and(|plan| plan.steps.iter().any(|step| is_move(&step.change)))
+    });
+    cluster.permit(0, None);
+    cluster.until(700, |cluster| cluster.repacked() > Some(SIZE * 3 / 4));
+    let slowdown = cluster.progress().slowdown.unwrap();
+    assert!((1.1..2.0).contains(&slowdown), "{slowdown}");
+    cluster.until(700, |cluster| {
+        cluster
+            .meta()
+            .rebalancing()
+            .moves
+            .values()
+            .any(|running| is_move(&running.change))
+    });
+    cluster.advance(5);
+    let slowdown = cluster.progress().slowdown.unwrap_or(1.0);
+    assert!(slowdown < 1.5, "{slowdown}");
 }
 
 #[test]
