@@ -1,5 +1,6 @@
 //! Measures how fast this node can send a shard, before any plan needs to know.
 
+use std::iter::from_fn;
 use std::sync::Arc;
 use std::thread::available_parallelism;
 use std::time::Duration;
@@ -10,6 +11,8 @@ use pliantdb_storage::group::{GroupSnapshot, rehearse_transfer};
 use rustix::time::{ClockId, clock_gettime};
 
 const SAMPLE_BYTES: usize = 8 << 20;
+/// Rehearsals vary widely on a busy machine, and a slow one would pace every plan until the next calibration. So the fastest is used.
+const REHEARSALS: usize = 3;
 const CHUNK_BYTES: usize = 256 << 10;
 /// A smaller shard moves quickly at any rate.
 pub(crate) const MIN_SHARD_BYTES: u64 = 32 << 20;
@@ -28,10 +31,14 @@ pub(crate) fn transfer_cores() -> f64 {
 /// Returns bytes per second. It goes by processor time, so that a passing load does not distort it.
 pub(crate) fn send_rate(store: &Arc<StateStore>, group: GroupId) -> Option<u64> {
     let cpu_time = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).ok();
-    let (snapshot, start) = (GroupSnapshot::read(store, group).ok()??, cpu_time()?);
-    let bytes = rehearse_transfer(store.as_ref(), &snapshot, SAMPLE_BYTES, CHUNK_BYTES).ok()?;
-    let seconds = (cpu_time()? - start).as_secs_f64().max(0.001) * NETWORK_FACTOR;
-    let rate = (transfer_cores() * bytes as f64 / seconds) as u64;
+    let snapshot = GroupSnapshot::read(store, group).ok()??;
+    let rehearse = || {
+        let start = cpu_time()?;
+        let bytes = rehearse_transfer(store.as_ref(), &snapshot, SAMPLE_BYTES, CHUNK_BYTES).ok()?;
+        let seconds = (cpu_time()? - start).as_secs_f64().max(0.001) * NETWORK_FACTOR;
+        Some((transfer_cores() * bytes as f64 / seconds) as u64)
+    };
+    let rate = from_fn(rehearse).take(REHEARSALS).max()?;
     tracing::debug!(%group, bytes_per_second = rate, "Calibrated the send rate");
     Some(rate)
 }
