@@ -3,12 +3,14 @@
 use std::sync::Weak;
 use std::time::{Duration, Instant};
 
+use pliantdb_cluster::Node;
 use pliantdb_cluster_driver::{Handle, MetaView};
 use pliantdb_storage::StateStore;
 use pliantdb_storage::store::Workload;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
+use crate::changes::inspect;
 use crate::resources::disk_space::DiskSpaceMonitor;
 use crate::resources::usage::usable_space;
 
@@ -18,13 +20,29 @@ const HOLD: Duration = Duration::from_secs(4);
 /// More bytes of batches in one interval are bulk writes.
 const BULK_BYTES: u64 = 4 << 20;
 
+/// The bytes written to each store.
+#[derive(Default)]
+struct Written {
+    state: u64,
+    log: u64,
+}
+
+impl Written {
+    /// A repack ends with a burst of copies, which are not in the log. They must not start a compaction of the data that it is
+    /// about to drop. The repack slows down by itself before a write stall.
+    fn is_bulk_since(&self, before: &Self, is_repacking: bool) -> bool {
+        self.state > before.state + BULK_BYTES && (!is_repacking || self.log > before.log + BULK_BYTES / 2)
+    }
+}
+
 /// Runs until the store closes.
 pub(crate) async fn maintain_files(
     handle: Handle<StateStore>,
     store: Weak<StateStore>,
     disk_space: DiskSpaceMonitor,
 ) {
-    let (mut last_move, mut last_bulk_write, mut written) = (None, None, 0);
+    let (mut last_move, mut last_repack, mut last_bulk_write) = (None, None, None);
+    let mut written = Written::default();
     let hold = |last: &mut Option<Instant>, is_active: bool| {
         *last = is_active.then(Instant::now).or(*last);
         last.is_some_and(|at| at.elapsed() < HOLD)
@@ -32,10 +50,16 @@ pub(crate) async fn maintain_files(
     while let Some(store) = store.upgrade() {
         let mut view = handle.meta_view();
         let was_moving = is_moving(&view.borrow());
-        let before = std::mem::replace(&mut written, store.inner().batch_bytes());
+        let is_repacking = was_moving && inspect(&handle, Node::is_repacking).await.unwrap_or(false);
+        let current = Written {
+            state: store.inner().batch_bytes(),
+            log: handle.log_counters().bytes,
+        };
+        let is_bulk = current.is_bulk_since(&written, hold(&mut last_repack, is_repacking));
+        written = current;
         let workload = Workload {
             has_moves: hold(&mut last_move, was_moving),
-            has_bulk_writes: hold(&mut last_bulk_write, written > before + BULK_BYTES),
+            has_bulk_writes: hold(&mut last_bulk_write, is_bulk),
         };
         let disk_space = disk_space.clone();
         let maintain = move || {
@@ -60,4 +84,21 @@ pub(super) fn is_moving(view: &MetaView) -> bool {
     view.meta
         .as_ref()
         .is_some_and(|meta| !meta.rebalancing().moves.is_empty() || !meta.resharding().transfers.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_writes_through_the_log_are_bulk_writes_during_a_repack() {
+        let is_bulk = |state: u64, log: u64, is_repacking| {
+            let (state, log) = (state << 20, log << 20);
+            Written { state, log }.is_bulk_since(&Written::default(), is_repacking)
+        };
+        assert!(is_bulk(8, 1, false));
+        assert!(!is_bulk(8, 1, true));
+        assert!(is_bulk(8, 4, true));
+        assert!(!is_bulk(3, 3, true));
+    }
 }
