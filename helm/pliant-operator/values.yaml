@@ -37,7 +37,9 @@ log:
   level: info
 
 resources:
-  requests: {cpu: 10m, memory: 32Mi}
+  # A busy Kubernetes node shares its CPU in proportion to the requests. With much less than the database pods, the
+  # operator reconciles late and can lose its Lease.
+  requests: {cpu: 250m, memory: 32Mi}
   limits: {memory: 128Mi}
 
 # The image runs as user 65532. runAsUser is omitted so that OpenShift can assign a user.

@@ -261,7 +261,7 @@ spec:
             limits:
               memory: 128Mi
             requests:
-              cpu: 10m
+              cpu: 250m
               memory: 32Mi
           securityContext:
             allowPrivilegeEscalation: false

@@ -99,6 +99,15 @@ fn operator_cannot_list_secrets_and_has_no_wildcards() {
 }
 
 #[test]
+fn operator_requests_more_cpu_than_a_default_node() {
+    let objects = render(&[]);
+    let container = &with_kind(&objects, "Deployment")[0]["spec"]["template"]["spec"]["containers"][0];
+    let request = rendering::string(&container["resources"]["requests"]["cpu"]);
+    let millicores = request.trim_end_matches('m').parse::<u32>();
+    assert!(millicores.is_ok_and(|millicores| millicores > 100), "{request}");
+}
+
+#[test]
 fn operator_pod_names_no_user_unless_configured() {
     let deployment = |values| of_kind(&objects(values), "Deployment")[0].clone();
     let default = deployment(&[]);

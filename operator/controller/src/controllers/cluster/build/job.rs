@@ -162,7 +162,7 @@ fn pod_template(
                 ..EnvFromSource::default()
             }]
         }),
-        resources: Some(resources(node)),
+        resources: Some(resources(node, task)),
         security_context: node.security_context.clone(),
         termination_message_policy: node.termination_message_policy.clone(),
         volume_mounts: node.volume_mounts.clone(),
@@ -240,7 +240,7 @@ fn claim(name: &str, pvc: &str) -> Volume {
 }
 
 /// A Job's memory does not depend on the size of the data. It has the nodes' CPU limit, which a quota may require.
-fn resources(node: &Container) -> ResourceRequirements {
+fn resources(node: &Container, task: &Task<'_>) -> ResourceRequirements {
     let amount = |name: &str, amount: &str| (name.to_owned(), Quantity(amount.into()));
     let mut limits = BTreeMap::from([amount("memory", "512Mi")]);
     let cpu = node
@@ -248,8 +248,15 @@ fn resources(node: &Container) -> ResourceRequirements {
         .as_ref()
         .and_then(|resources| resources.limits.as_ref()?.get("cpu"));
     limits.extend(cpu.map(|limit| ("cpu".to_owned(), limit.clone())));
+    // A busy Kubernetes node shares its CPU in proportion to the requests. Only backups and retention can wait.
+    let wanted = match task {
+        Task::Backup { .. } | Task::Prune { .. } => 10,
+        Task::Archive { .. } | Task::Seed { .. } | Task::Load { .. } => 100,
+    };
+    let limit = cpu.and_then(|limit| pliant_crds::Quantity(limit.0.clone()).milli().ok());
+    let request = format!("{}m", limit.unwrap_or(wanted).min(wanted));
     ResourceRequirements {
-        requests: Some([amount("cpu", "10m"), amount("memory", "64Mi")].into()),
+        requests: Some([amount("cpu", &request), amount("memory", "64Mi")].into()),
         limits: Some(limits),
         claims: None,
     }
@@ -291,6 +298,24 @@ mod tests {
         assert_eq!(metadata["annotations"]["linkerd.io/inject"], "disabled");
         assert_eq!(metadata["labels"]["team"], "a");
         assert!(metadata["labels"]["app.kubernetes.io/managed-by"].is_null());
+    }
+
+    #[test]
+    fn restore_requests_the_cpu_of_a_default_node_within_the_limit() {
+        let restore = Task::Load {
+            selection: &[],
+            nodes: &[],
+        };
+        for (task, limits, expected) in [
+            (&restore, json!({}), "100m"),
+            (&restore, json!({"cpu": "2"}), "100m"),
+            (&restore, json!({"cpu": "50m"}), "50m"),
+            (&Task::Prune { ids: &[] }, json!({}), "10m"),
+        ] {
+            let node = json!({"name": "node", "resources": {"limits": limits}});
+            let node = serde_json::from_value(node).expect("a container");
+            assert_eq!(json!(resources(&node, task))["requests"]["cpu"], expected);
+        }
     }
 
     #[test]
