@@ -38,7 +38,6 @@ mod schemas;
 mod secrets;
 mod security;
 mod shards;
-mod shop;
 mod snapshots;
 mod spec_changes;
 mod startup_failures;

@@ -11,5 +11,7 @@ mod network_partition;
 mod operator_outage;
 mod rebalancing;
 pub mod rolling_updates;
+mod scaling;
+mod shop;
 mod spreading;
 mod upgrade;

@@ -6,7 +6,7 @@ mod workload;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use e2e::{AdminApi, Database, Namespace, TESTBED_LOCK, Testbed, run_with_input, wait_for};
+use e2e::{AdminApi, Database, Namespace, Testbed, run_with_input, wait_for};
 use serde_json::{Value, json};
 
 use crate::maintenance_windows::time;
@@ -19,7 +19,7 @@ const SHARD_SIZE: u64 = 1 << 20;
 /// The benchmark's schema, and a collection with `shardBy`.
 fn schema() -> Value {
     const HEADER: &str = "apiVersion: pliantdb.dev/v1alpha1\nkind: PliantDatabase\nmetadata: {name: shop}";
-    let yaml = include_str!("../../../../../bench/peers/go/shop-load/schema.yaml").replace('\n', "\n    ");
+    let yaml = include_str!("../../../../../../bench/peers/go/shop-load/schema.yaml").replace('\n', "\n    ");
     let manifest = format!("{HEADER}\nspec:\n  cluster: db\n  schema:\n    {yaml}");
     let mut to_json = Testbed::command("kubectl");
     to_json.args([
@@ -56,7 +56,7 @@ fn has_split(plan: &Value) -> bool {
 
 #[test]
 fn shop_serves_every_request_while_a_window_splits_and_spreads_it() {
-    let _shared = TESTBED_LOCK.read();
+    let _exclusive = Testbed::exclusive();
     let namespace = Namespace::new("shop-scale-out");
     // The window is always open, apart from the exclusion.
     let spec = json!({
