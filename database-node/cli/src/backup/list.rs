@@ -5,7 +5,7 @@ use pliantdb_storage::recovery::archive::{BackupEntry, Inventory, Span, Summary,
 use serde_json::json;
 
 use super::{failed, open_existing};
-use crate::failure::Failure;
+use crate::failure::{Failure, Kind};
 use crate::output::{Output, printable};
 
 #[derive(Debug, clap::Args)]
@@ -16,7 +16,7 @@ pub struct ListArgs {
 }
 
 pub(crate) fn list(args: &ListArgs, out: Output) -> Result<(), Failure> {
-    let inventory = Inventory::read(&open_existing(&args.from)?).map_err(failed)?;
+    let inventory = Inventory::read(&open_existing(&args.from, Kind::Usage)?).map_err(failed)?;
     for damage in inventory
         .archives
         .iter()

@@ -19,6 +19,7 @@ use pliantdb_storage::backup::{self, BackupError, BackupTarget, Origins};
 use pliantdb_storage::recovery::RecoveryError;
 use pliantdb_storage::recovery::protocol::CallError;
 use serde_json::{Value, json};
+use url::Url;
 
 pub use self::archive::ArchiveArgs;
 pub(crate) use self::archive::archive;
@@ -95,12 +96,20 @@ fn progress(verb: &'static str, out: Output) -> impl Fn(u64, u64) + Sync {
     }
 }
 
-/// Unlike [`BackupTarget::from_env`], it does not create a mistyped directory.
-fn open_existing(from: &str) -> Result<BackupTarget, Failure> {
-    if !from.contains("://") && !Path::new(from).is_dir() {
-        return Err(Failure::usage(format!(
-            "--from: there is no directory {from:?}; pass the destination of the backups"
-        )));
+/// Unlike [`BackupTarget::from_env`], it does not create a mistyped directory, but fails with `kind`.
+fn open_existing(from: &str, kind: Kind) -> Result<BackupTarget, Failure> {
+    let directory = if from.contains("://") {
+        let url = Url::parse(from).ok().filter(|url| url.scheme() == "file");
+        url.and_then(|url| url.to_file_path().ok())
+    } else {
+        Some(PathBuf::from(from))
+    };
+    // Opening reports other errors, such as denied access.
+    if directory.is_some_and(|path| !path.is_dir() && path.try_exists().is_ok()) {
+        return Err(Failure::new(
+            kind,
+            format!("--from: there is no directory {from:?}; pass the destination of the backups"),
+        ));
     }
     BackupTarget::from_env(from).map_err(failed)
 }
@@ -202,7 +211,7 @@ fn expired(location: &BackupTarget, keep: u16, out: Output) -> Result<Vec<String
 }
 
 pub(crate) fn prune(args: &PruneArgs, out: Output) -> Result<(), Failure> {
-    let location = open_existing(&args.from)?;
+    let location = open_existing(&args.from, Kind::Usage)?;
     let ids = match args.keep {
         Some(keep) => expired(&location, keep, out).map_err(failed)?,
         None => args.backup.clone(),

@@ -16,9 +16,9 @@ use serde_json::{Value, json};
 
 use super::source::{Report, Source, SourceArgs};
 use super::transport::HttpTransport;
-use super::{failed, progress, write_report};
+use super::{failed, open_existing, progress, write_report};
 use crate::cluster::connection::AccessArgs;
-use crate::failure::Failure;
+use crate::failure::{Failure, Kind};
 use crate::output::Output;
 
 #[derive(Debug, clap::Args)]
@@ -146,7 +146,11 @@ pub(crate) fn restore(args: &RestoreArgs, out: Output) -> Result<(), Failure> {
     {
         return skip(data, args, out);
     }
-    let location = BackupTarget::from_env(&args.source.from).map_err(failed)?;
+    let location = match args.if_missing {
+        IfMissing::Fail => open_existing(&args.source.from, Kind::Failed)?,
+        // A first install has no directory yet. One that cannot be created is unreachable, not missing.
+        IfMissing::StartEmpty => BackupTarget::from_env(&args.source.from).map_err(failed)?,
+    };
     if args.if_missing == IfMissing::StartEmpty && Inventory::is_unused(&location).map_err(failed)? {
         let text = format!(
             "there is no backup or archive in {}, so nothing was restored",

@@ -198,3 +198,19 @@ fn restore_deletes_revoked_keys() {
         [401, 401, 200]
     );
 }
+
+#[test]
+fn commands_that_read_backups_create_no_mistyped_directory() {
+    let root = tempfile::tempdir().unwrap();
+    let path = root.path().join("bakcups").display().to_string();
+    for from in [path.clone(), format!("file://{path}")] {
+        for command in [&["restore", "--verify"][..], &["prune"], &["backups"]] {
+            let message = error(run(&[command, &["--from", &from]].concat()));
+            assert!(
+                message.contains("there is no directory") && message.contains(&path),
+                "{message}"
+            );
+            assert_eq!(fs::read_dir(root.path()).unwrap().count(), 0);
+        }
+    }
+}
