@@ -40,13 +40,19 @@ impl OutputTables {
         puts: &Batch,
     ) -> Result<(), StoreError> {
         let mut parts = BTreeMap::<u64, Batch>::new();
+        // Growing by doubling would copy each part again.
+        let expected = puts.size() / self.owners.len().max(1) / 4 * 5;
         for change in puts.changes() {
             if let Change::Put(key, value) = change {
                 let owner = key
                     .iter()
                     .take(6)
                     .fold(OWNER_TAG, |owner, byte| (owner << 8) | u64::from(*byte));
-                parts.entry(owner).or_default().put(key, value);
+                let part = parts.entry(owner).or_default();
+                if part.is_empty() {
+                    part.reserve(0, expected);
+                }
+                part.put(key, value);
                 if value.len() >= LARGE_VALUE {
                     self.owners.insert(owner, Some(key.to_vec()));
                 }

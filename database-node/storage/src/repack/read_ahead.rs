@@ -108,13 +108,10 @@ impl ReadAhead {
             .batch
             .reserve(0, bytes.min(MAX_CHUNK_BYTES) as usize / 8 * 9);
         let ready = self.chunks.iter().map_while(|chunk| chunk.copies.as_ref());
-        for change in ready.flat_map(Batch::changes) {
+        for change in ready.flat_map(|copies| copies.changes_after(|key| keys::relative(key) < start)) {
             let (Change::Put(key, value), relative) = (change, keys::relative(change.key())) else {
                 return None;
             };
-            if relative < start {
-                continue;
-            }
             if relative != last && is_full(&copies.batch, bytes) {
                 let read = start.to_vec()..=relative.to_vec();
                 let is_current = self

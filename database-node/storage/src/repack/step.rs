@@ -1,8 +1,8 @@
 //! Copies the next records of a repack's inputs to its outputs.
 
-use std::collections::BTreeSet;
 use std::ops::Range;
 
+use hashbrown::HashSet;
 use pliantdb_core::Order;
 
 use super::owner::destinations;
@@ -129,7 +129,8 @@ impl<'a, S: Snapshot> Step<'a, S> {
         };
         let mut scan = MergedScan::scan(self.snapshot, bases, range_of, Order::Ascending)?;
         // Several inputs can have the same key. `written` has the outputs that got the `last` one.
-        let (mut key, mut last, mut written) = (Vec::new(), Vec::new(), BTreeSet::new());
+        let (mut key, mut last, mut written) = (Vec::new(), Vec::new(), HashSet::new());
+        let mut copy = Vec::new();
         while let Some(base) = scan.base() {
             base.clone_into(&mut key);
             let (Some((relative, value)), Some(input)) =
@@ -157,12 +158,14 @@ impl<'a, S: Snapshot> Step<'a, S> {
             }
             for output in outputs {
                 if written.insert(*output) {
-                    let copy = match schema_records::pointer_of(&key) {
-                        Some(pointer) => schema_records::key(self.state.entry, *output, pointer),
-                        None => [&self.prefix(*output), relative].concat(),
-                    };
+                    if let Some(pointer) = schema_records::pointer_of(&key) {
+                        copy = schema_records::key(self.state.entry, *output, pointer);
+                    } else {
+                        self.prefix(*output).as_slice().clone_into(&mut copy);
+                        copy.extend_from_slice(relative);
+                    }
                     self.tallies.add_record(&copy, value);
-                    self.batch.put(copy, value);
+                    self.batch.put(&copy, value);
                 } else if owner(self.state, &input.range(), &key, value) != Some(Owner::All) {
                     let key = key.escape_ascii();
                     progress.failure = Some(format!("the record \"{key}\" exists in several segments"));

@@ -195,6 +195,17 @@ impl Batch {
         self.changes.iter().map(|span| self.decode(*span))
     }
 
+    /// The changes after those whose keys satisfy `is_before`, which must all come first.
+    pub(crate) fn changes_after(
+        &self,
+        is_before: impl Fn(&[u8]) -> bool,
+    ) -> impl Iterator<Item = Change<'_>> {
+        let first = self
+            .changes
+            .partition_point(|span| is_before(self.decode(*span).key()));
+        self.changes.iter().skip(first).map(|span| self.decode(*span))
+    }
+
     /// The changes in key order, with the same effect as in their own order. `None` if the batch deletes a range,
     /// whose effect depends on its position.
     pub(crate) fn sorted(&self) -> Option<Vec<Change<'_>>> {

@@ -11,6 +11,7 @@
 //!
 //! A compressed chunk is the version 2, the length of the above as a u32, and the above as an LZ4 block.
 
+use lz4::block::CompressionMode;
 use pliantdb_core::GroupId;
 use serde::{Deserialize, Serialize};
 
@@ -22,6 +23,8 @@ use crate::store::StoreError;
 /// The version that this build writes.
 const VERSION: u8 = 1;
 const COMPRESSED: u8 = 2;
+/// Trades size for speed, because processor time limits the rate of a transfer.
+const ACCELERATION: i32 = 4;
 /// LZ4 cannot compress better, so a larger stated length is corrupt.
 const MAX_RATIO: usize = 255;
 
@@ -41,7 +44,12 @@ impl Chunk {
     pub fn compressed(self) -> Self {
         let mut bytes = vec![COMPRESSED; 5 + lz4::block::compress_bound(self.bytes.len()).unwrap_or(0)];
         let (_, block) = bytes.split_at_mut(1);
-        match lz4::block::compress_to_buffer(&self.bytes, None, true, block) {
+        match lz4::block::compress_to_buffer(
+            &self.bytes,
+            Some(CompressionMode::FAST(ACCELERATION)),
+            true,
+            block,
+        ) {
             Ok(length) => {
                 bytes.truncate(1 + length);
                 Self { bytes, ..self }
