@@ -201,6 +201,7 @@ fn allocator_settings_are_built_in_and_can_be_overridden() {
     let built_in = statistics("stats_print:true");
     assert!(built_in.contains("opt.narenas: 2\n"), "{built_in}");
     assert!(built_in.contains("opt.dirty_decay_ms: 500 "), "{built_in}");
+    assert!(built_in.contains("opt.muzzy_decay_ms: 5000 "), "{built_in}");
     assert!(statistics("stats_print:true,narenas:3").contains("opt.narenas: 3\n"));
 }
 
