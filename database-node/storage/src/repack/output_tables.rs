@@ -41,7 +41,7 @@ impl OutputTables {
     ) -> Result<(), StoreError> {
         let mut parts = BTreeMap::<u64, Batch>::new();
         // Growing by doubling would copy each part again.
-        let expected = puts.size() / self.owners.len().max(1) / 4 * 5;
+        let expected = puts.size().checked_div(self.owners.len()).unwrap_or(0) / 4 * 5;
         for change in puts.changes() {
             if let Change::Put(key, value) = change {
                 let owner = key

@@ -59,7 +59,8 @@ impl ReadAhead {
         });
     }
 
-    /// Has the effect of [`step_until`]. Each record before `end` must go to at most one output.
+    /// Has the effect of [`step_until`]. Each record before `end` must go to at most one output and keep its relative
+    /// key, so that the copies are sorted by it.
     pub(super) fn step(
         &mut self,
         store: &impl OrderedStore,
