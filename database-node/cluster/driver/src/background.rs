@@ -9,10 +9,10 @@ use crate::budget::{Pacer, SharedBudget};
 
 /// How many jobs run at once, which bounds their memory.
 pub(crate) const MAX_JOBS: usize = 4;
-/// Such a thread still gets a tenth of a busy processor, so repair cannot starve.
+/// Such a thread still gets a tenth of a busy processor.
 const NICENESS: i32 = 10;
 
-pub(crate) fn lower_thread_priority() {
+fn lower_thread_priority() {
     // Elsewhere this would affect the whole process.
     if cfg!(target_os = "linux") {
         let _ = rustix::process::nice(NICENESS);

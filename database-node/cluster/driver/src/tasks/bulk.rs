@@ -1,4 +1,7 @@
 //! The threads that read and write snapshot data.
+//!
+//! They have normal priority, because the budget already paces them. On busy processors, a lower one would hold a move far below
+//! its announced rate, and a repair below its floor.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc::{Sender, channel};
@@ -9,7 +12,6 @@ use pliantdb_cluster::applier::BulkJob;
 use pliantdb_core::sync::Mutex;
 
 use super::Work;
-use crate::background::lower_thread_priority;
 
 /// One for each move that a node sends or receives by default.
 const THREADS: usize = 4;
@@ -24,7 +26,6 @@ pub(super) fn start<'s>(scope: &'s Scope<'s, '_>, results: &'s Weak<Sender<Work>
         let _ = thread::Builder::new()
             .name("node-bulk".to_owned())
             .spawn_scoped(scope, move || {
-                lower_thread_priority();
                 while let Ok(job) = next() {
                     let work = catch_unwind(AssertUnwindSafe(job.run))
                         .map_or(Work::Panicked, |done| Work::Finished(job.blocks, done));
@@ -38,4 +39,26 @@ pub(super) fn start<'s>(scope: &'s Scope<'s, '_>, results: &'s Weak<Sender<Work>
             });
     }
     sender
+}
+
+#[cfg(test)]
+mod tests {
+    use rustix::process::getpriority_process;
+
+    use super::*;
+
+    #[test]
+    fn jobs_run_at_the_priority_of_the_node() {
+        let (results, (report, priority)) = (Weak::new(), channel());
+        let run = Box::new(move || {
+            report.send(getpriority_process(None)).unwrap();
+            None
+        });
+        thread::scope(|scope| {
+            start(scope, &results)
+                .send(BulkJob { blocks: None, run })
+                .unwrap()
+        });
+        assert_eq!(priority.recv().unwrap(), getpriority_process(None));
+    }
 }
