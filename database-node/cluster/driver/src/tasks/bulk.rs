@@ -57,7 +57,7 @@ mod tests {
         thread::scope(|scope| {
             start(scope, &results)
                 .send(BulkJob { blocks: None, run })
-                .unwrap()
+                .unwrap();
         });
         assert_eq!(priority.recv().unwrap(), getpriority_process(None));
     }
