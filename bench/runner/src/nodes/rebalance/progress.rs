@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use load::Failure;
+use pliantdb_core::admin::rebalance::Move;
 use serde::Deserialize;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
@@ -36,14 +37,24 @@ struct Plan {
     expected_seconds: u64,
     remaining_seconds: u64,
     nodes: Vec<Value>,
+    moves: Vec<Move>,
 }
 
 pub struct Progress {
     /// From the first permit until the state `Balanced`.
     pub period: Range<Instant>,
+    /// See [`transferred_bytes`].
     pub bytes: u64,
     /// The error of the remaining time that the status showed halfway through the period.
     pub midway_error_percent: f64,
+}
+
+/// The bytes that reached another node. A plan's own progress includes repacks, which would flatter every figure per byte moved.
+pub fn transferred_bytes<'m>(moves: impl Iterator<Item = &'m Move>) -> u64 {
+    moves
+        .filter(|step| !step.is_repack())
+        .map(|step| step.bytes_moved)
+        .sum()
 }
 
 /// Waits for a plan that includes all nodes, and returns its announced seconds.
@@ -82,7 +93,7 @@ pub async fn balance(cluster: &Cluster, admin: &Admin, writers: &Writers) -> Res
     let mut poller = Poller::new(cluster, admin, writers);
     let (mut bytes_by_plan, mut estimates) = (BTreeMap::new(), Vec::new());
     let mut last_progress = Instant::now();
-    loop {
+    let bytes = loop {
         let status = poller.poll().await?;
         let remaining = status.plan.as_ref().map_or(0, |plan| plan.remaining_seconds);
         estimates.push((Instant::now(), remaining));
@@ -105,13 +116,14 @@ pub async fn balance(cluster: &Cluster, admin: &Admin, writers: &Writers) -> Res
             }
         }
         if status.state == "Balanced" {
-            break;
+            let plans = status.plan.iter().chain(&status.history);
+            let permitted = plans.filter(|plan| bytes_by_plan.contains_key(&plan.id));
+            break transferred_bytes(permitted.flat_map(|plan| &plan.moves));
         }
         if last_progress.elapsed() > STALL_TIMEOUT {
             return Err(format!("rebalancing has stalled: {status:?}").into());
         }
-    }
-    let bytes = bytes_by_plan.values().sum();
+    };
     if bytes == 0 {
         return Err("the cluster is balanced without moving data; raise REBALANCE_MIB".into());
     }

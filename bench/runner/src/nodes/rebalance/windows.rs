@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use super::dataset::Dataset;
 use super::kubernetes::KubernetesCluster;
+use super::progress::transferred_bytes;
 use super::{MIB, error_percent, host, positive};
 use crate::nodes::open_loop::{Writers, Writes};
 
@@ -39,6 +40,8 @@ struct Sample {
     expected_seconds: u64,
     /// The bytes of all plans, in case one is superseded.
     moved: u64,
+    /// The part of `moved` that is not from repacks.
+    transferred: u64,
     /// The part of `moved` that belongs to suspended moves.
     suspended: u64,
 }
@@ -174,7 +177,8 @@ async fn await_balanced(
         samples.push(Sample {
             at,
             expected_seconds: status.plan.as_ref().map_or(0, |plan| plan.expected_seconds),
-            moved: plans.map(|plan| plan.bytes_moved).sum(),
+            moved: plans.clone().map(|plan| plan.bytes_moved).sum(),
+            transferred: transferred_bytes(plans.flat_map(|plan| &plan.moves)),
             suspended: pending.map(|step| step.bytes_moved).sum(),
         });
 
@@ -220,7 +224,7 @@ fn progress_figures(samples: &[Sample], [first, second]: &[Range<Instant>; 2]) -
             error_percent(running, announced),
             AtMost(30.0),
         ),
-        ("moved_mib", mib(samples.last()?.moved), Goal::None),
+        ("moved_mib", mib(samples.last()?.transferred), Goal::None),
         ("kept_mib", mib(kept), Goal::None),
         ("suspended_mib", mib(paused.suspended), AtLeast(1.0)),
         (
