@@ -71,6 +71,10 @@ pub fn run(
     host::check_free_space(directory, config.bytes, 4)?;
     let measure = |program| runtime.block_on(contender(&config, program, directory));
     let ours = measure(node)?;
+    // The baseline can fail under this load, which must not lose these figures.
+    for (name, value, _) in &ours {
+        eprintln!("{name}: {}", round(*value));
+    }
     let theirs = baseline.map(measure).transpose()?.unwrap_or_default();
     let lines = ours.into_iter().enumerate();
     Ok(lines
