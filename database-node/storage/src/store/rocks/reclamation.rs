@@ -150,7 +150,9 @@ impl RocksStore {
         if !self.is_large(range) {
             return Ok(());
         }
-        if self.tuning.lock().defers_compaction {
+        // Only this compaction frees the range's blobs, and the plan's next steps may need the space of a dense store.
+        let tuning = *self.tuning.lock();
+        if tuning.defers_compaction && !tuning.is_dense {
             self.reclamation.deleted.lock().push((range.clone(), MAX_CALLS));
         } else if self.is_empty(range)? {
             self.compact(range, BottommostLevelCompaction::Skip);

@@ -4,6 +4,7 @@ use rocksdb::{DBCompressionType, Options};
 
 use super::options::{DENSE_BASE_FILES, DENSE_MULTIPLIER};
 use super::{BACKOFF_LEVEL0_FILES, RocksStore, store_error};
+use crate::resources::memory::MemoryPlan;
 use crate::store::StoreError;
 
 /// Small files let a removed replica be dropped almost whole, and deleting one does not stall the disk.
@@ -12,6 +13,8 @@ const MIN_FILE_BYTES: usize = 16 << 20;
 const FILES: u64 = 256;
 /// Compactions are deferred until level 0 has this many files. Every range scan reads them all.
 const MAX_DEFERRED_FILES: u64 = 24;
+/// On a disk that is a third full, they are deferred only with free space for this many memtables: the deferred files, and their compaction's output.
+const DEFERRAL_BUFFERS: u64 = 4 * MAX_DEFERRED_FILES;
 /// For ingested tables, and during moves and bulk writes. It halves the time to compress a table, and can make it a quarter larger
 /// until its next compaction.
 const LZ4_ACCELERATION: i32 = 4;
@@ -43,6 +46,15 @@ impl Workload {
     }
 }
 
+/// The state of a store and its disk.
+#[derive(Debug, Clone, Copy, Default)]
+struct Usage {
+    stored: u64,
+    free: u64,
+    level0_files: u64,
+    is_compacting: bool,
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Tuning {
     pub(super) file_bytes: usize,
@@ -70,13 +82,33 @@ impl Tuning {
         }
     }
 
-    fn next(self, stored: u64, free: u64, max_file_bytes: usize) -> Self {
+    fn next(self, usage: Usage, workload: Workload, memory: MemoryPlan) -> Self {
+        let Usage {
+            stored,
+            free,
+            level0_files,
+            is_compacting,
+        } = usage;
         let file_bytes = usize::try_from((stored / FILES).next_power_of_two()).unwrap_or(usize::MAX);
+        let is_dense = stored
+            >= match (self.is_dense, workload.has_moves) {
+                // From a third of the disk, and until the store has shrunk to a fifth.
+                (false, false) => free / 2,
+                (true, _) => free / 4,
+                // A repack can double the store for a while, and its estimate assumes the compression that it began with.
+                (false, true) => free.saturating_mul(2),
+            };
+        let has_space = stored < free / 2 || free / DEFERRAL_BUFFERS >= memory.write_buffer as u64;
+        // Once level 0 has filled up, all compactions that are due run before the next deferral.
+        let is_draining = self.has_moves && !self.defers_compaction && is_compacting;
+        let defers_compaction = workload.permits_deferral(level0_files) && has_space && !is_draining;
         Self {
-            file_bytes: file_bytes.max(MIN_FILE_BYTES).min(max_file_bytes),
-            // From a third of the disk, and until the store has shrunk to a fifth.
-            is_dense: stored >= free / if self.is_dense { 4 } else { 2 },
-            ..self
+            file_bytes: file_bytes.max(MIN_FILE_BYTES).min(memory.table_file),
+            is_dense,
+            defers_compaction,
+            has_backlog: defers_compaction || (self.has_backlog && level0_files >= BACKOFF_LEVEL0_FILES),
+            batches_compaction: workload.has_bulk_writes && !is_dense,
+            has_moves: workload.has_moves,
         }
     }
 
@@ -93,17 +125,14 @@ impl RocksStore {
     /// Chooses the size and compression of new table files. It must be called regularly, on the thread that reclaims space.
     #[doc(hidden)]
     pub fn tune(&self, free_bytes: u64, workload: Workload) -> Result<(), StoreError> {
-        let before = *self.tuning.lock();
         let stats = self.stats();
-        let mut tuning = before.next(stats.table_bytes, free_bytes, self.memory.table_file);
-        // Once level 0 has filled up, all compactions that are due run before the next deferral.
-        tuning.defers_compaction = workload.permits_deferral(self.level0_files())
-            && !tuning.is_dense
-            && (before.defers_compaction || !before.has_moves || stats.running_compactions == 0);
-        tuning.has_moves = workload.has_moves;
-        tuning.has_backlog =
-            tuning.defers_compaction || (before.has_backlog && self.level0_files() >= BACKOFF_LEVEL0_FILES);
-        tuning.batches_compaction = workload.has_bulk_writes && !tuning.is_dense;
+        let usage = Usage {
+            stored: stats.table_bytes,
+            free: free_bytes,
+            level0_files: self.level0_files(),
+            is_compacting: stats.running_compactions > 0,
+        };
+        let tuning = self.tuning.lock().next(usage, workload, self.memory);
         self.set_tuning(tuning)
     }
 
@@ -173,7 +202,6 @@ impl RocksStore {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::resources::memory::MemoryPlan;
     use crate::store::{Batch, OrderedStore, TableId};
 
     #[test]
@@ -221,11 +249,71 @@ mod tests {
         );
     }
 
+    const MEMORY: MemoryPlan = MemoryPlan {
+        cache: 512 << 20,
+        write_buffer: 64 << 20,
+        table_file: 64 << 20,
+    };
+    const MOVES: Workload = Workload {
+        has_moves: true,
+        has_bulk_writes: false,
+    };
+
+    /// A disk of 100 GiB.
+    fn disk(stored_gib: u64) -> Usage {
+        Usage {
+            stored: stored_gib << 30,
+            free: (100 - stored_gib) << 30,
+            ..Usage::default()
+        }
+    }
+
+    fn at_rest(stored_gib: u64) -> Tuning {
+        let empty = Tuning::initial(MEMORY.table_file).next(disk(0), Workload::default(), MEMORY);
+        empty.next(disk(stored_gib), Workload::default(), MEMORY)
+    }
+
+    #[test]
+    fn the_copy_of_a_repack_changes_neither_compression_nor_deferral() {
+        for gib in 1..=45 {
+            let mut tuning = at_rest(gib);
+            let was_dense = tuning.is_dense;
+            for stored in (gib..=2 * gib).chain([gib]) {
+                tuning = tuning.next(disk(stored), MOVES, MEMORY);
+                assert_eq!(tuning.is_dense, was_dense, "{stored} GiB after {gib}");
+                assert!(tuning.defers_compaction, "{stored} GiB after {gib}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_disk_that_fills_during_moves_gets_dense_files_and_then_compacts() {
+        let mut tuning = at_rest(0);
+        let steps = [66, 67, 94, 95].map(|gib| {
+            tuning = tuning.next(disk(gib), MOVES, MEMORY);
+            (tuning.is_dense, tuning.defers_compaction)
+        });
+        assert_eq!(steps, [(false, true), (true, true), (true, true), (true, false)]);
+    }
+
+    #[test]
+    fn a_small_disk_ends_the_deferral_when_it_is_a_third_full() {
+        let defers = |stored_mib: u64| {
+            let usage = Usage {
+                stored: stored_mib << 20,
+                free: (4096 - stored_mib) << 20,
+                ..Usage::default()
+            };
+            at_rest(0).next(usage, MOVES, MEMORY).defers_compaction
+        };
+        assert_eq!([1300, 1400].map(defers), [true, false]);
+    }
+
     #[test]
     fn a_filling_disk_gets_larger_and_denser_files() {
         let mut tuning = Tuning::initial(64 << 20);
         let steps = [1, 6, 25, 34, 25, 19].map(|gib: u64| {
-            tuning = tuning.next(gib << 30, (100 - gib) << 30, 64 << 20);
+            tuning = tuning.next(disk(gib), Workload::default(), MEMORY);
             (tuning.file_bytes >> 20, tuning.is_dense)
         });
         assert_eq!(
