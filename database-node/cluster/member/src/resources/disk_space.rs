@@ -1,5 +1,6 @@
 //! Free space monitoring.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -23,6 +24,8 @@ struct Inner {
     disk: DiskSpace,
     /// Weak, so that the monitor does not keep the stores open.
     stores: [Weak<StateStore>; 2],
+    /// The size of the deleted files that [`super::file_release`] has yet to free.
+    releasing: AtomicU64,
 }
 
 impl DiskSpaceMonitor {
@@ -30,6 +33,7 @@ impl DiskSpaceMonitor {
         Self(Arc::new(Inner {
             disk: directory.disk_space(reserve),
             stores: [Arc::downgrade(directory.log()), Arc::downgrade(directory.state())],
+            releasing: AtomicU64::new(0),
         }))
     }
 
@@ -55,12 +59,27 @@ impl DiskSpaceMonitor {
         matches!(self.check(0, false), Err(StorageError::DiskFull { .. }))
     }
 
-    /// Returns the free bytes, and the reserve below which writes are rejected.
+    /// Returns the free bytes, and the reserve below which writes are rejected. Deleted files that are still being freed count as
+    /// free, because they give way as the disk fills.
     ///
     /// # Errors
     /// [`StorageError::Io`] if the query fails.
     pub fn measure(&self) -> Result<(u64, u64), StorageError> {
-        self.0.disk.measure()
+        let (free, reserve) = self.0.disk.measure()?;
+        Ok((
+            free.saturating_add(self.0.releasing.load(Ordering::Relaxed)),
+            reserve,
+        ))
+    }
+
+    /// The free bytes beyond the reserve.
+    pub(crate) fn usable(&self) -> Option<u64> {
+        let (free, reserve) = self.measure().ok()?;
+        Some(free.saturating_sub(reserve))
+    }
+
+    pub(crate) fn set_releasing(&self, bytes: u64) {
+        self.0.releasing.store(bytes, Ordering::Relaxed);
     }
 
     /// Returns the combined statistics of the log and state stores; `None` once stopped.

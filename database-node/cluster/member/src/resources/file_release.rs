@@ -1,7 +1,7 @@
 //! Frees the space of deleted table files in small steps.
 //!
 //! A file system that is mounted with `discard` trims a file's blocks when it is deleted, and syncs of the log wait meanwhile.
-//! A compaction or a move deletes hundreds of megabytes at once. So the node keeps the stores' tables open, and truncates those
+//! A compaction, a move or a repack deletes up to gigabytes at once. So the node keeps the stores' tables open, and truncates those
 //! that have lost their last link. The kernel frees the rest if the process ends.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,14 +17,14 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use crate::resources::disk_space::DiskSpaceMonitor;
-use crate::resources::usage::usable_space;
 
 const INTERVAL: Duration = Duration::from_millis(500);
 const STEP_BYTES: u64 = 2 << 20;
 const STEP_INTERVAL: Duration = Duration::from_millis(20);
-/// Files are freed at once beyond this size, or beyond this part of the free space.
-const MAX_HELD_BYTES: u64 = 2 << 30;
-const FREE_SPACE_DIVISOR: u64 = 16;
+/// A step frees at least this part of the deleted bytes, so that they cannot pile up under heavy compaction.
+const BACKLOG_DIVISOR: u64 = 2048;
+/// Files are freed at once beyond this part of the free space.
+const FREE_SPACE_DIVISOR: u64 = 2;
 /// With less free space, no file is held.
 const MIN_FREE_BYTES: u64 = 1 << 30;
 
@@ -58,10 +58,12 @@ impl HeldFiles {
             // A backup may have another link to it.
             if let Ok(metadata) = file.metadata()
                 && metadata.nlink() == 0
-                && self.deleted.iter().map(|(_, length)| length).sum::<u64>() < max_bytes
             {
                 self.deleted.push((file, metadata.len()));
             }
+        }
+        while self.deleted_bytes() > max_bytes {
+            self.deleted.pop();
         }
         for path in tables {
             if self.live.len() + self.deleted.len() < max_files
@@ -76,12 +78,17 @@ impl HeldFiles {
         Ok(())
     }
 
+    fn deleted_bytes(&self) -> u64 {
+        self.deleted.iter().map(|(_, length)| length).sum()
+    }
+
     fn free_step(&mut self) {
+        let step = STEP_BYTES.max(self.deleted_bytes() / BACKLOG_DIVISOR);
         if let Some((file, length)) = self.deleted.pop()
-            && length > STEP_BYTES
-            && file.set_len(length - STEP_BYTES).is_ok()
+            && length > step
+            && file.set_len(length - step).is_ok()
         {
-            self.deleted.push((file, length - STEP_BYTES));
+            self.deleted.push((file, length - step));
         }
     }
 }
@@ -100,15 +107,20 @@ pub(crate) async fn release_files(directories: [PathBuf; 2], disk_space: DiskSpa
         let (directories, disk_space) = (directories.clone(), disk_space.clone());
         let step = spawn_blocking(move || {
             files.free_step();
-            if scanned.elapsed() < INTERVAL {
-                return (files, scanned);
+            disk_space.set_releasing(files.deleted_bytes());
+            if scanned.elapsed() >= INTERVAL {
+                let free = disk_space
+                    .usable()
+                    .unwrap_or(0)
+                    .saturating_sub(files.deleted_bytes());
+                let max_bytes = free / FREE_SPACE_DIVISOR;
+                if free < MIN_FREE_BYTES || files.scan(&directories, max_files, max_bytes).is_err() {
+                    files = HeldFiles::default();
+                }
+                disk_space.set_releasing(files.deleted_bytes());
+                scanned = Instant::now();
             }
-            let free = usable_space(&disk_space).unwrap_or(0);
-            let max_bytes = MAX_HELD_BYTES.min(free / FREE_SPACE_DIVISOR);
-            if free < MIN_FREE_BYTES || files.scan(&directories, max_files, max_bytes).is_err() {
-                files = HeldFiles::default();
-            }
-            (files, Instant::now())
+            (files, scanned)
         });
         let Ok(state) = step.await else { return };
         (files, scanned) = state;
@@ -144,5 +156,35 @@ mod tests {
         (0..10).for_each(|_| files.free_step());
         assert_eq!(steps_left(), [3, 3, 1]);
         assert_eq!((files.live.len(), files.deleted.len()), (1, 0));
+    }
+
+    /// Holds and then deletes sparse tables of 64 MiB.
+    fn deleted_tables(count: usize, directories: &[PathBuf; 1]) -> HeldFiles {
+        let paths = (0..count).map(|number| directories[0].join(format!("{number}.sst")));
+        for path in paths.clone() {
+            File::create(path).unwrap().set_len(64 << 20).unwrap();
+        }
+        let mut files = HeldFiles::default();
+        files.scan(directories, count, u64::MAX).unwrap();
+        paths.for_each(|path| fs::remove_file(path).unwrap());
+        files.scan(directories, count, u64::MAX).unwrap();
+        files
+    }
+
+    #[test]
+    fn steps_grow_with_the_backlog() {
+        let root = tempfile::tempdir().unwrap();
+        let mut files = deleted_tables(128, &[root.path().to_owned()]);
+        files.free_step();
+        assert_eq!(files.deleted_bytes(), (8 << 30) - 2 * STEP_BYTES);
+    }
+
+    #[test]
+    fn deleted_tables_give_way_as_the_disk_fills() {
+        let root = tempfile::tempdir().unwrap();
+        let directories = [root.path().to_owned()];
+        let mut files = deleted_tables(8, &directories);
+        files.scan(&directories, 8, 200 << 20).unwrap();
+        assert_eq!(files.deleted_bytes(), 192 << 20);
     }
 }

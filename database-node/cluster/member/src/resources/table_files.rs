@@ -12,7 +12,6 @@ use tokio::time::sleep;
 
 use crate::changes::inspect;
 use crate::resources::disk_space::DiskSpaceMonitor;
-use crate::resources::usage::usable_space;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// How long an activity counts after its end. Meanwhile the source of a move drops its files, and the next move starts.
@@ -64,9 +63,7 @@ pub(crate) async fn maintain_files(
         let disk_space = disk_space.clone();
         let maintain = move || {
             // Tuning writes a file. On a full disk that fails, and space must still be reclaimed.
-            let tuned = store
-                .inner()
-                .tune(usable_space(&disk_space).unwrap_or(0), workload);
+            let tuned = store.inner().tune(disk_space.usable().unwrap_or(0), workload);
             store.inner().reclaim().and(tuned)
         };
         if let Ok(Err(error)) = spawn_blocking(maintain).await {

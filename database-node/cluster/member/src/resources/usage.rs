@@ -139,7 +139,7 @@ pub(crate) async fn measure_usage(
         }
         let (store, disk_space) = (store.clone(), disk_space.clone());
         let measured = spawn_blocking(move || {
-            let free_bytes = usable_space(&disk_space);
+            let free_bytes = disk_space.usable();
             let is_near_write_stall = store.upgrade().is_some_and(|store| store.is_near_write_stall());
             if let Some((meta, store)) = meta.zip(store.upgrade()) {
                 measurements.update_sizes(&store, &meta, &led);
@@ -176,9 +176,4 @@ pub(crate) async fn measure_usage(
             .map(|(before, after)| (after - before) / start.elapsed().as_secs_f64());
         load.record(busy, idle_cores, is_moving(&handle.meta_view().borrow()));
     }
-}
-
-pub(crate) fn usable_space(disk_space: &DiskSpaceMonitor) -> Option<u64> {
-    let (free, reserve) = disk_space.measure().ok()?;
-    Some(free.saturating_sub(reserve))
 }
