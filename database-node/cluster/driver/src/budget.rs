@@ -1,7 +1,8 @@
 //! The node's budget for background work: the share of their full speed at which transfers, scans, index builds and backups run.
 //!
 //! The node learns its clients' write latency while no such work runs. The share falls multiplicatively while writes are clearly
-//! slower than that, and otherwise rises additively. How far it falls depends on how slow they are.
+//! slower than that, and otherwise rises additively. How far it falls depends on how slow they are,
+//! and on whether yielding makes them faster.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -33,9 +34,15 @@ const MIN_SHARE: f64 = 0.125;
 /// The share stays above this unless writes take twice as long as slow ones. A split alone can make them slow, and
 /// yielding further would then overrun the plan's estimate without helping the clients.
 const MILD_SHARE: f64 = 0.75;
-/// A repack slows writes at any speed, because they are mirrored while compaction waits. Yielding further mostly prolongs that, so it
-/// needs writes that are this many times slower again.
-const REPACK_SHARE: f64 = 0.5;
+/// A [`Trial`] starts once this many ticks with very slow writes have kept the share below [`MILD_SHARE`].
+const YIELDING_TICKS: u32 = 15;
+/// The least time between two trials.
+const TRIAL_INTERVAL_TICKS: u32 = 200;
+/// A trial has three parts of this many ticks, after one in which queues drain.
+const TRIAL_PART_TICKS: u32 = 7;
+/// Its result applies for this many ticks.
+const TRIAL_LIFETIME_TICKS: u32 = 1200;
+/// A trial raises the limits by at most this factor. Slower writes mean overload, which any work makes worse.
 const OVERLOAD_FACTOR: u32 = 4;
 /// A [`Pacer`] pauses after this much work.
 const WORK_SLICE: Duration = Duration::from_millis(20);
@@ -51,6 +58,32 @@ pub(crate) struct Budget {
     /// The 99th percentiles of the last periods without background work.
     at_rest: VecDeque<Duration>,
     slow: Duration,
+    yielding_ticks: u32,
+    trial: Option<Trial>,
+    /// Like `slow`, but from the last trial, and the ticks for which it still applies.
+    unavoidable: Duration,
+    unavoidable_ticks: u32,
+}
+
+/// Measures the latency at the minimum share. A plan also slows writes in ways that do not depend on its speed: there are more shards,
+/// a repack mirrors writes, and compaction waits. Yielding to that would only prolong it.
+#[derive(Default)]
+struct Trial {
+    ticks: u32,
+    parts: [Vec<Duration>; 3],
+}
+
+impl Trial {
+    /// Returns the median of the parts' 99th percentiles once the trial has ended.
+    fn tick(&mut self, latencies: &[Duration]) -> Option<Duration> {
+        let part = (self.ticks / TRIAL_PART_TICKS).checked_sub(1);
+        if let Some(part) = part.and_then(|part| self.parts.get_mut(part as usize)) {
+            part.extend(latencies);
+        }
+        self.ticks += 1;
+        (self.ticks == 4 * TRIAL_PART_TICKS)
+            .then(|| percentile(&mut self.parts.each_mut().map(|part| percentile(part, 99)), 50))
+    }
 }
 
 impl Budget {
@@ -63,6 +96,10 @@ impl Budget {
             was_working: false,
             at_rest: VecDeque::new(),
             slow: DEFAULT_SLOW,
+            yielding_ticks: 0,
+            trial: None,
+            unavoidable: Duration::ZERO,
+            unavoidable_ticks: 0,
         }
     }
 
@@ -71,39 +108,63 @@ impl Budget {
     }
 
     /// Returns the new share.
-    pub(crate) fn tick(&mut self, is_working: bool, is_repacking: bool) -> f64 {
-        let recent = self.latencies.iter().skip(self.judged);
-        let exceed = |limit| {
-            is_working && recent.len() < 50 * recent.clone().filter(|latency| **latency > limit).count()
-        };
-        let very_slow = MIN_VERY_SLOW.max(2 * self.slow);
-        let goal = if exceed(if is_repacking {
-            OVERLOAD_FACTOR * very_slow
+    pub(crate) fn tick(&mut self, is_working: bool) -> f64 {
+        let recent = self.latencies.get(self.judged..).unwrap_or_default();
+        self.unavoidable_ticks = self.unavoidable_ticks.saturating_sub(1);
+        if let Some(trial) = &mut self.trial {
+            if let Some(p99) = trial.tick(recent) {
+                self.unavoidable = p99.mul_f64(SLOW_FACTOR);
+                (self.trial, self.unavoidable_ticks) = (None, TRIAL_LIFETIME_TICKS);
+            }
         } else {
-            very_slow
-        }) {
-            MIN_SHARE
-        } else if exceed(very_slow) {
-            REPACK_SHARE
-        } else if exceed(self.slow) {
-            MILD_SHARE
-        } else {
-            1.0
-        };
-        self.share = goal.clamp(self.share * DECREASE, self.share + INCREASE);
+            let goal = if is_working { self.goal(recent) } else { 1.0 };
+            self.share = goal.clamp(self.share * DECREASE, self.share + INCREASE);
+            self.yielding_ticks = if self.share < MILD_SHARE {
+                self.yielding_ticks + u32::from(goal < MILD_SHARE)
+            } else {
+                0
+            };
+            if self.yielding_ticks >= YIELDING_TICKS
+                && self.unavoidable_ticks <= TRIAL_LIFETIME_TICKS - TRIAL_INTERVAL_TICKS
+            {
+                (self.trial, self.yielding_ticks) = (Some(Trial::default()), 0);
+            }
+        }
         self.was_working |= is_working;
         self.ticks = self.ticks.saturating_add(1);
         if self.ticks >= PERIOD_TICKS && self.latencies.len() >= PERIOD_WRITES {
             self.end_period();
         }
         self.judged = self.latencies.len();
-        self.share
+        if self.trial.is_some() {
+            MIN_SHARE
+        } else {
+            self.share
+        }
+    }
+
+    /// The share that these latencies call for.
+    fn goal(&self, recent: &[Duration]) -> f64 {
+        let exceed = |limit| recent.len() < 50 * recent.iter().filter(|latency| **latency > limit).count();
+        let mut very_slow = MIN_VERY_SLOW.max(2 * self.slow);
+        if self.unavoidable_ticks > 0 {
+            very_slow = (2 * self.unavoidable).clamp(very_slow, OVERLOAD_FACTOR * very_slow);
+        }
+        if exceed(very_slow) {
+            MIN_SHARE
+        } else if exceed(self.slow) {
+            MILD_SHARE
+        } else {
+            1.0
+        }
     }
 
     fn end_period(&mut self) {
         if !self.was_working {
             self.at_rest.push_front(percentile(&mut self.latencies, 99));
             self.at_rest.truncate(PERIODS);
+            // The next job may slow writes in another way.
+            self.unavoidable_ticks = 0;
         }
         let slow = if self.at_rest.is_empty() {
             MEDIAN_FACTOR * percentile(&mut self.latencies, 50)
@@ -116,6 +177,9 @@ impl Budget {
 }
 
 fn percentile(latencies: &mut [Duration], percent: usize) -> Duration {
+    if latencies.is_empty() {
+        return Duration::ZERO;
+    }
     *latencies.select_nth_unstable(latencies.len() * percent / 100).1
 }
 
@@ -180,59 +244,97 @@ impl Pacer {
 mod tests {
     use super::*;
 
-    /// Runs for ten seconds, with these latencies in every tick.
-    fn share_after(budget: &mut Budget, is_working: bool, millis: &[u64]) -> f64 {
-        for _ in 0..100 {
-            for millis in millis {
-                budget.record(Duration::from_millis(*millis));
+    /// Runs for some seconds, with the milliseconds that `millis` gives for the current share. Returns the mean share of the second half.
+    fn run(budget: &mut Budget, seconds: u32, is_working: bool, millis: impl Fn(f64) -> Vec<u64>) -> f64 {
+        let (mut share, mut sum) = (budget.share, 0.0);
+        for tick in 0..10 * seconds {
+            for millis in millis(share) {
+                budget.record(Duration::from_millis(millis));
             }
-            budget.tick(is_working, false);
+            share = budget.tick(is_working);
+            sum += if tick >= 5 * seconds { share } else { 0.0 };
         }
-        budget.share
+        sum / f64::from(5 * seconds)
+    }
+
+    /// The mean share if the latency does not depend on it.
+    fn share_with(budget: &mut Budget, is_working: bool, millis: &[u64]) -> f64 {
+        run(budget, 20, is_working, |_| millis.to_vec())
+    }
+
+    fn at_rest(millis: u64) -> Budget {
+        let mut budget = Budget::new();
+        share_with(&mut budget, false, &[millis; 20]);
+        budget
+    }
+
+    /// The work alone slows writes: they take 10 ms without it, and 170 ms at full speed.
+    fn contended(share: f64) -> Vec<u64> {
+        vec![10 + (160.0 * share * share) as u64; 20]
     }
 
     #[test]
     fn work_yields_to_slow_writes_even_after_a_bulk_load_and_recovers_when_idle() {
-        let mut budget = Budget::new();
-        assert!(share_after(&mut budget, false, &[500; 20]) >= 1.0);
-        share_after(&mut budget, false, &[10; 20]);
-        assert!(share_after(&mut budget, true, &[12; 20]) >= 1.0);
-        assert!((MIN_SHARE..0.3).contains(&share_after(&mut budget, true, &[40; 20])));
-        assert!(share_after(&mut budget, true, &[]) >= 1.0);
+        let mut budget = at_rest(500);
+        share_with(&mut budget, false, &[10; 20]);
+        assert!(share_with(&mut budget, true, &[12; 20]) >= 1.0);
+        assert!((MIN_SHARE..0.4).contains(&run(&mut budget, 20, true, contended)));
+        assert!(share_with(&mut budget, true, &[]) >= 1.0);
     }
 
     #[test]
     fn slightly_slow_writes_cost_at_most_a_quarter_of_the_speed() {
-        let mut budget = Budget::new();
-        share_after(&mut budget, false, &[10; 20]);
-        assert!((0.75..0.76).contains(&share_after(&mut budget, true, &[20; 20])));
-        share_after(&mut budget, true, &[100; 20]);
-        assert!((0.75..0.76).contains(&share_after(&mut budget, true, &[20; 20])));
+        let mut budget = at_rest(10);
+        assert!((0.75..0.76).contains(&share_with(&mut budget, true, &[20; 20])));
+        share_with(&mut budget, true, &[500; 20]);
+        assert!((0.75..0.76).contains(&share_with(&mut budget, true, &[20; 20])));
     }
 
     #[test]
     fn a_few_more_milliseconds_on_a_fast_node_cost_at_most_a_quarter_of_the_speed() {
-        let mut budget = Budget::new();
-        share_after(&mut budget, false, &[3; 20]);
-        assert!((0.75..0.76).contains(&share_after(&mut budget, true, &[15; 20])));
+        assert!((0.75..0.76).contains(&share_with(&mut at_rest(3), true, &[15; 20])));
     }
 
     #[test]
-    fn repack_keeps_half_its_speed_unless_the_node_is_overloaded() {
-        let mut budget = Budget::new();
-        share_after(&mut budget, false, &[10; 20]);
-        for (millis, expected) in [(60, 0.5), (200, MIN_SHARE), (60, 0.5)] {
-            for _ in 0..100 {
-                budget.record(Duration::from_millis(millis));
-                budget.tick(true, true);
-            }
-            assert!((budget.share - expected).abs() < 0.01, "{millis} ms");
+    fn work_stops_yielding_if_that_does_not_help_unless_the_node_is_overloaded() {
+        let mut budget = at_rest(10);
+        for (millis, expected) in [(60, 0.7..0.76), (200, MIN_SHARE..0.13), (60, 0.7..0.76)] {
+            let share = run(&mut budget, 600, true, |_| vec![millis; 20]);
+            assert!(expected.contains(&share), "{share} at {millis} ms");
         }
     }
 
     #[test]
+    fn repeated_trials_do_not_raise_the_limit_if_yielding_helps() {
+        assert!(run(&mut at_rest(10), 3600, true, contended) < 0.4);
+    }
+
+    #[test]
+    fn trial_applies_neither_to_the_next_job_nor_for_long() {
+        for (seconds, is_working) in [(2, false), (120, true)] {
+            let mut budget = at_rest(10);
+            share_with(&mut budget, true, &[60; 20]);
+            run(&mut budget, seconds, is_working, |_| vec![10; 20]);
+            assert!(run(&mut budget, 20, true, contended) < 0.4);
+        }
+    }
+
+    #[test]
+    fn short_spike_starts_no_trial_and_a_quiet_trial_is_repeated() {
+        let mut budget = at_rest(10);
+        run(&mut budget, 1, true, |_| vec![60; 20]);
+        run(&mut budget, 5, true, |_| vec![10; 20]);
+        assert_eq!(budget.unavoidable_ticks, 0);
+        run(&mut budget, 2, true, |_| vec![60; 20]);
+        run(&mut budget, 5, true, |_| vec![10; 20]);
+        assert!(budget.unavoidable_ticks > 0);
+        assert!(run(&mut budget, 60, true, |_| vec![60; 20]) > 0.7);
+    }
+
+    #[test]
     fn a_node_without_writes_at_rest_yields_to_outliers() {
-        assert!(share_after(&mut Budget::new(), true, &[80; 20]) >= 1.0);
-        assert!(share_after(&mut Budget::new(), true, &[3, 3, 3, 3, 30]) < 0.3);
+        assert!(share_with(&mut Budget::new(), true, &[80; 20]) >= 1.0);
+        let outliers = |share| vec![3, 3, 3, 3, if share > 0.2 { 30 } else { 3 }];
+        assert!(run(&mut Budget::new(), 20, true, outliers) < 0.3);
     }
 }

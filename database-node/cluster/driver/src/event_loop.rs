@@ -159,7 +159,7 @@ impl<L: OrderedStore, T: Transport> EventLoop<L, T> {
                     self.node.record_lease_read(group);
                 }
                 let is_working = self.shared_budget.take_used() || self.node.is_data_moving();
-                let share = self.budget.tick(is_working, self.node.is_repacking());
+                let share = self.budget.tick(is_working);
                 self.shared_budget.set_share(share);
                 self.node.set_background_share(share);
                 self.feed(Input::Tick);
