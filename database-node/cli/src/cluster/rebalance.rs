@@ -176,6 +176,11 @@ pub(super) fn run(command: &RebalanceCommand, out: Output) -> Result<(), Failure
             )
         }
         RebalanceCommand::Defer { plan, until } => {
+            if *until <= Timestamp::now() {
+                return Err(Failure::usage(format!(
+                    "--until is {until}, which is in the past; choose a later time, or run `approve` to start the plan now"
+                )));
+            }
             let permit = Permit {
                 not_before: Some(until.to_string()),
                 ..Permit::default()

@@ -78,6 +78,12 @@ fn an_approved_plan_spreads_databases_over_new_nodes_and_a_drain_takes_them_back
         "{output}"
     );
 
+    let error = refused(&e, &["rebalance", "defer", "--until", "2020-01-01T00:00:00Z"], 3);
+    assert!(
+        error.contains("2020-01-01T00:00:00Z, which is in the past"),
+        "{error}"
+    );
+
     // At this bandwidth, no move finishes during the test.
     text(&e, &["rebalance", "approve"]);
     until_rebalance(&a, |status| status["plan"]["bytesMoved"].as_u64() > Some(0));
