@@ -360,6 +360,11 @@ impl RocksStore {
         files.ok().flatten().unwrap_or(0)
     }
 
+    fn blob_bytes(&self) -> u64 {
+        let bytes = self.db.property_int_value("rocksdb.live-blob-file-size");
+        bytes.ok().flatten().unwrap_or(0)
+    }
+
     /// Returns the current sizes and counters.
     #[must_use]
     pub fn stats(&self) -> RocksStats {

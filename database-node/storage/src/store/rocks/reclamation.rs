@@ -103,13 +103,8 @@ impl RocksStore {
     }
 
     fn reclaim_range(&self, range: &KeyRange) -> Result<bool, StoreError> {
-        let blobs = self
-            .db
-            .property_int_value("rocksdb.live-blob-file-size")
-            .map_err(store_error)?
-            .unwrap_or(0);
         // Only a compaction tells RocksDB which blobs are garbage.
-        let has_blobs = blobs > self.stats().table_bytes.max(MIN_BYTES);
+        let has_blobs = self.blob_bytes() > self.stats().table_bytes.max(MIN_BYTES);
         if self.stored_bytes(range) < MIN_BYTES && !has_blobs {
             return Ok(true);
         }

@@ -127,7 +127,7 @@ impl RocksStore {
     pub fn tune(&self, free_bytes: u64, workload: Workload) -> Result<(), StoreError> {
         let stats = self.stats();
         let usage = Usage {
-            stored: stats.table_bytes,
+            stored: stats.table_bytes + self.blob_bytes(),
             free: free_bytes,
             level0_files: self.level0_files(),
             is_compacting: stats.running_compactions > 0,
@@ -201,8 +201,11 @@ impl RocksStore {
 
 #[cfg(test)]
 mod tests {
+    use rand::rngs::StdRng;
+    use rand::{Rng, SeedableRng};
+
     use super::*;
-    use crate::store::{Batch, OrderedStore, TableId};
+    use crate::store::{Batch, Durability, OrderedStore, TableId};
 
     #[test]
     fn tables_between_two_shards_stay_out_of_level_0_during_moves() {
@@ -230,6 +233,20 @@ mod tests {
             )
             .unwrap();
         assert_eq!([ingest(&["c"]), ingest(&["d"])], [1, 1]);
+    }
+
+    #[test]
+    fn blob_files_count_toward_a_full_disk() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = RocksStore::create_state(directory.path(), MemoryPlan::for_limit(0)).unwrap();
+        let (mut value, mut puts) = (vec![0; 1 << 20], Batch::default());
+        StdRng::seed_from_u64(1).fill_bytes(&mut value);
+        puts.put("large", value);
+        store.write(&puts, Durability::Buffered).unwrap();
+        store.flush().unwrap();
+        store.tune(1 << 20, MOVES).unwrap();
+        let tuning = *store.tuning.lock();
+        assert!(tuning.is_dense && !tuning.defers_compaction, "{tuning:?}");
     }
 
     #[test]
