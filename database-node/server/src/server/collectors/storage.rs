@@ -80,7 +80,7 @@ impl Collector for StorageCollector {
         let bytes = Some(Unit::Bytes);
         gauge(
             "disk_free",
-            "Free space on the disk of the data directory",
+            "Free space on the disk of the data directory, including deleted files that are still being freed",
             bytes.clone(),
             stats.disk_free as f64,
         )?;
