@@ -44,6 +44,11 @@ impl MemoryPlan {
         (self.cache / 16).min(256 << 20)
     }
 
+    /// The size of the filter of document ids that exists during bulk inserts. It is not part of the block cache either.
+    pub(crate) fn key_filter(self) -> usize {
+        (self.cache / 32).min(32 << 20)
+    }
+
     /// The plan for a process that may use `limit` bytes.
     #[must_use]
     pub fn for_limit(limit: u64) -> Self {

@@ -94,6 +94,12 @@ impl DocumentCache {
         }
     }
 
+    /// The number of changes that may have affected any document. `None` while one runs.
+    pub(super) fn settled_bulk_changes(&self) -> Option<u64> {
+        let complete = self.complete_bulk_changes.load(Ordering::Acquire);
+        (self.announced_bulk_changes.load(Ordering::Acquire) == complete).then_some(complete)
+    }
+
     fn stripe(&self, hash: u64) -> &AtomicU64 {
         &self.stripes[hash as usize % STRIPES]
     }

@@ -3,6 +3,7 @@
 mod document_cache;
 mod first_segment;
 mod ingestion;
+mod key_filter;
 mod options;
 mod reclamation;
 mod record_types;
@@ -49,6 +50,8 @@ pub struct RocksStore {
     cache: Cache,
     /// Every change to `db` that can affect a document must invalidate it.
     documents: document_cache::DocumentCache,
+    /// Exists during bulk inserts. It is locked after `written`.
+    key_filter: Mutex<Option<key_filter::KeyFilter>>,
     /// Options for normal and for cache-only reads. They are reused, because creating them costs a tenth of a read.
     read_options: ReadOptions,
     cached_read_options: ReadOptions,
@@ -252,6 +255,7 @@ impl RocksStore {
             memory,
             cache,
             documents: document_cache::DocumentCache::new(memory.document_cache()),
+            key_filter: Mutex::default(),
             read_options: ReadOptions::default(),
             cached_read_options,
             written: Mutex::new(0),
@@ -474,6 +478,7 @@ impl OrderedStore for RocksStore {
             .flatten();
         let unsorted = sorted.is_none().then(|| batch.changes());
         let mut written = self.written.lock();
+        self.key_filter.lock().take_if(|filter| !filter.observe(batch));
         // Preallocate to avoid regrowth. 32 bytes are ample for the overhead of a change.
         let mut rocks = WriteBatch::with_capacity_bytes(batch.size() + 32 * batch.len() + 64);
         if self.kind.has_wal() {
@@ -545,6 +550,7 @@ impl OrderedStore for RocksStore {
     }
 
     fn lacks_all(&self, keys: &[Vec<u8>]) -> bool {
+        let keys = self.possible_keys(keys);
         // RocksDB returns the values that it finds, and blobs could exhaust the memory.
         let lacks = |keys| {
             self.db
