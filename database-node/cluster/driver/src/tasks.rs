@@ -22,7 +22,7 @@ use crate::failure::Failure;
 use crate::inbox::{Inbox, Incoming};
 use scheduler::Scheduler;
 
-/// How often an otherwise idle applier checks on a running sync or a postponed snapshot write.
+/// How often an otherwise idle applier checks on a running sync or a postponed task.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// A backlog advances when no task waits, and at least once in this many tasks.
 const TURNS_PER_SLICE: u8 = 8;

@@ -459,6 +459,10 @@ impl<S: OrderedStore> OrderedStore for EncryptedStore<S> {
         self.store.is_near_write_stall()
     }
 
+    fn is_flush_premature(&self) -> bool {
+        self.store.is_flush_premature()
+    }
+
     fn make_room(&self) -> Result<(), StoreError> {
         self.store.make_room()
     }

@@ -193,6 +193,12 @@ pub trait OrderedStore: Send + Sync + 'static {
         false
     }
 
+    /// Whether bulk writes will soon fill the memtable. A sync now would write a smaller table, which costs more compactions.
+    #[doc(hidden)]
+    fn is_flush_premature(&self) -> bool {
+        false
+    }
+
     /// Reclaims the disk space that can be freed quickly.
     ///
     /// # Errors

@@ -37,7 +37,7 @@ pub struct Limits {
     /// The state store is flushed when one group has this many applied entries that are not durable.
     pub flush_entries: u64,
     /// The state store is flushed when all groups together have this many such bytes. It bounds the replay after a
-    /// crash.
+    /// crash, except that the driver may postpone a flush until bulk writes have filled the memtable.
     pub flush_bytes: u64,
     /// The approximate limit on command bytes in flight to the applier, across all groups. Further committed entries
     /// wait in the log. A group with nothing in flight may exceed the limit by 1/256.

@@ -16,6 +16,9 @@ use pliantdb_storage::store::{OrderedStore, StoreError};
 /// The longest that a snapshot write is postponed. A move must finish even if foreground writes alone keep the store busy.
 pub(super) const MAX_BACKOFF: Duration = Duration::from_millis(250);
 
+/// The longest that a flush waits for bulk writes to fill the memtable. Until then, the logs cannot be compacted.
+pub(super) const MAX_FLUSH_DELAY: Duration = Duration::from_secs(3);
+
 /// A task with more entries is a backlog.
 const MAX_ENTRIES: usize = 128;
 const SLICE_ENTRIES: usize = 32;
@@ -36,6 +39,8 @@ pub(super) struct Scheduler<S: OrderedStore> {
     applier: Applier<S>,
     /// Tasks that have not started, with their arrival times. No queue is empty.
     queues: BTreeMap<GroupId, VecDeque<(Task, Instant)>>,
+    /// The arrival time of a flush that has not started. The node requests one at a time.
+    flush: Option<Instant>,
     /// The groups with a bulk job or a backlog, or with a task in `in_sync` or `next_sync`.
     blocked: BTreeSet<GroupId>,
     /// The tasks that the running sync covers, in start order. Empty if no sync runs.
@@ -53,6 +58,7 @@ impl<S: OrderedStore> Scheduler<S> {
         Self {
             applier,
             queues: BTreeMap::new(),
+            flush: None,
             blocked: BTreeSet::new(),
             in_sync: Vec::new(),
             next_sync: Vec::new(),
@@ -64,7 +70,7 @@ impl<S: OrderedStore> Scheduler<S> {
 
     /// Whether every submitted task has finished or is a bulk job.
     pub(super) fn is_idle(&self) -> bool {
-        self.queues.is_empty() && self.in_sync.is_empty() && self.next_sync.is_empty()
+        self.queues.is_empty() && self.flush.is_none() && self.in_sync.is_empty() && self.next_sync.is_empty()
     }
 
     /// Starts a task, or queues it if its group has to wait.
@@ -73,6 +79,7 @@ impl<S: OrderedStore> Scheduler<S> {
             Some(group) if self.queues.contains_key(&group) || self.must_wait(group, &task, now, now) => {
                 self.queues.entry(group).or_default().push_back((task, now));
             }
+            None if self.applier.store().is_flush_premature() => self.flush = Some(now),
             _ => self.start(task),
         }
     }
@@ -89,6 +96,12 @@ impl<S: OrderedStore> Scheduler<S> {
             !queue.is_empty()
         });
         self.queues = queues;
+        let is_due = |arrived: &mut Instant| {
+            now.duration_since(*arrived) >= MAX_FLUSH_DELAY || !self.applier.store().is_flush_premature()
+        };
+        if self.flush.take_if(is_due).is_some() {
+            self.start(Task::Flush);
+        }
     }
 
     /// Returns whether the caller must now sync the store, and then call [`Self::end_sync`].

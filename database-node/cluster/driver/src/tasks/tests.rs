@@ -10,7 +10,7 @@ use pliantdb_storage::store::{
 };
 use pliantdb_storage::{DatabaseEntry, DatabaseId};
 
-use super::scheduler::MAX_BACKOFF;
+use super::scheduler::{MAX_BACKOFF, MAX_FLUSH_DELAY};
 use super::*;
 use crate::failure::Stopped;
 
@@ -25,6 +25,7 @@ struct GatedStore {
     releases: Mutex<Receiver<()>>,
     syncs: AtomicUsize,
     is_near_write_stall: AtomicBool,
+    is_flush_premature: AtomicBool,
 }
 
 impl GatedStore {
@@ -35,6 +36,7 @@ impl GatedStore {
             releases: Mutex::new(releases),
             syncs: AtomicUsize::new(0),
             is_near_write_stall: AtomicBool::new(false),
+            is_flush_premature: AtomicBool::new(false),
         };
         (Arc::new(store), release)
     }
@@ -73,6 +75,10 @@ impl OrderedStore for GatedStore {
 
     fn is_near_write_stall(&self) -> bool {
         self.is_near_write_stall.load(Ordering::SeqCst)
+    }
+
+    fn is_flush_premature(&self) -> bool {
+        self.is_flush_premature.load(Ordering::SeqCst)
     }
 
     fn written(&self) -> BatchNumber {
@@ -327,6 +333,26 @@ fn snapshot_writes_back_off_near_a_write_stall_for_a_bounded_time() {
     scheduler.resume(later);
     assert_eq!(results(&mut scheduler), ["installing 1"]);
     assert!(scheduler.is_idle());
+}
+
+#[test]
+fn flush_waits_for_a_full_memtable_or_its_deadline() {
+    for is_filled in [true, false] {
+        let now = Instant::now();
+        let (mut scheduler, store) = scheduler(now);
+        store.is_flush_premature.store(true, Ordering::SeqCst);
+        scheduler.submit(Task::Flush, now);
+        scheduler.submit(apply(MOVING, 1), now);
+        scheduler.resume(now + MAX_FLUSH_DELAY / 2);
+        assert!(!scheduler.begin_sync() && !scheduler.is_idle());
+
+        store.is_flush_premature.store(!is_filled, Ordering::SeqCst);
+        scheduler.resume(if is_filled { now } else { now + MAX_FLUSH_DELAY });
+        assert!(scheduler.begin_sync());
+        scheduler.end_sync(&Ok(()));
+        assert_eq!(results(&mut scheduler), ["applied 1 at 1", "flushed [1, 0]"]);
+        assert!(scheduler.is_idle());
+    }
 }
 
 #[test]

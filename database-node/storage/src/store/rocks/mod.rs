@@ -578,6 +578,12 @@ impl OrderedStore for RocksStore {
             || (self.level0_files() >= BACKOFF_LEVEL0_FILES && !self.tuning.lock().defers_compaction)
     }
 
+    fn is_flush_premature(&self) -> bool {
+        let active = || self.db.property_int_value(properties::CUR_SIZE_ACTIVE_MEM_TABLE);
+        self.tuning.lock().fills_memtables()
+            && matches!(active(), Ok(Some(bytes)) if bytes < self.memory.write_buffer as u64 / 8 * 7)
+    }
+
     /// A flush frees the WAL, and lets compaction process the deletions.
     fn make_room(&self) -> Result<(), StoreError> {
         self.flush()

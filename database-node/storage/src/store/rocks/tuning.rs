@@ -112,6 +112,11 @@ impl Tuning {
         }
     }
 
+    /// A plan's steps wait for some flushes, so those must not be postponed.
+    pub(super) fn fills_memtables(self) -> bool {
+        self.batches_compaction && !self.has_moves
+    }
+
     pub(super) fn set_compression(self, options: &mut Options) {
         if !self.is_dense {
             options.set_bottommost_compression_type(DBCompressionType::Lz4);
