@@ -17,7 +17,7 @@
 //!                 0 u32 | kind u8 | collection 00        a counter of documents (`counts`); local
 //!   9 values      namespace 00 key                       the key-value store
 //!  10 expiries    milliseconds u64 | namespace 00 key    its expiry index
-//!  11 requests    request id (16 bytes)                  the outcome of a write, for deduplication
+//!  11 requests    request id (16 bytes)                  the outcome of a write, for deduplication; its subslot may follow
 //!  12 intents     transaction id (16 bytes)              what a prepared transaction will change in this segment;
 //!                                                        a packed segment appends the subslot u16
 //!  13 decisions   transaction id (16 bytes)              whether a transaction committed; in its home segment
@@ -524,20 +524,24 @@ pub(crate) fn expiry(
     expiry
 }
 
-/// The key of a write's outcome. `None` for an empty transaction.
-pub(crate) fn request(database: &StoredDatabase, id: RequestId, write: &WriteAction) -> Option<Vec<u8>> {
-    let slot = match write {
+/// The subslot that stores a write's outcome: that of its first document or key. `None` for an empty transaction.
+pub(crate) fn slot_of_request(database: &DatabaseState, write: &WriteAction) -> Option<Subslot> {
+    match write {
         WriteAction::Transact(changes) => changes
             .first()
-            .map(|change| database.slot_of(&change.collection, &change.id))?,
-        WriteAction::ChangeKey { namespace, key, .. } => slot_of_key(database.entry, namespace, key),
-    };
-    Some(dated(
+            .map(|change| database.slot_of(&change.collection, &change.id)),
+        WriteAction::ChangeKey { namespace, key, .. } => Some(slot_of_key(database.entry, namespace, key)),
+    }
+}
+
+/// The key of a write's outcome in this subslot.
+pub(crate) fn request(database: &StoredDatabase, id: RequestId, slot: Subslot) -> Vec<u8> {
+    dated(
         database.entry.id,
         database.segments.segment_of(slot),
         Space::Requests,
         id,
-    ))
+    )
 }
 
 /// The key of a record in a space that is ordered by request or transaction id, and therefore by time.

@@ -2,7 +2,7 @@
 
 use pliantdb_core::access::{ApiKey, Permission, User};
 use pliantdb_core::{
-    Body, ChangeKind, ChangedDocument, CollectionName, DocumentId, Outcome, Revision, Timestamp,
+    Body, ChangeKind, ChangedDocument, CollectionName, DocumentId, Outcome, Revision, Subslot, Timestamp,
 };
 use serde::{Deserialize, Serialize};
 
@@ -145,8 +145,18 @@ pub(crate) fn decode_owner(value: &[u8]) -> Result<DocumentId, StoreError> {
     id.parse().map_err(|error| corrupt(KIND, error))
 }
 
-pub(crate) fn encode_outcome(outcome: &Outcome) -> Result<Vec<u8>, StoreError> {
-    encode("outcome", outcome)
+/// The subslot in which a retry looks for the outcome may follow it. Older releases ignore those bytes.
+pub(crate) fn encode_outcome(outcome: &Outcome, slot: Option<Subslot>) -> Result<Vec<u8>, StoreError> {
+    match slot {
+        Some(slot) => encode("outcome", &(outcome, slot)),
+        None => encode("outcome", outcome),
+    }
+}
+
+/// The subslot in an outcome's record, if it has one.
+pub(crate) fn outcome_slot(value: &[u8]) -> Option<Subslot> {
+    let (_, slot): (Outcome, _) = postcard::from_bytes(value.strip_prefix(&[VERSION])?).ok()?;
+    Some(slot)
 }
 
 pub(crate) fn decode_outcome(value: &[u8]) -> Result<Outcome, StoreError> {
@@ -355,7 +365,12 @@ mod tests {
             ),
             (Outcome::Key(key), b"\x01\x02\x01\x00\x01\x017"),
         ] {
-            assert_eq!(encode_outcome(&outcome).unwrap(), bytes);
+            assert_eq!(encode_outcome(&outcome, None).unwrap(), bytes);
+            let slot = Some(Subslot::from_code(5));
+            let with_slot = encode_outcome(&outcome, slot).unwrap();
+            assert_eq!(with_slot, [bytes, &[5]].concat());
+            assert_eq!([outcome_slot(bytes), outcome_slot(&with_slot)], [None, slot]);
+            assert_eq!(decode_outcome(&with_slot).as_ref(), Ok(&outcome));
             assert_eq!(decode_outcome(bytes), Ok(outcome));
         }
     }

@@ -2,7 +2,7 @@
 
 use pliantdb_core::{
     Body, DEDUPLICATION_WINDOW, DatabaseName, KeyAction, KeyOutcome, KeyStatus, Outcome, Rejection,
-    RequestId, Timestamp, WriteAction,
+    RequestId, SEGMENTS_VERSION, Timestamp, WriteAction,
 };
 
 use super::Applier;
@@ -50,7 +50,8 @@ impl<S: OrderedStore> Applier<'_, S> {
         time: Timestamp,
     ) -> Result<Outcome, StorageError> {
         let state = self.database(database)?;
-        let request = keys::request(&state, id, write);
+        let slot = keys::slot_of_request(&state, write);
+        let request = slot.map(|slot| keys::request(&state, id, slot));
         if let Some(request) = &request {
             self.scope.extent(state.entry).check(request)?;
         }
@@ -73,18 +74,20 @@ impl<S: OrderedStore> Applier<'_, S> {
             } => Outcome::Key(self.change_key(&state, namespace, key, action, time)?),
         };
         if let Some(request) = request {
+            let slot = slot.filter(|_| self.version >= SEGMENTS_VERSION);
             let record = match &outcome {
                 Outcome::Key(key)
                     if self.version >= COMPACT_RECORD_VERSION && written_value(key, write).is_some() =>
                 {
                     let previous = key.previous.clone();
-                    records::encode_outcome(&Outcome::Key(KeyOutcome {
+                    let compact = KeyOutcome {
                         status: key.status,
                         previous,
                         current: None,
-                    }))
+                    };
+                    records::encode_outcome(&Outcome::Key(compact), slot)
                 }
-                outcome => records::encode_outcome(outcome),
+                outcome => records::encode_outcome(outcome, slot),
             };
             self.pending.put(request, record?);
         }
@@ -352,7 +355,8 @@ mod tests {
                 updated(Some(body("2"))),
                 "the replay at version {version}"
             );
-            let key = keys::request(catalog.stored(&name()).unwrap(), id, &set("2")).unwrap();
+            let state = catalog.stored(&name()).unwrap();
+            let key = keys::request(state, id, keys::slot_of_request(state, &set("2")).unwrap());
             let record = applier.pending.get(&key, records::decode_outcome).unwrap();
             assert_eq!(record, Some(updated(stored)), "the record at version {version}");
         }
@@ -372,12 +376,9 @@ mod tests {
             action: DocumentAction::Check,
         };
         let originals = SegmentMap::new(entry.into(), Vec::new(), Vec::new()).unwrap();
-        let key = keys::request(
-            &StoredDatabase::new(originals, DatabaseMetadata::default()),
-            id,
-            &WriteAction::Transact(vec![change("a"), change("b")]),
-        )
-        .unwrap();
+        let state = StoredDatabase::new(originals, DatabaseMetadata::default());
+        let write = WriteAction::Transact(vec![change("a"), change("b")]);
+        let key = keys::request(&state, id, keys::slot_of_request(&state, &write).unwrap());
         let slot = entry.slots.slot_of(b"a").get().to_be_bytes();
         assert_eq!(key, [&[0, 0, 0, 1], &slot[..], &[11], &id.to_bytes()].concat());
         let slot = Segment::original(entry.slots.slot_of(b"a").get());

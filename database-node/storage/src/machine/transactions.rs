@@ -244,7 +244,7 @@ impl<S: OrderedStore> Applier<'_, S> {
             records::encode("decision", &Decision::Committed(time))?,
         );
         for key in request_keys {
-            self.pending.put(key, records::encode_outcome(&outcome)?);
+            self.pending.put(key, records::encode_outcome(&outcome, None)?);
         }
         Ok(ShardOutcome::Committed { at: time, outcome })
     }

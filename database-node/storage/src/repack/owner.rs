@@ -32,7 +32,7 @@ pub(crate) enum Owner {
 
 /// The owner of a record in the segment with these subslots. `None` if the record is malformed or belongs elsewhere.
 ///
-/// Only changes and archived writes need their `value`. They are never deleted one by one.
+/// Only changes, outcomes and archived writes need their `value`. They are never deleted one by one.
 pub(crate) fn owner(
     state: &DatabaseState,
     segment: &Range<Subslot>,
@@ -48,7 +48,11 @@ pub(crate) fn owner(
         Owner::Subslot(former_subslot(state, segment, &change.collection, &change.id))
     } else if is_in(&[Space::Entries, Space::Emitted, Space::Owners]) {
         view_owner(state, segment, key)?
-    } else if is_in(&[Space::Requests, Space::Decisions]) || schema_records::is_record(key) {
+    } else if is_in(&[Space::Requests]) {
+        records::outcome_slot(value)
+            .filter(|slot| segment.contains(slot))
+            .map_or(Owner::All, Owner::Subslot)
+    } else if is_in(&[Space::Decisions]) || schema_records::is_record(key) {
         Owner::All
     } else if is_in(&[Space::Values]) {
         Owner::Subslot(state.entry.slots.subslot_of(rest))
@@ -140,12 +144,12 @@ pub(super) fn destinations<'s>(
 ) -> Result<&'s [Segment], String> {
     let outputs = outputs_in(&state.segments, &input.range());
     let chosen = match owner(state, &input.range(), key, value) {
+        Some(_) if has(SeededBug::OutcomesToFirstOutput) && keys::is_in(key, &[Space::Requests]) => {
+            outputs.get(..1)
+        }
         Some(Owner::Subslot(subslot)) => {
             let index = outputs.partition_point(|output| output.range().end <= subslot);
             outputs.get(index..=index)
-        }
-        Some(Owner::All) if has(SeededBug::OutcomesToFirstOutput) && keys::is_in(key, &[Space::Requests]) => {
-            outputs.get(..1)
         }
         Some(Owner::All) if outputs.len() > 2 && outputs.len() * value.len() > MAX_COPIES_BYTES => {
             return Err(format!(

@@ -166,7 +166,7 @@ impl<'a, S: Snapshot> Step<'a, S> {
                     }
                     self.tallies.add_record(&copy, value);
                     self.batch.put(&copy, value);
-                } else if owner(self.state, &input.range(), &key, value) != Some(Owner::All) {
+                } else if !may_repeat(self.state, input, &key, value) {
                     let key = key.escape_ascii();
                     progress.failure = Some(format!("the record \"{key}\" exists in several segments"));
                     return Ok(false);
@@ -195,6 +195,11 @@ impl<'a, S: Snapshot> Step<'a, S> {
         progress.tail = KeyRange::prefixed(family).end.map(|end| last..end);
         Ok(())
     }
+}
+
+/// Whether several inputs may have a record. Clients choose request ids, so different writes can have the same one.
+fn may_repeat(state: &StoredDatabase, input: Segment, key: &[u8], value: &[u8]) -> bool {
+    keys::is_in(key, &[Space::Requests]) || owner(state, &input.range(), key, value) == Some(Owner::All)
 }
 
 /// Keeps the copy from evicting the blocks that requests use.

@@ -1,9 +1,14 @@
 //! The operations of a repack, their failures, and what readers see of them.
 
-use pliantdb_core::{APPLY_VERSION, Body, DocumentAction, DocumentChange, RequestId, Response, Subslot};
+use pliantdb_core::{
+    APPLY_VERSION, Body, Command, DocumentAction, DocumentChange, RequestId, Response, SEGMENTS_VERSION,
+    Subslot,
+};
 use pliantdb_storage::shard::RepackOperation::{Abort, Begin, Commit, Step};
-use pliantdb_storage::shard::{Prepared, ShardOperation, ShardOutcome, ShardRead, ShardResponse};
-use pliantdb_storage::store::{Batch, Durability, Fault, KeyRange, OrderedStore, Tables};
+use pliantdb_storage::shard::{
+    EntryResult, Prepared, ShardOperation, ShardOutcome, ShardRead, ShardResponse,
+};
+use pliantdb_storage::store::{Batch, Durability, Fault, KeyRange, MemoryStore, OrderedStore, Tables};
 use rand::distr::{Alphanumeric, SampleString};
 use rand::prelude::*;
 
@@ -121,6 +126,39 @@ fn copy_ends_although_writes_append_faster() {
     let before = read_all(&replica.state);
     replica.advance(Commit);
     assert_eq!(read_all(&replica.state), before);
+}
+
+#[test]
+fn outcome_goes_only_to_the_output_of_its_document() {
+    let request = |index: u16| write(vec![put(&id_in(index))], Some(RequestId::new(0, index.into())));
+    // Older records do not name their subslot.
+    for (version, copies) in [(APPLY_VERSION, 1), (SEGMENTS_VERSION - 1, 4)] {
+        let mut replica = Replica::on(MemoryStore::default());
+        let outcomes = [3, 24].map(|index| {
+            let command = Command {
+                version,
+                timestamp: replica.next_time(),
+                operation: request(index),
+            };
+            replica.apply(&replica.entry(Some(command)).into())
+        });
+        replica.repack(&[0, 8, 16, 24, 32, 256]);
+        let records = data(replica.store.as_ref(), &shard(0, 8));
+        assert_eq!(records.iter().filter(|(key, _)| key[6] == 11).count(), 2 * copies);
+        let retries = [3, 24].map(|index| EntryResult::Command(replica.command(request(index))));
+        assert_eq!(retries, outcomes);
+    }
+}
+
+#[test]
+fn writes_with_the_same_request_id_do_not_fail_a_repack() {
+    let mut replica = Replica::on(MemoryStore::default());
+    for index in [3, 40] {
+        let request = write(vec![put(&id_in(index))], Some(RequestId::new(0, 9)));
+        replica.command(request).unwrap();
+    }
+    replica.repack(&[0, 256]);
+    assert!(replica.has(&id_in(3)) && replica.has(&id_in(40)));
 }
 
 #[test]
