@@ -27,6 +27,7 @@ pub(crate) fn remove_output_tables(files: &dyn Tables, range: &KeyRange) {
 pub(super) struct OutputTables {
     /// By owner. The lock only lets threads share the replica.
     writers: Mutex<BTreeMap<u64, Box<dyn TableWriter>>>,
+    is_sealed: bool,
     /// Each table's owner, and the key of one of its large values.
     owners: BTreeMap<u64, Option<Vec<u8>>>,
 }
@@ -70,7 +71,22 @@ impl OutputTables {
         Ok(())
     }
 
+    /// Starts to complete and sync the tables in the background. Nothing may be appended afterwards.
+    pub(super) fn seal(&mut self) {
+        self.is_sealed = true;
+        self.writers
+            .lock()
+            .values_mut()
+            .for_each(|writer| writer.begin_finish(NAME));
+    }
+
+    pub(super) fn is_sealed(&self) -> bool {
+        self.is_sealed
+    }
+
     pub(super) fn ingest(&mut self, files: &dyn Tables) -> Result<(), StoreError> {
+        // A slow run ends without notice.
+        self.seal();
         let (writers, mut tables) = (std::mem::take(&mut *self.writers.lock()), Vec::new());
         for (owner, writer) in writers {
             writer.finish(NAME)?;

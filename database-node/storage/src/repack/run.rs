@@ -32,6 +32,10 @@ const MAX_OUTPUTS: usize = 16;
 const RUN_MS: u64 = 15_000;
 /// An older run starts over, because its range may have grown too large for one entry.
 const MAX_AGE_MS: u64 = 120_000;
+/// The tables are synced during this many last steps of a run, so that writes do not wait for that. The copies of those steps pass
+/// through the memtable, so they must be a small fraction of the run.
+const SEALED_STEPS: u32 = 4;
+const MAX_SEALED_DIVISOR: u32 = 16;
 /// Beyond these limits on memory, the range is read again.
 const MAX_CHANGED_KEYS: usize = 8192;
 const MAX_CORRECTION_BYTES: usize = 8 << 20;
@@ -56,7 +60,7 @@ impl Staged {
         tallies: Tallies,
     ) -> Result<(), StoreError> {
         self.tallies.merge(tallies);
-        let Some(files) = store.tables() else {
+        let Some(files) = store.tables().filter(|_| !self.tables.is_sealed()) else {
             self.corrections.append(puts);
             return Ok(());
         };
@@ -79,12 +83,13 @@ impl Staged {
 
     /// Copies the changed records again. `None` if that is not possible.
     fn correct(&mut self, store: &impl OrderedStore, state: &StoredDatabase) -> Option<()> {
+        let limit = self.corrections.size() + MAX_CORRECTION_BYTES;
         for key in &self.changed {
             if let Some((copy, value)) = current_copy(store, state, key).ok()? {
                 self.tallies.add_record(&copy, &value);
                 self.corrections.put(copy, value);
             }
-            if self.corrections.size() > MAX_CORRECTION_BYTES {
+            if self.corrections.size() > limit {
                 return None;
             }
         }
@@ -230,6 +235,11 @@ impl RunWriter {
             && staged.append(store, &copies, tallies).is_ok()
         {
             staged.range.end.clone_from(&progress.next);
+            let last_bytes = bytes.saturating_mul(SEALED_STEPS);
+            if last_bytes <= run_bytes / MAX_SEALED_DIVISOR && run.bytes >= u64::from(run_bytes - last_bytes)
+            {
+                staged.tables.seal();
+            }
         } else {
             self.discard_tables(store);
         }

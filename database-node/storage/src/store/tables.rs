@@ -73,6 +73,9 @@ pub trait TableWriter: Send {
     /// Whether the table has reached the store's file size.
     fn is_full(&self) -> bool;
 
+    /// Lets a background writer start on [`TableWriter::finish`], which must follow with the same name. It may be repeated.
+    fn begin_finish(&mut self, _name: u128) {}
+
     /// Syncs the table, which must not be empty. It replaces any other of this name.
     fn finish(self: Box<Self>, name: u128) -> Result<(), StoreError>;
 }

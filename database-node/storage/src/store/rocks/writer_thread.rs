@@ -8,46 +8,65 @@ use crate::store::{Batch, StoreError, TableWriter};
 /// Beyond this many unwritten batches, the caller waits.
 const QUEUE_LENGTH: usize = 4;
 
-type Outcome = Result<Box<dyn TableWriter>, StoreError>;
+enum Request {
+    Append(Batch),
+    Finish(u128),
+}
+
+type Outcome = Result<(), StoreError>;
 
 /// A failed append is reported by a later call.
 pub(super) struct WriterThread {
-    running: Option<(SyncSender<Batch>, JoinHandle<Outcome>)>,
+    /// `None` once the last request was sent.
+    sender: Option<SyncSender<Request>>,
+    thread: Option<JoinHandle<Outcome>>,
     /// The bytes of keys and values that still fit.
     remaining: usize,
 }
 
 impl WriterThread {
     pub(super) fn start(mut writer: Box<dyn TableWriter>, file_bytes: usize) -> Result<Self, StoreError> {
-        let (sender, queue) = sync_channel::<Batch>(QUEUE_LENGTH);
+        let (sender, queue) = sync_channel(QUEUE_LENGTH);
         let write = move || {
-            queue.into_iter().try_for_each(|puts| writer.append(&puts))?;
-            Ok(writer)
+            for request in queue {
+                match request {
+                    Request::Append(puts) => writer.append(&puts)?,
+                    Request::Finish(name) => return writer.finish(name),
+                }
+            }
+            Err(stopped())
         };
         let thread = thread::Builder::new()
             .name("table-writer".to_owned())
             .spawn(write)
             .map_err(|error| StoreError::Engine(format!("cannot start a table writer: {error}")))?;
         Ok(Self {
-            running: Some((sender, thread)),
+            sender: Some(sender),
+            thread: Some(thread),
             remaining: file_bytes,
         })
     }
 
     fn join(&mut self) -> Outcome {
-        let stopped = || StoreError::Engine("the table writer has failed".to_owned());
-        let (sender, thread) = self.running.take().ok_or_else(stopped)?;
-        drop(sender);
-        thread.join().map_err(|_| stopped())?
+        self.sender = None;
+        self.thread
+            .take()
+            .ok_or_else(stopped)?
+            .join()
+            .map_err(|_| stopped())?
     }
+}
+
+fn stopped() -> StoreError {
+    StoreError::Engine("the table writer has failed".to_owned())
 }
 
 impl TableWriter for WriterThread {
     fn append(&mut self, puts: &Batch) -> Result<(), StoreError> {
         self.remaining = self.remaining.saturating_sub(puts.size());
-        match &self.running {
-            Some((sender, _)) if sender.send(puts.clone()).is_ok() => Ok(()),
-            _ => self.join().map(drop),
+        match &self.sender {
+            Some(sender) if sender.send(Request::Append(puts.clone())).is_ok() => Ok(()),
+            _ => self.join().and(Err(stopped())),
         }
     }
 
@@ -55,8 +74,17 @@ impl TableWriter for WriterThread {
         self.remaining == 0
     }
 
+    fn begin_finish(&mut self, name: u128) {
+        // If the thread has ended, joining it reports why.
+        let _ = self
+            .sender
+            .take()
+            .map(|sender| sender.send(Request::Finish(name)));
+    }
+
     fn finish(mut self: Box<Self>, name: u128) -> Result<(), StoreError> {
-        self.join()?.finish(name)
+        self.begin_finish(name);
+        self.join()
     }
 }
 

@@ -18,6 +18,12 @@ const STEP: RepackOperation = RepackOperation::BulkStep {
     run_bytes: 2_000,
 };
 
+/// Its runs have so many steps that their tables are sealed before they end.
+const SMALL_STEP: RepackOperation = RepackOperation::BulkStep {
+    bytes: 20,
+    run_bytes: 1_280,
+};
+
 fn is_copied(replica: &Replica<impl OrderedStore>) -> bool {
     replica.state.segments().repack.as_ref().unwrap().is_copied
 }
@@ -38,7 +44,7 @@ fn change(rng: &mut StdRng) -> DocumentChange {
     }
 }
 
-/// Repacks twice under inserts, updates and deletes, and compares the result with a replica that has only the writes.
+/// Repacks three times under inserts, updates and deletes, and compares the result with a replica that has only the writes.
 fn repack_under_writes<S: OrderedStore>(seed: u64, store: S) -> Vec<Entry> {
     let (mut rng, mut log) = (StdRng::seed_from_u64(seed), Vec::new());
     let (mut replica, mut twin) = (Replica::on(store), Replica::on(MemoryStore::default()));
@@ -53,10 +59,14 @@ fn repack_under_writes<S: OrderedStore>(seed: u64, store: S) -> Vec<Entry> {
         log.push(replica.shard_entry(ShardOperation::Repack(RepackOperation::clone(&operation))));
         replica.advance(operation);
     };
-    for cuts in [[0, 100, 256], [0, 50, 256]] {
+    for (cuts, step) in [
+        ([0, 100, 256], STEP),
+        ([0, 50, 256], STEP),
+        ([0, 80, 256], SMALL_STEP),
+    ] {
         apply(&mut replica, 100, begin(&cuts));
         while !is_copied(&replica) {
-            apply(&mut replica, 2, STEP);
+            apply(&mut replica, 2, step.clone());
         }
         apply(&mut replica, 2, RepackOperation::Commit);
     }
