@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use pliantdb_core::{Listing, Order, Request, Response, SlotCount, Subslot};
+use pliantdb_core::{Listing, Order, Outcome, Request, Response, SlotCount, Subslot};
 use pliantdb_storage::DatabaseEntry;
 use pliantdb_storage::group::GroupState;
 use pliantdb_storage::store::{Cursor, KeyRange, MemoryStore, OrderedStore, Snapshot, StoreError};
@@ -21,8 +21,9 @@ const OWNERS: u8 = 6;
 const VALUES: u8 = 9;
 /// The spaces whose records belong to one subslot. 4 has view entries, and 10 has expiries.
 const OWNED: [u8; 7] = [DOCUMENTS, CHANGES, 4, EMITTED, OWNERS, VALUES, 10];
-/// Request outcomes and decisions.
-const SHARED: [u8; 2] = [11, 13];
+const REQUESTS: u8 = 11;
+/// Request outcomes and decisions. Every output needs them, unless an outcome names its subslot.
+const SHARED: [u8; 2] = [REQUESTS, 13];
 
 /// By key, without the database and the segment.
 type Records = BTreeMap<Vec<u8>, Vec<u8>>;
@@ -162,6 +163,12 @@ fn check_owners(segment: &Segment, slots: SlotCount) -> Result<(), String> {
     Ok(())
 }
 
+fn subslot_of_outcome(key: &[u8], value: &[u8]) -> Option<Subslot> {
+    let fields = value.get(1..).filter(|_| key[0] == REQUESTS)?;
+    let (_, subslot): (Outcome, _) = postcard::from_bytes(fields).ok()?;
+    Some(subslot)
+}
+
 fn check_copy(segments: &[Segment]) -> Result<(), String> {
     for segment in segments {
         let counterparts = || {
@@ -178,8 +185,11 @@ fn check_copy(segments: &[Segment]) -> Result<(), String> {
                 .count()
                 != 1
         });
-        let shared = segment.records_in(&SHARED).filter(|(key, _)| {
-            counterparts().any(|other| other.is_filling && !other.records.contains_key(*key))
+        let shared = segment.records_in(&SHARED).filter(|(key, value)| {
+            let subslot = subslot_of_outcome(key, value);
+            counterparts()
+                .filter(|other| other.is_filling && subslot.is_none_or(|at| other.range.contains(&at)))
+                .any(|output| !output.records.contains_key(*key))
         });
         if let Some((key, _)) = owned.chain(shared).next() {
             return Err(format!(
