@@ -177,7 +177,7 @@ impl Member {
         let shard = self.meta()?.group(group)?.shard.clone()?;
         let store = Arc::clone(self.directory.lock().as_ref()?.state());
         let estimating = tokio::task::spawn_blocking(move || estimate_size(store.as_ref(), &shard).ok());
-        estimating.await.ok()?
+        Some(estimating.await.ok()??.bytes)
     }
 
     /// Returns the next page of lost writes after `after`, in log order; empty at the end. These are writes that only

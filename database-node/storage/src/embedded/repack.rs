@@ -85,7 +85,8 @@ impl Database {
             let size = estimate_size(
                 store,
                 &Shard::new(self.name().clone(), state.entry, segments.extent().range()),
-            )?;
+            )?
+            .bytes;
             // The quarter is for compactions.
             disk.check(store.unflushed() + size + size / 4)?;
         }

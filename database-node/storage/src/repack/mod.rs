@@ -31,7 +31,7 @@ mod step;
 mod transition;
 
 pub(crate) use mirror::mirror;
-pub use operation::{RepackOperation, RepackProgress, STEP_BYTES, SegmentStatus};
+pub use operation::{RECORD_COST_BYTES, RepackOperation, RepackProgress, STEP_BYTES, SegmentStatus};
 pub(crate) use output_tables::remove_output_tables;
 pub(crate) use owner::{Owner, owner};
 pub(crate) use progress::Progress;

@@ -5,6 +5,8 @@ use serde::{Deserialize, Serialize};
 
 /// The size of a step that keeps apply responsive.
 pub const STEP_BYTES: u32 = 256 << 10;
+/// Copying a record costs as much as this many bytes, in addition to its size.
+pub const RECORD_COST_BYTES: u64 = 128;
 
 /// From apply version 11. A stale or repeated one is harmless. The order of variants and fields is the encoding.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,8 +60,18 @@ pub struct RepackProgress {
     pub boundaries: Vec<Subslot>,
     /// The bytes of the keys and values that steps have read.
     pub copied_bytes: u64,
+    /// The number of those records.
+    pub copied_records: u64,
     /// Whether it can commit.
     pub is_copied: bool,
+}
+
+impl RepackProgress {
+    /// The work done so far, in bytes. Rate limits and estimates use this unit.
+    #[must_use]
+    pub fn cost(&self) -> u64 {
+        self.copied_bytes + RECORD_COST_BYTES * self.copied_records
+    }
 }
 
 impl SegmentStatus {

@@ -27,6 +27,7 @@ pub(crate) struct Progress {
     /// Why the outputs lack a record. Such a repack never commits.
     pub(super) failure: Option<String>,
     pub(super) run: Option<Run>,
+    pub(super) copied_records: u64,
 }
 
 /// The keys of one family from `start` up to the cursor, which bulk steps have passed but the outputs do not have yet.
@@ -35,6 +36,7 @@ pub(super) struct Run {
     pub(super) start: Vec<u8>,
     pub(super) bytes: u64,
     pub(super) started_ms: u64,
+    pub(super) records: u64,
 }
 
 impl Progress {
@@ -46,8 +48,8 @@ impl Progress {
         let descriptor = reader.read(&keys::descriptor(database, first_output), Descriptor::decode)?;
         let encoded = descriptor.transpose()?.and_then(|descriptor| descriptor.filling);
         let mut encoded = encoded.ok_or_else(|| corrupt(KIND, "it is missing"))?;
-        // A record may end before `run`.
-        encoded.push(0);
+        // A record may lack its last two fields.
+        encoded.extend([0, 0]);
         records::decode(KIND, &encoded)
     }
 
@@ -55,6 +57,7 @@ impl Progress {
         if let Some(run) = self.run.take() {
             self.next = run.start;
             self.copied_bytes = self.copied_bytes.saturating_sub(run.bytes);
+            self.copied_records = self.copied_records.saturating_sub(run.records);
         }
     }
 
@@ -89,6 +92,7 @@ impl SegmentStatus {
             repack: progress.transpose()?.map(|progress| RepackProgress {
                 boundaries: boundaries(&committed(segments)),
                 copied_bytes: progress.copied_bytes,
+                copied_records: progress.copied_records,
                 is_copied: progress.is_copied,
             }),
         })
@@ -105,6 +109,7 @@ mod tests {
             next: vec![2],
             tail: Some(vec![4]..vec![6]),
             copied_bytes: 9,
+            copied_records: 3,
             ..Progress::default()
         };
         assert_eq!(
@@ -113,7 +118,7 @@ mod tests {
         );
         assert_eq!(
             records::encode(KIND, &progress).unwrap(),
-            [1, 1, 2, 1, 1, 4, 1, 6, 0, 9, 0, 0]
+            [1, 1, 2, 1, 1, 4, 1, 6, 0, 9, 0, 0, 3]
         );
     }
 }

@@ -79,6 +79,7 @@ impl ReadAhead {
             Some((copies, next)) => {
                 progress.next = next.to_vec();
                 progress.copied_bytes += copies.batch.size() as u64;
+                progress.copied_records += copies.batch.len() as u64;
                 copies
             }
             None => step_until(store, state, progress, bytes, end)?,

@@ -228,8 +228,10 @@ impl RunWriter {
             start: before.next.clone(),
             bytes: 0,
             started_ms: time.millis(),
+            records: 0,
         });
         run.bytes += copies.size() as u64;
+        run.records += copies.len() as u64;
         if let Some(staged) = &mut self.staged
             && staged.range == (run.start.clone()..before.next)
             && staged.append(store, &copies, tallies).is_ok()

@@ -6,7 +6,7 @@ use hashbrown::HashSet;
 use pliantdb_core::Order;
 
 use super::owner::destinations;
-use super::{Owner, Progress, inputs, owner};
+use super::{Owner, Progress, RECORD_COST_BYTES, inputs, owner};
 use crate::layout::catalog::StoredDatabase;
 use crate::layout::counts::Tallies;
 use crate::layout::keys::{self, Space};
@@ -18,8 +18,6 @@ use crate::store::{Batch, Cursor, KeyRange, OrderedStore, Snapshot, StoreError};
 
 /// Bounds the memory of a step, whatever its entry asks for.
 const MAX_BYTES: u32 = 8 << 20;
-/// A bulk step charges this for each record, so that small records do not make it slow.
-const RECORD_COST_BYTES: usize = 128;
 /// Replicas differ in these spaces, which can also be large.
 const LOCAL_SPACES: Range<u8> = Space::Partials as u8..Space::Stale as u8 + 1;
 
@@ -57,7 +55,7 @@ fn limit(bytes: u32) -> usize {
 
 /// Whether a bulk step with these copies takes no further key.
 pub(super) fn is_full(copies: &Batch, bytes: u32) -> bool {
-    copies.size() + RECORD_COST_BYTES * copies.len() >= limit(bytes)
+    copies.size() + RECORD_COST_BYTES as usize * copies.len() >= limit(bytes)
 }
 
 #[derive(Default)]
@@ -155,6 +153,7 @@ impl<'a, S: Snapshot> Step<'a, S> {
                     written.clear();
                 }
                 progress.copied_bytes += (key.len() + value.len()) as u64;
+                progress.copied_records += 1;
             }
             for output in outputs {
                 if written.insert(*output) {

@@ -9,7 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pliantdb_core::{GroupId, Subslot};
-use pliantdb_storage::shard::{EntryResult, RepackOperation, SegmentStatus, ShardOperation, ShardOutcome};
+use pliantdb_storage::shard::{
+    EntryResult, RepackOperation, RepackProgress, SegmentStatus, ShardOperation, ShardOutcome,
+};
 use pliantdb_storage::store::OrderedStore;
 
 use super::proposal::Proposal;
@@ -66,11 +68,8 @@ struct Local {
 }
 
 impl Local {
-    fn copied_bytes(&self) -> u64 {
-        self.segments
-            .repack
-            .as_ref()
-            .map_or(0, |repack| repack.copied_bytes)
+    fn cost(&self) -> u64 {
+        self.segments.repack.as_ref().map_or(0, RepackProgress::cost)
     }
 
     fn failure(&self, now: Instant) -> Option<&String> {
@@ -141,17 +140,17 @@ impl<L: OrderedStore> Node<L> {
             reported: None,
         });
         let mut has_advanced = local.segments != segments;
-        let before = local.copied_bytes();
+        let before = local.cost();
         local.segments = segments;
         // A full step may have read much less than it wrote, because some records go to every output.
-        let written = match local.copied_bytes().saturating_sub(before) {
+        let written = match local.cost().saturating_sub(before) {
             0 => 0,
             read => read.max(self.settings.limits.repack_step_bytes.into()),
         };
         let limits = self.settings.limits;
         // The first ingestion needs a flush, and would wait for it on the apply thread.
         let threshold = u64::from(limits.repack_step_bytes);
-        let is_first = before < threshold && threshold <= local.copied_bytes();
+        let is_first = before < threshold && threshold <= local.cost();
         self.apply.add_unflushed(if is_first {
             limits.flush_bytes
         } else {
@@ -312,7 +311,7 @@ impl<L: OrderedStore> Node<L> {
             return;
         };
         let awaited: BTreeSet<GroupId> = meta.repack_candidates().collect();
-        let mut reports = Vec::new();
+        let (sizes, mut reports) = (&self.usage.usage.sizes, Vec::new());
         for (id, local) in &mut self.repacks.groups {
             let is_known = local
                 .reported
@@ -326,6 +325,9 @@ impl<L: OrderedStore> Node<L> {
                     applied: group.applied(),
                     segments: Arc::clone(&local.segments),
                     failure: local.failure(now.monotonic).cloned(),
+                    record_bytes: sizes
+                        .get(id)
+                        .and_then(|size| size.bytes.checked_div(size.records)),
                 });
             }
         }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use pliantdb_core::GroupId;
+use pliantdb_storage::group::ShardSize;
 use pliantdb_storage::store::OrderedStore;
 
 use super::{FreeSpaceLevel, Node};
@@ -18,7 +19,7 @@ pub struct Usage {
     /// The disk space that the node can still use.
     pub free_bytes: Option<u64>,
     /// The logical sizes of the groups that the node leads.
-    pub sizes: BTreeMap<GroupId, u64>,
+    pub sizes: BTreeMap<GroupId, ShardSize>,
     /// The bytes per second at which the node can send snapshots and still serve its clients.
     pub send_rate: Option<u64>,
     /// The fraction of its time that the node spends applying entries.
@@ -65,7 +66,13 @@ impl<L: OrderedStore> Node<L> {
         let mut sizes = Vec::new();
         if reporter.term != term || reporter.reports_until_sizes == 0 {
             (reporter.term, reporter.reports_until_sizes) = (term, REPEAT_SIZES);
-            sizes.extend(reporter.usage.sizes.iter().map(|(group, bytes)| (*group, *bytes)));
+            sizes.extend(
+                reporter
+                    .usage
+                    .sizes
+                    .iter()
+                    .map(|(group, size)| (*group, size.bytes)),
+            );
         }
         reporter.reports_until_sizes -= 1;
         let report = UsageReport {

@@ -137,6 +137,8 @@ pub struct SegmentReport {
     pub segments: Arc<SegmentStatus>,
     /// Why the last repack failed, until the leader would try again.
     pub failure: Option<String>,
+    /// The mean size of the group's records, once it is measured.
+    pub record_bytes: Option<u64>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

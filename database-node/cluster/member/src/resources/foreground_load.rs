@@ -17,6 +17,15 @@ const STEP_GAP: u32 = 4;
 /// An apply load counts once it has lasted this many intervals. A compaction raises it for fewer, and a plan defers compactions.
 const SUSTAINED_INTERVALS: usize = 45;
 
+/// What the cluster's plan did during an interval.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Activity {
+    Idle,
+    /// Repacks, splits and merges. They take less processor time than transfers, so crediting that time would invent capacity.
+    Resharding,
+    Transferring,
+}
+
 #[derive(Default)]
 struct Averages {
     apply: f64,
@@ -50,14 +59,14 @@ impl ForegroundLoad {
         }
     }
 
-    pub(super) fn record(&mut self, apply: f64, idle_cores: Option<f64>, is_moving: bool) {
-        let used = if is_moving {
+    pub(super) fn record(&mut self, apply: f64, idle_cores: Option<f64>, activity: Activity) {
+        let used = if activity == Activity::Transferring {
             self.transfer_cores * self.speedup()
         } else {
             0.0
         };
         self.recent.add(apply, idle_cores.map(|idle| idle + used));
-        if is_moving {
+        if activity != Activity::Idle {
             self.ignored_intervals = STEP_GAP;
         } else if self.ignored_intervals > 0 {
             self.ignored_intervals -= 1;
@@ -103,12 +112,13 @@ pub(super) fn idle_seconds() -> Option<f64> {
 
 #[cfg(test)]
 mod tests {
+    use super::Activity::{Idle, Resharding, Transferring};
     use super::*;
 
     fn at_rest(apply: f64, idle_cores: Option<f64>) -> ForegroundLoad {
         let mut load = ForegroundLoad::new(0.5);
         for _ in 0..90 {
-            load.record(apply, idle_cores, false);
+            load.record(apply, idle_cores, Idle);
         }
         load
     }
@@ -116,12 +126,12 @@ mod tests {
     #[test]
     fn load_ignores_a_plan_and_the_gaps_between_its_steps() {
         let mut load = at_rest(0.0, Some(2.0));
-        for is_moving in [true, false, false, true] {
-            load.record(1.0, Some(0.0), is_moving);
+        for activity in [Resharding, Idle, Idle, Transferring] {
+            load.record(1.0, Some(0.0), activity);
         }
         assert!(load.apply() < 0.01 && load.speedup() >= MAX_SPEEDUP);
         for _ in 0..90 {
-            load.record(1.0, None, false);
+            load.record(1.0, None, Idle);
         }
         assert!(load.apply() > 0.9);
     }
@@ -129,7 +139,7 @@ mod tests {
     #[test]
     fn compaction_does_not_raise_the_apply_load() {
         let mut load = at_rest(0.2, None);
-        (0..20).for_each(|_| load.record(0.8, None, false));
+        (0..20).for_each(|_| load.record(0.8, None, Idle));
         assert!((load.apply() - 0.2).abs() < 0.01);
     }
 
@@ -150,10 +160,17 @@ mod tests {
     }
 
     #[test]
+    fn repack_does_not_raise_the_rate_of_transfers() {
+        let mut load = at_rest(0.1, Some(1.25));
+        (0..90).for_each(|_| load.record(0.3, Some(0.8), Resharding));
+        assert!((load.speedup() - 1.5).abs() < 0.01);
+    }
+
+    #[test]
     fn plan_speeds_up_when_an_earlier_load_has_passed() {
         let mut load = at_rest(0.6, Some(0.0));
         for _ in 0..90 {
-            load.record(0.1, Some(1.25 - 0.5 * load.speedup()), true);
+            load.record(0.1, Some(1.25 - 0.5 * load.speedup()), Transferring);
         }
         assert!(load.apply() < 0.11 && (load.speedup() - 1.5).abs() < 0.01);
     }

@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 
 use pliantdb_cluster::Meta;
 use pliantdb_cluster::node::Usage;
-use pliantdb_cluster_driver::Handle;
+use pliantdb_cluster_driver::{Handle, MetaView};
 use pliantdb_core::GroupId;
 use pliantdb_storage::StateStore;
-use pliantdb_storage::group::{Shard, estimate_size};
+use pliantdb_storage::group::{Shard, ShardSize, estimate_size};
 use pliantdb_storage::store::OrderedStore;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
@@ -17,7 +17,7 @@ use tokio::time::sleep;
 use crate::changes::inspect;
 use crate::resources::calibration::{self, MIN_SHARD_BYTES};
 use crate::resources::disk_space::DiskSpaceMonitor;
-use crate::resources::foreground_load::{ForegroundLoad, idle_seconds};
+use crate::resources::foreground_load::{Activity, ForegroundLoad, idle_seconds};
 use crate::resources::table_files::is_moving;
 
 /// How often the measurements are passed to the node.
@@ -35,7 +35,7 @@ const CALIBRATION_INTERVAL: Duration = Duration::from_secs(3600);
 /// The size of one group.
 struct Gauge {
     shard: Shard,
-    bytes: u64,
+    size: ShardSize,
     /// The group's counter of applied bytes when it was measured.
     applied_bytes: u64,
     measured: Instant,
@@ -46,7 +46,7 @@ impl Gauge {
     fn is_current(&self, applied_bytes: u64) -> bool {
         let change = self.applied_bytes.abs_diff(applied_bytes);
         let lifetime = MAX_LIFETIME.min(self.cost * LIFETIME_FACTOR);
-        change == 0 || (change < self.bytes / MINOR_CHANGE && self.measured.elapsed() < lifetime)
+        change == 0 || (change < self.size.bytes / MINOR_CHANGE && self.measured.elapsed() < lifetime)
     }
 }
 
@@ -84,11 +84,11 @@ impl Measurements {
                 continue;
             };
             match estimate_size(store, &shard) {
-                Ok(bytes) => drop(self.gauges.insert(
+                Ok(size) => drop(self.gauges.insert(
                     group,
                     Gauge {
                         shard,
-                        bytes,
+                        size,
                         applied_bytes,
                         measured,
                         cost: measured.elapsed(),
@@ -106,7 +106,7 @@ impl Measurements {
         let largest = self
             .gauges
             .iter()
-            .map(|(group, gauge)| (gauge.bytes, *group))
+            .map(|(group, gauge)| (gauge.size.bytes, *group))
             .max();
         if let Some((bytes, group)) = largest
             && bytes >= MIN_SHARD_BYTES
@@ -117,6 +117,17 @@ impl Measurements {
             self.calibrated = Some((Instant::now(), bytes));
             self.send_rate = calibration::send_rate(store, group).or(self.send_rate);
         }
+    }
+}
+
+fn activity(view: &MetaView) -> Activity {
+    let meta = view.meta.as_ref();
+    if meta.is_some_and(|meta| meta.rebalancing().copies().next().is_some()) {
+        Activity::Transferring
+    } else if is_moving(view) {
+        Activity::Resharding
+    } else {
+        Activity::Idle
     }
 }
 
@@ -158,7 +169,7 @@ pub(crate) async fn measure_usage(
             sizes: measurements
                 .gauges
                 .iter()
-                .map(|(group, gauge)| (*group, gauge.bytes))
+                .map(|(group, gauge)| (*group, gauge.size))
                 .collect(),
             send_rate: measurements
                 .send_rate
@@ -174,6 +185,6 @@ pub(crate) async fn measure_usage(
         let idle_cores = idle
             .zip(idle_seconds())
             .map(|(before, after)| (after - before) / start.elapsed().as_secs_f64());
-        load.record(busy, idle_cores, is_moving(&handle.meta_view().borrow()));
+        load.record(busy, idle_cores, activity(&handle.meta_view().borrow()));
     }
 }

@@ -64,7 +64,7 @@ pub use state::GroupState;
 pub use {
     receiver::Receiver,
     recovery::recover,
-    size::{estimate_size, rehearse_transfer},
+    size::{ShardSize, estimate_size, rehearse_transfer},
 };
 
 /// The range of a database's slots that a group owns.

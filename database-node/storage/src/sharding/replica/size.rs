@@ -4,6 +4,8 @@
 //! Documents have exact counters. The store's own figures for the other records are compressed and include garbage, so a sample
 //! of each range calibrates them.
 
+use std::ops::AddAssign;
+
 use pliantdb_core::GroupId;
 
 use super::receiver::remove_tables;
@@ -19,11 +21,29 @@ const SAMPLE_BYTES: u64 = 64 << 10;
 /// The owner of a rehearsal's table. No group has this id.
 const REHEARSAL: u64 = u64::MAX;
 
+/// The logical size of a shard.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct ShardSize {
+    /// The bytes of its keys and values.
+    pub bytes: u64,
+    /// Its documents, index entries, changes and other records.
+    pub records: u64,
+}
+
+impl AddAssign for ShardSize {
+    fn add_assign(&mut self, other: Self) {
+        self.bytes += other.bytes;
+        self.records += other.records;
+    }
+}
+
 /// Estimates a shard's size, in a time that does not depend on it.
-pub fn estimate_size(store: &impl OrderedStore, shard: &Shard) -> Result<u64, StorageError> {
-    let snapshot = store.snapshot();
-    let ranges = active_ranges(&snapshot, shard.extent()?)?.into_iter();
-    ranges.map(|range| estimate_range(store, &snapshot, range)).sum()
+pub fn estimate_size(store: &impl OrderedStore, shard: &Shard) -> Result<ShardSize, StorageError> {
+    let (snapshot, mut size) = (store.snapshot(), ShardSize::default());
+    for range in active_ranges(&snapshot, shard.extent()?)? {
+        size += estimate_range(store, &snapshot, range)?;
+    }
+    Ok(size)
 }
 
 /// The keys of the active segments, without their descriptors. Unlike a segment map, it accepts an outdated extent.
@@ -51,46 +71,56 @@ fn estimate_range(
     store: &impl OrderedStore,
     snapshot: &impl Snapshot,
     mut rest: KeyRange,
-) -> Result<u64, StorageError> {
-    let mut bytes = 0;
+) -> Result<ShardSize, StorageError> {
+    let mut size = ShardSize::default();
     loop {
         let cursor = snapshot.scan_bulk(rest.clone())?;
         let Some((key, _)) = cursor.entry() else {
-            return Ok(bytes);
+            return Ok(size);
         };
         let range = KeyRange {
             start: key.to_vec(),
             ..KeyRange::prefixed(keys::family(key))
         };
         let tally = keys::collection_of(key).map(|prefix| counts::read(snapshot, prefix));
-        bytes += match tally.transpose()?.flatten() {
-            Some(tally) => tally.bytes.unsigned_abs(),
+        size += match tally.transpose()?.flatten() {
+            Some(tally) => ShardSize {
+                bytes: tally.bytes.unsigned_abs(),
+                records: tally.documents.unsigned_abs(),
+            },
             None if keys::is_shard_data(key) => sample(store, snapshot, &range)?,
-            None => 0,
+            None => ShardSize::default(),
         };
-        let Some(end) = range.end else { return Ok(bytes) };
+        let Some(end) = range.end else { return Ok(size) };
         rest.start = end;
     }
 }
 
-fn sample(store: &impl OrderedStore, snapshot: &impl Snapshot, range: &KeyRange) -> Result<u64, StoreError> {
+fn sample(
+    store: &impl OrderedStore,
+    snapshot: &impl Snapshot,
+    range: &KeyRange,
+) -> Result<ShardSize, StoreError> {
     let stored = |range: &KeyRange| store.tables().map_or(0, |tables| tables.stored_bytes(range));
-    let (mut cursor, mut bytes, mut checked) = (snapshot.scan_bulk(range.clone())?, 0, 0);
+    let (mut cursor, mut size, mut checked) = (snapshot.scan_bulk(range.clone())?, ShardSize::default(), 0);
     while let Some((key, value)) = cursor.entry() {
-        if bytes >= checked + SAMPLE_BYTES {
-            checked = bytes;
+        if size.bytes >= checked + SAMPLE_BYTES {
+            checked = size.bytes;
             let sampled = stored(&KeyRange {
                 start: range.start.clone(),
                 end: Some(key.to_vec()),
             });
             if sampled >= SAMPLE_BYTES {
-                return Ok(bytes.max((bytes as f64 * stored(range) as f64 / sampled as f64) as u64));
+                let factor = (stored(range) as f64 / sampled as f64).max(1.0);
+                let [bytes, records] = [size.bytes, size.records].map(|sum| (sum as f64 * factor) as u64);
+                return Ok(ShardSize { bytes, records });
             }
         }
-        bytes += (key.len() + value.len()) as u64;
+        size.bytes += (key.len() + value.len()) as u64;
+        size.records += 1;
         cursor.advance()?;
     }
-    Ok(bytes)
+    Ok(size)
 }
 
 /// Does the work of both ends of a transfer for the first chunks of a snapshot that is not empty, so that the caller can time it.

@@ -187,6 +187,7 @@ fn counts_and_sizes_match_the_data_after_every_batch() {
             records.iter().filter(|(key, _)| key[6] == 1).count() as u64
         );
         let bytes: usize = records.iter().map(|(key, value)| key.len() + value.len()).sum();
-        assert_eq!(estimate_size(&*store, &shard(0, 8)), Ok(bytes as u64));
+        let size = estimate_size(&*store, &shard(0, 8)).unwrap();
+        assert_eq!((size.bytes, size.records), (bytes as u64, records.len() as u64));
     }
 }

@@ -2,6 +2,7 @@
 
 use pliantdb_cluster::META;
 use pliantdb_cluster::node::Usage;
+use pliantdb_storage::group::ShardSize;
 
 use super::{SECOND, World};
 
@@ -28,7 +29,10 @@ impl World {
         process.next_measurement = now + SECOND;
         let replicas = process.node.replicas().into_iter();
         let led = replicas.filter(|report| report.group != META && process.node.leads(report.group));
-        let sizes = led.map(|report| (report.group, EMPTY_BYTES + BYTES_PER_ENTRY * report.applied));
+        let sizes = led.map(|report| {
+            let (bytes, records) = (EMPTY_BYTES + BYTES_PER_ENTRY * report.applied, report.applied);
+            (report.group, ShardSize { bytes, records })
+        });
         let sizes = sizes.collect();
         process.node.set_usage(Usage {
             free_bytes,

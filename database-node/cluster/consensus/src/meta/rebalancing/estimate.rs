@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use pliantdb_core::admin::rebalance::AUTOMATIC_MOVES;
 use pliantdb_core::{DatabaseName, GroupId};
+use pliantdb_storage::shard::RECORD_COST_BYTES;
+use serde::{Deserialize, Serialize};
 
 use super::{Move, StepKind};
 use crate::ids::NodeId;
@@ -16,8 +18,10 @@ pub const KERNEL: &str = "pliantdb.dev/kernel";
 const UNCALIBRATED_RATE: u64 = 32 << 20;
 /// The most bytes per second that one replica repacks. They pass through the thread that applies its clients' writes.
 const MAX_REPACK_RATE: f64 = (32 << 20) as f64;
-/// The part of its rate that a repack reaches. The node yields to its clients, and small records cost more per byte.
-const REPACK_EFFICIENCY: f64 = 0.6;
+/// The part of its rate that a repack reaches, because the node yields to its clients.
+const REPACK_EFFICIENCY: f64 = 0.75;
+/// The mean size of a shard's records, until its leader has reported it.
+const DEFAULT_RECORD_BYTES: u64 = 512;
 /// By default, a node sends and receives at most this many moves at once.
 pub(crate) const MOVES_PER_NODE: usize = 2;
 /// The seconds that a split, or the membership changes of a move, are assumed to take.
@@ -37,8 +41,22 @@ pub(crate) fn repack_rates(move_rate: f64) -> (f64, f64) {
     (3.0 * of_replica, of_replica)
 }
 
-/// The bytes per second at which each node expects to move its shards.
-pub type MoveRates = BTreeMap<NodeId, u64>;
+/// The measurements from which durations are estimated.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MoveRates {
+    /// The bytes per second at which each node expects to move its shards.
+    pub(crate) senders: BTreeMap<NodeId, u64>,
+    /// The mean size of each group's records.
+    pub(crate) record_bytes: BTreeMap<GroupId, u64>,
+}
+
+impl MoveRates {
+    /// What a repack of a group costs per byte, on average.
+    pub(crate) fn repack_cost(&self, group: GroupId) -> f64 {
+        let record_bytes = self.record_bytes.get(&group).unwrap_or(&DEFAULT_RECORD_BYTES);
+        1.0 + RECORD_COST_BYTES as f64 / (*record_bytes).max(1) as f64
+    }
+}
 
 impl Meta {
     /// A node without the attribute counts as its own machine.
@@ -81,6 +99,7 @@ impl Meta {
                 (
                     leader,
                     rates
+                        .senders
                         .get(&leader)
                         .map_or(UNCALIBRATED_RATE, |rate| (*rate).max(1)),
                     0.0,
@@ -89,9 +108,10 @@ impl Meta {
             if change.is_repack() {
                 let (of_machine, of_replica) =
                     repack_rates(REPACK_EFFICIENCY * MAX_REPACK_RATE.min(*rate as f64));
-                let seconds = change.bytes as f64 / of_replica;
+                let cost = change.bytes as f64 * rates.repack_cost(change.group);
+                let seconds = cost / of_replica;
                 for kernel in self.kernels(change.group) {
-                    *machines.entry(kernel).or_insert(0.0) += change.bytes as f64 / of_machine;
+                    *machines.entry(kernel).or_insert(0.0) += cost / of_machine;
                 }
                 targets.entry(Some(*sender)).or_insert(0.0);
                 *sequence += seconds + STEP_SECONDS;

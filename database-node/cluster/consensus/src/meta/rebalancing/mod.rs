@@ -67,7 +67,7 @@ pub struct Rebalancing {
 
 impl Rebalancing {
     /// The running moves that send a snapshot.
-    pub(crate) fn copies(&self) -> impl Iterator<Item = &Move> + Clone {
+    pub fn copies(&self) -> impl Iterator<Item = &Move> + Clone {
         let copying = self.moves.values().filter(|running| running.is_copying());
         copying
             .map(|running| &running.change)

@@ -308,7 +308,7 @@ impl<L: OrderedStore> Node<L> {
             return false;
         };
         let usage = &self.usage.usage;
-        let size = usage.sizes.get(&id).copied().unwrap_or(0);
+        let size = usage.sizes.get(&id).map_or(0, |size| size.bytes);
         self.meta()
             .is_some_and(|meta| meta.rebalancing().suspended.contains_key(&id))
             && (self.apply.bytes_after(id, offer.index) > size.max(MIN_SUSPENDED_LOG)

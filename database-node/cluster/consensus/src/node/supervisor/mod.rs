@@ -282,6 +282,11 @@ impl<L: OrderedStore> Node<L> {
             supervisor.replicas.retain(|(group, _), _| exists(*group));
             supervisor.stopped_since.retain(|group, _| exists(*group));
             supervisor.rebalancer.segments.retain(|group, _| exists(*group));
+            supervisor
+                .rebalancer
+                .rates
+                .record_bytes
+                .retain(|group, _| exists(*group));
             supervisor.proposed.retain(|proposal, _| match proposal {
                 Proposal::Settled(group, _)
                 | Proposal::Confirm(group)

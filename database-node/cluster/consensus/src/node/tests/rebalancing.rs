@@ -2,6 +2,7 @@
 
 use pliantdb_core::admin::rebalance::{Approval, MoveState, PlannerState};
 use pliantdb_storage::group::Chunk;
+use pliantdb_storage::group::ShardSize;
 use pliantdb_storage::store::Fault;
 
 use super::*;
@@ -91,7 +92,7 @@ impl Cluster {
         self.fill_with(group, SIZE / 2_000, 1_900);
     }
 
-    fn fill_with(&mut self, group: GroupId, documents: u64, bytes: usize) {
+    pub(super) fn fill_with(&mut self, group: GroupId, documents: u64, bytes: usize) {
         for number in 0..documents {
             let change = DocumentChange {
                 collection: collection(),
@@ -116,8 +117,12 @@ impl Cluster {
     }
 
     /// Gives every node the measurements that a driver would take.
-    pub(super) fn measure(&mut self, size: u64, free_bytes: u64) {
-        let sizes: BTreeMap<GroupId, u64> = self.databases().into_iter().map(|group| (group, size)).collect();
+    pub(super) fn measure(&mut self, bytes: u64, free_bytes: u64) {
+        self.measure_records(ShardSize { bytes, records: 0 }, free_bytes);
+    }
+
+    pub(super) fn measure_records(&mut self, size: ShardSize, free_bytes: u64) {
+        let sizes: BTreeMap<_, _> = self.databases().into_iter().map(|group| (group, size)).collect();
         for host in self.up().collect::<Vec<_>>() {
             let (free_bytes, sizes) = (Some(free_bytes), sizes.clone());
             self.node_mut(host).set_usage(Usage {

@@ -2,12 +2,13 @@
 
 use pliantdb_core::admin::rebalance::{Approval, PlannerState};
 use pliantdb_core::{SEGMENTS_VERSION, Subslot};
+use pliantdb_storage::group::estimate_size;
 use pliantdb_storage::shard::SegmentStatus;
 
 use super::rebalancing::SIZE;
 use super::versions::upgrade;
 use super::*;
-use crate::meta::{Consent, PlanEnd, RebalanceCommand, ReshardCommand, StepKind};
+use crate::meta::{Consent, Move, PlanEnd, RebalanceCommand, ReshardCommand, StepKind};
 
 /// A repack of `SIZE` bytes takes about ten seconds.
 const RATE: u64 = 20_000;
@@ -266,6 +267,46 @@ fn estimate_follows_a_repack_that_yields_and_ignores_a_pause() {
 }
 
 #[test]
+fn estimate_of_a_repack_includes_the_cost_of_small_records() {
+    let mut cluster = Cluster::quiescent(3, 1, true);
+    cluster.configure(Approval::Manual, 10);
+    // Each small document also adds a change record, and those are copied last.
+    cluster.fill_with(GROUP, 1_000, 100);
+    let leader = cluster.leader(GROUP).unwrap();
+    let shard = cluster.meta().group(GROUP).unwrap().shard.clone().unwrap();
+    let size = estimate_size(&*cluster.hosts[leader].state, &shard).unwrap();
+    cluster.measure_records(size, 1 << 30);
+    cluster.set_rate(RATE);
+    for host in 0..3 {
+        cluster.node_mut(host).set_background_share(0.65);
+    }
+    cluster.require_shards(2);
+    cluster.next_plan();
+    cluster.advance(60);
+    let time_left = |cluster: &mut Cluster| {
+        let (progress, step) = (cluster.progress(), cluster.plan().unwrap().steps[0].clone());
+        let bytes = size.bytes - progress.copied.get(&GROUP).unwrap_or(&0);
+        let moves = [(Move { bytes, ..step.change }, &step.database)];
+        cluster.meta().duration(&progress.rates, moves).as_secs_f64() * progress.slowdown.unwrap_or(1.0)
+    };
+
+    let mut estimates = vec![(cluster.now, time_left(&mut cluster))];
+    cluster.permit(0, None);
+    for part in [2, 3] {
+        cluster.until(900, |cluster| cluster.repacked() > Some(size.bytes * part / 4));
+        estimates.push((cluster.now, time_left(&mut cluster)));
+    }
+    cluster.until(900, |cluster| cluster.repacked().is_none());
+    for (at, estimate) in estimates {
+        let actual = cluster.now.since(at).as_secs_f64();
+        assert!(
+            (actual / estimate - 1.0).abs() < 0.15,
+            "{estimate} s for {actual} s"
+        );
+    }
+}
+
+#[test]
 fn slow_repack_does_not_lengthen_the_estimate_of_the_moves() {
     let mut cluster = Cluster::filled();
     cluster.require_shards(2);
@@ -275,7 +316,7 @@ fn slow_repack_does_not_lengthen_the_estimate_of_the_moves() {
     for host in 0..3 {
         cluster.node_mut(host).set_background_share(0.15);
     }
-    let is_move = |change: &crate::meta::Move| change.kind == StepKind::MoveReplica;
+    let is_move = |change: &Move| change.kind == StepKind::MoveReplica;
     cluster.until(600, |cluster| {
         cluster
             .plan()

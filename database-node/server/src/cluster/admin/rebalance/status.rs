@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use jiff::Timestamp;
-use pliantdb_cluster::meta::{Move, Permit, Plan, PlanEnd, RunningMove, width};
+use pliantdb_cluster::meta::{Move, MoveRates, Permit, Plan, PlanEnd, RunningMove, width};
 use pliantdb_cluster::node::RebalanceProgress;
 use pliantdb_cluster::{META, Meta, NodeId};
 use pliantdb_core::admin::display;
@@ -29,7 +29,7 @@ pub(super) fn unavailable(meta: &Meta) -> RebalanceProgress {
         required: Vec::new(),
         blocked: Vec::new(),
         obstacles: BTreeMap::new(),
-        rates: BTreeMap::new(),
+        rates: MoveRates::default(),
         slowdown: None,
     }
 }

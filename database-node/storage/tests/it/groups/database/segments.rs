@@ -377,7 +377,7 @@ fn size_is_constant_during_a_repack() {
     let directory = tempfile::tempdir().unwrap();
     let store = store(&directory);
     let model = Model::built(&store);
-    let estimate = || group::estimate_size(&*store, &shard(0, 8)).unwrap();
+    let estimate = || group::estimate_size(&*store, &shard(0, 8)).unwrap().bytes;
     let (size, mut scan) = (estimate(), SizeScan::new(&shard(0, 8)).unwrap());
     assert!(size > 10_000);
     model.replica.repack(CUT, |_| {

@@ -158,7 +158,7 @@ fn a_large_write_spans_pages_and_does_not_count_twice_in_the_size() {
     node.fill(ids().take(60), 100_000);
     let restored = base.restore(&node.read_archive(start, node.now()).unwrap(), node.now());
     assert!(restored.records() == node.records());
-    assert!(estimate_size(&*node.store, &shard(0, SLOTS)).unwrap() < 6_100_000);
+    assert!(estimate_size(&*node.store, &shard(0, SLOTS)).unwrap().bytes < 6_100_000);
 }
 
 #[test]

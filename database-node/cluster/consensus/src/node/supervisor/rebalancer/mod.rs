@@ -58,7 +58,7 @@ pub(super) struct Rebalancer {
     usage: BTreeMap<NodeId, UsageReport>,
     sizes: BTreeMap<GroupId, u64>,
     pub(super) segments: BTreeMap<GroupId, SegmentReport>,
-    rates: MoveRates,
+    pub(super) rates: MoveRates,
     pace: Option<pace::Pace>,
     cooldowns: cooldown::Cooldowns,
     /// Each group's last log index, and its average writes per second.
@@ -314,7 +314,7 @@ impl<L: OrderedStore> Node<L> {
 
     pub(in crate::node) fn handle_move_rate(&mut self, from: NodeId, rate: u64) {
         if let Some(supervisor) = &mut self.supervisor {
-            supervisor.rebalancer.rates.insert(from, rate);
+            supervisor.rebalancer.rates.senders.insert(from, rate);
         }
     }
 

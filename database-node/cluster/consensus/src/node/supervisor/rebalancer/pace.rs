@@ -8,7 +8,7 @@ use std::time::Duration;
 use pliantdb_core::admin::rebalance::MoveState;
 
 use super::view::View;
-use crate::meta::{Move, MoveLimits, Plan};
+use crate::meta::{Move, MoveLimits, Plan, RunningMove};
 use crate::timing::Instant;
 
 /// The estimate weighs as much as this part of the plan, so that the first steps cannot overturn it.
@@ -40,7 +40,7 @@ impl View<'_> {
         let stage = self.stage(plan);
         let mut pace = before.filter(|pace| pace.stage == stage).unwrap_or_else(|| Pace {
             stage,
-            initial: self.bytes_left(plan),
+            initial: self.left(plan, Self::work_done),
             running: Duration::ZERO,
             observed: now,
         });
@@ -51,7 +51,7 @@ impl View<'_> {
         Some(pace)
     }
 
-    /// How many times as long as estimated the rest of the plan will take.
+    /// How many times as long as its remaining bytes suggest the rest of the plan will take.
     pub(super) fn slowdown(self) -> Option<f64> {
         let (rebalancing, rebalancer) = (self.meta.rebalancing(), &self.supervisor.rebalancer);
         let (plan, pace) = (rebalancing.plan.as_ref()?, rebalancer.pace.as_ref()?);
@@ -73,13 +73,13 @@ impl View<'_> {
             });
             self.meta.duration(&rebalancer.rates, moves).as_secs_f64()
         };
-        let bytes_left = self.bytes_left(plan);
+        let work_left = self.left(plan, Self::work_done);
         let [total, left] =
-            [&pace.initial, &bytes_left].map(|bytes| seconds(bytes, pace.stage.precedes_moves));
+            [&pace.initial, &work_left].map(|bytes| seconds(bytes, pace.stage.precedes_moves));
         let weight = (ESTIMATE_WEIGHT * total).max(1.0);
         let of_stage = (pace.running.as_secs_f64() + weight) / ((total - left).max(0.0) + weight);
-        let share = left / seconds(&bytes_left, false).max(left).max(1.0);
-        Some(1.0 + share * (of_stage - 1.0))
+        let expected = seconds(&work_left, false).max(left) + left * (of_stage - 1.0);
+        Some(expected.max(1.0) / seconds(&self.left(plan, Self::copied), false).max(1.0))
     }
 
     fn stage(self, plan: &Plan) -> Stage {
@@ -100,14 +100,25 @@ impl View<'_> {
         }
     }
 
-    fn bytes_left(self, plan: &Plan) -> Vec<Option<u64>> {
+    /// A step's progress in bytes of average cost. A repack copies the documents first, and then records that are much smaller.
+    fn work_done(self, running: &RunningMove) -> u64 {
+        let (group, rates) = (running.change.group, &self.supervisor.rebalancer.rates);
+        let is_measured = running.change.is_repack() && rates.record_bytes.contains_key(&group);
+        match self.segments(group).and_then(|segments| segments.repack.as_ref()) {
+            Some(repack) if is_measured => (repack.cost() as f64 / rates.repack_cost(group)) as u64,
+            _ => self.copied(running),
+        }
+    }
+
+    /// The bytes that each unfinished step has left.
+    fn left(self, plan: &Plan, progress: fn(Self, &RunningMove) -> u64) -> Vec<Option<u64>> {
         let rebalancing = self.meta.rebalancing();
         let left = plan.steps.iter().enumerate().map(|(index, step)| {
             let group = &step.change.group;
             let started = rebalancing.moves.get(group).or(rebalancing.suspended.get(group));
             let copied = started
                 .filter(|started| started.step == Some(index))
-                .map_or(0, |started| self.copied(started));
+                .map_or(0, |started| progress(self, started));
             (step.state == MoveState::Pending).then(|| step.change.bytes.saturating_sub(copied))
         });
         left.collect()

@@ -209,7 +209,10 @@ impl<L: OrderedStore> Node<L> {
         let (Some(meta), Some(supervisor)) = (self.shared_meta(), &mut self.supervisor) else {
             return;
         };
-        let known = &mut supervisor.rebalancer.segments;
+        let (known, rates) = (
+            &mut supervisor.rebalancer.segments,
+            &mut supervisor.rebalancer.rates,
+        );
         for report in reports {
             let is_current = meta
                 .group(report.group)
@@ -218,6 +221,9 @@ impl<L: OrderedStore> Node<L> {
                 known.incarnation == report.incarnation && known.applied > report.applied
             });
             if is_current && !is_delayed {
+                rates
+                    .record_bytes
+                    .extend(report.record_bytes.map(|bytes| (report.group, bytes)));
                 known.insert(report.group, report);
             }
         }
