@@ -83,7 +83,8 @@ fn kill_leaves_prefix_with_all_synced_batches() {
                 kind,
                 path: path.clone(),
                 seed: rng.random(),
-                max_value_size: [30, 3000, 100_000][rng.random_range(0..3)],
+                max_value_size: [30, 3000, 100_000, 600_000]
+                    [rng.random_range(0..if kind == Kind::Log { 4 } else { 3 })],
             };
             let (synced, written) = kill(&work, Duration::from_micros(rng.random_range(0..60_000)));
             if !path.join("CURRENT").exists() {
@@ -170,6 +171,7 @@ fn process() {
 
 fn write(work: &Work, path: &Path) {
     let store = work.kind.open(path);
+    store.enable_value_files();
     let mut rng = StdRng::seed_from_u64(work.seed);
     let report = |event: &str, number: u64| {
         let line = format!("{event} {number}\n");

@@ -36,4 +36,5 @@ mod s3;
 mod snapshots;
 mod store;
 mod torn_log;
+mod value_files;
 mod view_builds;

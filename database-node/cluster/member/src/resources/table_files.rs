@@ -1,4 +1,4 @@
-//! Tunes the state store to the node's workload, and frees the space of removed shards.
+//! Tunes the state store to the node's workload, and frees the space of removed shards and log entries.
 
 use std::sync::Weak;
 use std::time::{Duration, Instant};
@@ -31,6 +31,25 @@ impl Written {
     /// about to drop. The repack slows down by itself before a write stall.
     fn is_bulk_since(&self, before: &Self, is_repacking: bool) -> bool {
         self.state > before.state + BULK_BYTES && (!is_repacking || self.log > before.log + BULK_BYTES / 2)
+    }
+}
+
+/// Runs until the store closes. A separate task, because a compaction of the state can take minutes.
+pub(crate) async fn maintain_log(handle: Handle<StateStore>, log: Weak<StateStore>) {
+    while let Some(log) = log.upgrade() {
+        if handle
+            .meta_view()
+            .borrow()
+            .meta
+            .as_ref()
+            .is_some_and(|meta| meta.supports_segments())
+        {
+            log.inner().enable_value_files();
+        }
+        if let Ok(Err(error)) = spawn_blocking(move || log.inner().reclaim()).await {
+            tracing::warn!(%error, "Removing unused log files failed");
+        }
+        sleep(INTERVAL).await;
     }
 }
 

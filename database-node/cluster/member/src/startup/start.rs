@@ -33,7 +33,7 @@ use crate::options::{ADDRESS, Options, Startup};
 use crate::resources::calibration::kernel_id;
 use crate::resources::disk_space::{DiskSpaceMonitor, watch_disk_space};
 use crate::resources::file_release::release_files;
-use crate::resources::table_files::maintain_files;
+use crate::resources::table_files::{maintain_files, maintain_log};
 use crate::resources::usage::measure_usage;
 use crate::services::Services;
 use crate::startup::directory::Directory;
@@ -152,6 +152,10 @@ impl PendingMember {
                 client.handle.clone(),
                 Arc::downgrade(directory.state()),
                 disk_space.clone(),
+            )),
+            tokio::spawn(maintain_log(
+                client.handle.clone(),
+                Arc::downgrade(directory.log()),
             )),
             tokio::spawn(release_files(
                 [directory.state(), directory.log()].map(|store| store.inner().path().to_owned()),

@@ -9,12 +9,14 @@ mod reclamation;
 mod record_types;
 mod snapshot;
 mod tuning;
+mod value_files;
 mod writer_thread;
 
 use std::any::Any;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use options::{Kind, create, open, options};
 use pliantdb_core::sync::Mutex;
@@ -22,6 +24,7 @@ use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{Cache, DB, ErrorKind, Options, ReadOptions, ReadTier, WriteBatch, WriteOptions, properties};
 pub use snapshot::{KeptRocksSnapshot, RocksSnapshot};
 pub use tuning::Workload;
+use value_files::{ValueFiles, is_reference, read_value};
 
 use super::wal::{self, SyncedFile, TornLog};
 use super::{Batch, BatchNumber, Change, Durability, Holds, OrderedStore, StoreError, Tables};
@@ -67,6 +70,8 @@ pub struct RocksStore {
     wal_bytes: AtomicU64,
     batch_bytes: AtomicU64,
     torn: Vec<TornLog>,
+    /// Only a log store has them.
+    value_files: Option<ValueFiles>,
     reclamation: reclamation::Reclamation,
     first_segment: Arc<first_segment::FirstSegment>,
     tuning: Mutex<tuning::Tuning>,
@@ -233,6 +238,9 @@ impl RocksStore {
         let synced_file = SyncedFile::open(path).map_err(failed)?;
         synced_file.write(recovered);
         (store.synced_file, store.torn) = (Some(synced_file), torn);
+        if kind == Kind::Log {
+            store.value_files = Some(ValueFiles::open(&store.db)?);
+        }
         Ok(store)
     }
 
@@ -265,6 +273,7 @@ impl RocksStore {
             wal_bytes: AtomicU64::new(0),
             batch_bytes: AtomicU64::new(0),
             torn: Vec::new(),
+            value_files: None,
             reclamation: reclamation::Reclamation::default(),
             tuning: Mutex::new(tuning::Tuning::initial(memory.table_file)),
             first_segment: Arc::default(),
@@ -275,6 +284,14 @@ impl RocksStore {
     /// Keeps `held`, such as the directory lock, alive until the store closes. A store lives as long as it has readers.
     pub(crate) fn hold(&mut self, held: Arc<dyn Any + Send + Sync>) {
         self.held = Some(held);
+    }
+
+    /// Lets a log store keep large values in files of their own. Releases up to 0.1.1 cannot read those values.
+    #[doc(hidden)]
+    pub fn enable_value_files(&self) {
+        if let Some(files) = &self.value_files {
+            files.enable();
+        }
     }
 
     /// The store's directory.
@@ -324,6 +341,11 @@ impl RocksStore {
         // RocksDB lists the tables before it measures the WAL. The copy would lack an ingestion in between, but have
         // the writes that depend on it.
         let _exclusive = self.kind.has_wal().then(|| self.reclamation.file_changes.lock());
+        if self.value_files.as_ref().is_some_and(ValueFiles::is_used) {
+            return Err(StoreError::Engine(
+                "a checkpoint would lack the value files of this log store".to_owned(),
+            ));
+        }
         let checkpoint = Checkpoint::new(&self.db).map_err(store_error)?;
         checkpoint.create_checkpoint(path).map_err(store_error)
     }
@@ -439,11 +461,14 @@ impl OrderedStore for RocksStore {
     type Kept = KeptRocksSnapshot;
 
     fn get<T>(&self, key: &[u8], read: impl FnOnce(&[u8]) -> T) -> Result<Option<T>, StoreError> {
+        let files = self.value_files.as_ref().map(ValueFiles::reader);
         let value = self
             .db
             .get_pinned_opt(key, &self.read_options)
             .map_err(store_error)?;
-        Ok(value.map(|value| read(&value)))
+        value
+            .map(|value| read_value(files.as_ref(), key, &value, read))
+            .transpose()
     }
 
     fn get_cached<T>(
@@ -452,6 +477,7 @@ impl OrderedStore for RocksStore {
         read: impl FnOnce(&[u8]) -> T,
     ) -> Result<Option<Option<T>>, StoreError> {
         match self.db.get_pinned_opt(key, &self.cached_read_options) {
+            Ok(Some(value)) if self.value_files.is_some() && is_reference(&value) => Ok(None),
             Ok(value) => Ok(Some(value.map(|value| read(&value)))),
             Err(error) if error.kind() == ErrorKind::Incomplete => Ok(None),
             Err(error) => Err(store_error(error)),
@@ -473,20 +499,28 @@ impl OrderedStore for RocksStore {
     fn write(&self, batch: &Batch, durability: Durability) -> Result<BatchNumber, StoreError> {
         self.first_segment.before_storing(batch)?;
         self.batch_bytes.fetch_add(batch.size() as u64, Ordering::Relaxed);
-        let sorted = (batch.len() >= MIN_SORTED_CHANGES)
+        let files = self
+            .value_files
+            .as_ref()
+            .map(|files| files.write(batch, self.durable()));
+        let files = files.transpose()?.unwrap_or_default();
+        let sorted = (batch.len() >= MIN_SORTED_CHANGES && files.bytes() == 0)
             .then(|| batch.sorted())
             .flatten();
         let unsorted = sorted.is_none().then(|| batch.changes());
         let mut written = self.written.lock();
         self.key_filter.lock().take_if(|filter| !filter.observe(batch));
         // Preallocate to avoid regrowth. 32 bytes are ample for the overhead of a change.
-        let mut rocks = WriteBatch::with_capacity_bytes(batch.size() + 32 * batch.len() + 64);
+        let mut rocks = WriteBatch::with_capacity_bytes(batch.size() - files.bytes() + 32 * batch.len() + 64);
         if self.kind.has_wal() {
             rocks.put_log_data(wal::synced_note(self.synced.load(Ordering::Acquire)));
         }
-        for change in sorted.into_iter().flatten().chain(unsorted.into_iter().flatten()) {
+        let changes = sorted.into_iter().flatten().chain(unsorted.into_iter().flatten());
+        for (position, change) in changes.enumerate() {
             match change {
-                Change::Put(key, value) => rocks.put(key, value),
+                Change::Put(key, value) => {
+                    rocks.put(key, files.reference(position).as_deref().unwrap_or(value))
+                }
                 Change::Delete(key) => rocks.delete(key),
                 Change::DeleteRange(start, Some(end)) => rocks.delete_range(start, end),
                 Change::DeleteRange(start, None) => {
@@ -526,6 +560,9 @@ impl OrderedStore for RocksStore {
             .map_err(store_error)?;
         self.wal_bytes.fetch_add(logged, Ordering::Relaxed);
         *written += 1;
+        if let Some(value_files) = &self.value_files {
+            value_files.commit(batch, &files, *written);
+        }
         if durability == Durability::Synced {
             self.record_synced(*written);
         }
@@ -586,7 +623,7 @@ impl OrderedStore for RocksStore {
 
     /// A flush frees the WAL, and lets compaction process the deletions.
     fn make_room(&self) -> Result<(), StoreError> {
-        self.flush()
+        self.trim_value_files(Duration::ZERO).and(self.flush())
     }
 
     fn written(&self) -> BatchNumber {

@@ -11,6 +11,7 @@ use std::{mem, thread};
 use pliantdb_core::sync::Mutex;
 use rocksdb::{BottommostLevelCompaction, CompactOptions, WriteBatch, WriteOptions};
 
+use super::value_files::SPARE_LIFETIME;
 use super::{RocksStore, store_error};
 use crate::store::{Cursor, KeyRange, OrderedStore, Snapshot, StoreError, Tables};
 
@@ -81,9 +82,10 @@ impl RocksStore {
             .map_err(store_error)
     }
 
-    /// Frees the space of removed replicas and segments. Those that a snapshot can still read are left for a later call.
+    /// Frees the space of removed replicas, segments and log entries. Those that a snapshot can still read are left for a later call.
     #[doc(hidden)]
     pub fn reclaim(&self) -> Result<(), StoreError> {
+        self.trim_value_files(SPARE_LIFETIME)?;
         let deleted = mem::take(&mut *self.reclamation.deleted.lock());
         for (range, calls) in deleted {
             if calls == MAX_CALLS {

@@ -10,6 +10,7 @@ use self_cell::self_cell;
 
 use super::document_cache::{Bucket, DocumentCache, Version};
 use super::reclamation::ReaderGuard;
+use super::value_files::{Reader, ValueFiles, read_value};
 use super::{RocksStore, store_error};
 use crate::layout::keys;
 use crate::store::{Cursor, Holds, KeyRange, OrderedStore, Snapshot, StoreError};
@@ -38,11 +39,13 @@ pub struct RocksSnapshot<'a> {
     reader: ReaderGuard,
     documents: &'a DocumentCache,
     version: Version,
+    files: Option<Reader<'a>>,
 }
 
 impl<'a> RocksSnapshot<'a> {
     pub(super) fn take(store: &'a RocksStore, tier: ReadTier) -> Self {
-        // Both must precede the snapshot.
+        // These must precede the snapshot.
+        let files = store.value_files.as_ref().map(ValueFiles::reader);
         let (reader, version) = (store.reclamation.reader(), store.documents.version());
         Self {
             db: &store.db,
@@ -52,6 +55,7 @@ impl<'a> RocksSnapshot<'a> {
             reader,
             documents: &store.documents,
             version,
+            files,
         }
     }
 
@@ -76,7 +80,13 @@ impl<'a> RocksSnapshot<'a> {
             Order::Descending => iterator.seek_to_last(),
         }
         iterator.status().map_err(store_error)?;
-        Ok(RocksCursor { iterator, order })
+        let mut cursor = RocksCursor {
+            iterator,
+            order,
+            files: self.files.as_ref(),
+            resolved: None,
+        };
+        cursor.resolve().map(|()| cursor)
     }
 
     fn options(&self) -> ReadOptions {
@@ -97,7 +107,10 @@ impl Snapshot for RocksSnapshot<'_> {
         Self: 'a;
 
     fn get<T>(&self, key: &[u8], read: impl FnOnce(&[u8]) -> T) -> Result<Option<T>, StoreError> {
-        let bucket = self.documents.bucket(key, self.version);
+        let bucket = self
+            .documents
+            .bucket(key, self.version)
+            .filter(|_| self.files.is_none());
         if let Some(record) = bucket.as_ref().and_then(Bucket::get) {
             return Ok(record.get(key.len()..).map(read));
         }
@@ -112,7 +125,9 @@ impl Snapshot for RocksSnapshot<'_> {
         if let (Some(bucket), Some(value)) = (bucket, &value) {
             bucket.insert(value);
         }
-        Ok(value.map(|value| read(&value)))
+        value
+            .map(|value| read_value(self.files.as_ref(), key, &value, read))
+            .transpose()
     }
 
     fn scan(&self, range: KeyRange, order: Order) -> Result<RocksCursor<'_>, StoreError> {
@@ -204,11 +219,27 @@ impl Snapshot for KeptRocksSnapshot {
 pub struct RocksCursor<'a> {
     iterator: DBRawIterator<'a>,
     order: Order,
+    files: Option<&'a Reader<'a>>,
+    /// The current value, if it is in a file of its own.
+    resolved: Option<Vec<u8>>,
+}
+
+impl RocksCursor<'_> {
+    fn resolve(&mut self) -> Result<(), StoreError> {
+        if let Some(files) = self.files {
+            self.resolved = self
+                .iterator
+                .item()
+                .map_or(Ok(None), |(key, stored)| files.resolve(key, stored))?;
+        }
+        Ok(())
+    }
 }
 
 impl Cursor for RocksCursor<'_> {
     fn entry(&self) -> Option<(&[u8], &[u8])> {
-        self.iterator.item()
+        let (key, stored) = self.iterator.item()?;
+        Some((key, self.resolved.as_deref().unwrap_or(stored)))
     }
 
     fn advance(&mut self) -> Result<(), StoreError> {
@@ -220,7 +251,7 @@ impl Cursor for RocksCursor<'_> {
         }
         // A failed iterator is also invalid, so check its status.
         if self.iterator.valid() {
-            Ok(())
+            self.resolve()
         } else {
             self.iterator.status().map_err(store_error)
         }
