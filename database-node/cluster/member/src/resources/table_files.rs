@@ -74,9 +74,11 @@ pub(crate) async fn maintain_files(
             log: handle.log_counters().bytes,
         };
         let is_bulk = current.is_bulk_since(&written, hold(&mut last_repack, is_repacking));
+        // A restore ingests tables like a move. One that is abandoned must not defer compaction.
+        let is_loading = is_restoring(&view.borrow()) && current.log > written.log + BULK_BYTES / 2;
         written = current;
         let workload = Workload {
-            has_moves: hold(&mut last_move, was_moving),
+            has_moves: hold(&mut last_move, was_moving || is_loading),
             has_bulk_writes: hold(&mut last_bulk_write, is_bulk),
         };
         let disk_space = disk_space.clone();
@@ -94,6 +96,12 @@ pub(crate) async fn maintain_files(
             Ok(_) = view.wait_for(is_moving), if !was_moving => {}
         }
     }
+}
+
+fn is_restoring(view: &MetaView) -> bool {
+    view.meta
+        .as_ref()
+        .is_some_and(|meta| meta.restoring().next().is_some())
 }
 
 pub(super) fn is_moving(view: &MetaView) -> bool {

@@ -102,10 +102,12 @@ impl Measurements {
         }
     }
 
-    fn calibrate(&mut self, store: &Arc<StateStore>) {
+    /// Skips the shards of a running restore, which double many times.
+    fn calibrate(&mut self, store: &Arc<StateStore>, meta: &Meta) {
         let largest = self
             .gauges
             .iter()
+            .filter(|(_, gauge)| !meta.is_restoring(&gauge.shard.database))
             .map(|(group, gauge)| (gauge.size.bytes, *group))
             .max();
         if let Some((bytes, group)) = largest
@@ -155,7 +157,7 @@ pub(crate) async fn measure_usage(
             if let Some((meta, store)) = meta.zip(store.upgrade()) {
                 measurements.update_sizes(&store, &meta, &led);
                 if free_bytes.is_none_or(|free| free > MIN_SHARD_BYTES) {
-                    measurements.calibrate(&store);
+                    measurements.calibrate(&store, &meta);
                 }
             }
             (measurements, free_bytes, is_near_write_stall)
