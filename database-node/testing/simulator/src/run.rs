@@ -193,6 +193,8 @@ impl Run {
         let mut world = World::new(scenario.seed, scenario.nodes, scenario.drift_ppm);
         world.is_verbose = is_verbose;
         world.repack_step_bytes = scenario.repack_step_bytes;
+        // The repack must outlast the restart.
+        world.send_rate = scenario.restarts_during_repacks.then_some(10_000);
         world.max_apply_version = match scenario.version {
             Version::Newest => u16::MAX,
             Version::HeldBack | Version::Raised => 1,
@@ -595,6 +597,7 @@ impl Run {
 
     /// Ends all faults. The cluster must then settle and serve requests.
     fn heal(&mut self) -> Result<(), Stuck> {
+        self.world.send_rate = None;
         self.clients.is_running = false;
         self.clients.probes.stop();
         self.bank.stop();

@@ -68,6 +68,8 @@ pub struct Scenario {
     pub repack_step_bytes: u32,
     /// Whether the faults follow the script of [`Scenario::lagging_donor`] instead of being random.
     pub has_lagging_donor: bool,
+    /// See [`Scenario::repack_snapshots`].
+    pub restarts_during_repacks: bool,
 }
 
 impl Scenario {
@@ -104,6 +106,7 @@ impl Scenario {
             slots: 8,
             repack_step_bytes: 2_000,
             has_lagging_donor: false,
+            restarts_during_repacks: false,
         };
         // A move needs a node that has no replica.
         if nodes > 3 && scenario.version != Version::HeldBack && rng.random_bool(0.65) {
@@ -149,6 +152,16 @@ impl Scenario {
             has_lagging_donor: true,
             version: Version::Newest,
             slots: 8,
+            ..Self::sharding(seed)
+        }
+    }
+
+    /// Followers miss enough of a long repack to need a snapshot of it.
+    #[must_use]
+    pub fn repack_snapshots(seed: u64) -> Self {
+        Self {
+            restarts_during_repacks: true,
+            repack_step_bytes: 100,
             ..Self::sharding(seed)
         }
     }

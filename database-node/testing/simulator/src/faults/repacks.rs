@@ -7,7 +7,7 @@ use pliantdb_storage::shard::{RepackOperation, ShardOperation};
 use rand::RngExt;
 
 use super::{FaultAction, Faults};
-use crate::world::{MS, SECOND, World};
+use crate::world::{Host, MS, SECOND, World};
 
 impl Faults {
     /// Injects a fault after `host` has applied an entry of a repack of `group`.
@@ -22,6 +22,17 @@ impl Faults {
             40..50 => self.send_stale_repack_entry(world, group),
             50..80 if self.scenario.is_rebalancing => self.close_permit(world),
             _ => self.inject_into_sharding(world, host, group),
+        }
+    }
+
+    /// Sometimes restarts `host`, if the repack of `group` can continue without it.
+    pub(super) fn restart_follower(&mut self, world: &mut World, host: usize, group: GroupId) {
+        let is_follower = world.hosts[host]
+            .process
+            .as_ref()
+            .is_some_and(|process| !process.node.leads(group));
+        if is_follower && world.hosts.iter().all(Host::is_up) && world.rng.random_bool(0.02) {
+            self.take_down(world, host, SECOND..2 * SECOND);
         }
     }
 

@@ -26,6 +26,10 @@ impl Faults {
         if step == Step::RepackBegun && self.scenario.is_rebalancing && world.rng.random_bool(0.3) {
             self.close_permit(world);
         }
+        if let (Step::RepackCopying, Some(group), true) = (step, group, self.scenario.restarts_during_repacks)
+        {
+            self.restart_follower(world, host, group);
+        }
         // Only the bank's database has a workload and invariants for these steps.
         let is_of_bank = Step::SHARDING.contains(&step) || Step::REPACK_PHASES.contains(&step);
         if is_of_bank && !self.scenario.is_sharding {

@@ -101,6 +101,8 @@ pub struct World {
     /// The highest apply version that processes announce from their next start.
     pub max_apply_version: u16,
     pub(crate) repack_step_bytes: u32,
+    /// The calibrated rate of every node, which limits repacks.
+    pub(crate) send_rate: Option<u64>,
     pub(crate) repacks: Repacks,
     pub(crate) handovers: HandoverMonitor,
     /// Present only in a world [for measurements](World::for_measurements).
@@ -150,6 +152,7 @@ impl World {
             moves: Moves::default(),
             max_apply_version: u16::MAX,
             repack_step_bytes: pliantdb_storage::shard::STEP_BYTES,
+            send_rate: None,
             repacks: Repacks::default(),
             traffic: None,
             observations: Observations::default(),

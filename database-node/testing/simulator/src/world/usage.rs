@@ -37,6 +37,7 @@ impl World {
         process.node.set_usage(Usage {
             free_bytes,
             sizes,
+            send_rate: self.send_rate,
             ..Usage::default()
         });
     }

@@ -46,13 +46,6 @@ fn invariants_hold_during_splits_and_merges() {
             "{event:?} occurred only {times} times"
         );
     }
-    let installs = reports
-        .iter()
-        .filter(|report| report.sharding.contains_key(&ShardingEvent::InstallDuringRepack));
-    assert!(
-        installs.count() as u64 >= count / 30,
-        "too few snapshots during repacks"
-    );
     for step in Step::SHARDING.into_iter().chain(Step::REPACK_PHASES) {
         let faults: u64 = reports
             .iter()
@@ -60,6 +53,24 @@ fn invariants_hold_during_splits_and_merges() {
             .sum();
         assert!(faults >= count / 20, "only {faults} faults after {step:?}");
     }
+}
+
+#[test]
+fn invariants_hold_when_a_replica_installs_a_snapshot_during_a_repack() {
+    let (seeds, mut installs) = (env_number("PLIANT_SEEDS", 1000).div_ceil(30), 0);
+    for seed in 1..=seeds {
+        let report = run(&Scenario::repack_snapshots(seed), None, false);
+        assert!(
+            report.violations.is_empty(),
+            "seed {seed}: {:#?}",
+            report.violations
+        );
+        installs += report
+            .sharding
+            .get(&ShardingEvent::InstallDuringRepack)
+            .unwrap_or(&0);
+    }
+    assert!(installs >= seeds / 5, "only {installs} snapshots during repacks");
 }
 
 #[test]
