@@ -292,10 +292,12 @@ impl ValueFiles {
         self.release(&mut inventory, durable);
         let expired = Vec::from_iter(inventory.spare.extract_if(.., |_, since| since.elapsed() >= age));
         drop(inventory);
-        let paths = expired.into_iter().map(|(file, _)| self.path(file.number));
-        paths
-            .map(|path| fs::remove_file(&path).map_err(io_error(&path)))
-            .fold(Ok(()), Result::and)
+        let mut result = Ok(());
+        for (file, _) in expired {
+            let path = self.path(file.number);
+            result = result.and(fs::remove_file(&path).map_err(io_error(&path)));
+        }
+        result
     }
 }
 
