@@ -519,7 +519,7 @@ impl OrderedStore for RocksStore {
         for (position, change) in changes.enumerate() {
             match change {
                 Change::Put(key, value) => {
-                    rocks.put(key, files.reference(position).as_deref().unwrap_or(value))
+                    rocks.put(key, files.reference(position).as_deref().unwrap_or(value));
                 }
                 Change::Delete(key) => rocks.delete(key),
                 Change::DeleteRange(start, Some(end)) => rocks.delete_range(start, end),

@@ -255,7 +255,7 @@ impl ValueFiles {
             let key = change.key();
             match change {
                 Change::Put(..) | Change::Delete(_) => {
-                    deleted.extend(live.remove(key).map(|file| (number, file)))
+                    deleted.extend(live.remove(key).map(|file| (number, file)));
                 }
                 Change::DeleteRange(_, Some(end)) if end <= key => {}
                 Change::DeleteRange(_, end) => {
