@@ -15,6 +15,15 @@ const SYNC_BYTES: usize = 512 << 10;
 
 static WRITING: Mutex<()> = Mutex::new(());
 
+/// Lets the next step reuse the same pages. Otherwise a backup would fill the page cache, and displace a node's data.
+fn evict(file: &File) {
+    // The advice is optional, and other systems lack it.
+    #[cfg(target_os = "linux")]
+    let _ = rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed);
+    #[cfg(not(target_os = "linux"))]
+    let _ = file;
+}
+
 /// Replaces the file atomically and durably, and creates its ancestors.
 pub(super) fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let folder = path.parent().unwrap_or(path);
@@ -30,7 +39,9 @@ pub(super) fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut file = File::create_new(&unfinished)?;
     let written = bytes.chunks(SYNC_BYTES).try_for_each(|step| {
         file.write_all(step)?;
-        file.sync_data()
+        file.sync_data()?;
+        evict(&file);
+        Ok(())
     });
     // Some network file systems cannot rename an open file.
     drop(file);
