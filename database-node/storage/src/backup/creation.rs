@@ -4,10 +4,10 @@ use std::fs::{self, File};
 use std::io::Read;
 use std::path::Path;
 
-use aws_lc_rs::digest::{Context, SHA256};
 use pliantdb_core::GroupId;
 
-use super::manifest::{BackupFile, BackupInfo, hex};
+use super::checksum::Hasher;
+use super::manifest::{BackupFile, BackupInfo};
 use super::node_copy::{CopySource, ImportError, Inventory, StateCopy};
 use super::{BackupError, BackupReport, BackupTarget, origin, upload};
 use crate::directory::{DataDirectory, raise_format};
@@ -215,11 +215,11 @@ pub(crate) fn new_id() -> String {
 
 fn describe(path: String, on_disk: &Path) -> Result<BackupFile, BackupError> {
     let read = || -> std::io::Result<(u64, String)> {
-        let (mut file, mut hash, mut size) = (File::open(on_disk)?, Context::new(&SHA256), 0);
+        let (mut file, mut hash, mut size) = (File::open(on_disk)?, Hasher::sha256(), 0);
         let mut buffer = vec![0; 1 << 20];
         loop {
             match file.read(&mut buffer)? {
-                0 => return Ok((size, hex(hash.finish().as_ref()))),
+                0 => return Ok((size, hash.checksum())),
                 read => {
                     hash.update(buffer.get(..read).unwrap_or_default());
                     size += read as u64;

@@ -1,10 +1,10 @@
 //! The backup manifest.
 
-use aws_lc_rs::digest::{Context, SHA256, digest};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::BackupError;
+use super::checksum::{Hasher, is_checksum};
 
 /// The files are those of a data directory.
 const DIRECTORY_FORMAT: u32 = 1;
@@ -34,7 +34,7 @@ pub struct BackupFile {
     pub path: String,
     /// The size in bytes.
     pub size: u64,
-    /// The hex SHA-256 of the content, which is also its name in `files/`.
+    /// The hex SHA-256 of the content, which is also its name in `files/`. In format 2 it can instead be `b3-` and the hex BLAKE3.
     pub sha256: String,
 }
 
@@ -73,7 +73,7 @@ impl BackupInfo {
         let encode = || {
             let backup = serde_json::value::to_raw_value(self)?;
             serde_json::to_string(&Envelope {
-                sha256: checksum(backup.get().as_bytes()),
+                sha256: Hasher::sha256().hash(backup.get().as_bytes()),
                 backup: &backup,
             })
         };
@@ -88,7 +88,7 @@ impl BackupInfo {
         };
         let invalid = |error: serde_json::Error| damaged(format!("cannot be parsed: {error}"));
         let envelope: Envelope<'_> = serde_json::from_slice(text).map_err(invalid)?;
-        let found = checksum(envelope.backup.get().as_bytes());
+        let found = Hasher::sha256().hash(envelope.backup.get().as_bytes());
         if found != envelope.sha256 {
             return Err(damaged(format!(
                 "has the checksum {found}, expected {}",
@@ -142,35 +142,9 @@ fn is_safe_path(path: &str) -> bool {
     }
 }
 
-pub(super) fn is_checksum(text: &str) -> bool {
-    text.len() == 64
-        && text
-            .bytes()
-            .all(|byte| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte))
-}
-
 /// Whether `id` is valid as a backup name, and thus as an object name.
 pub(crate) fn is_id(id: &str) -> bool {
     (1..=64).contains(&id.len()) && is_safe_path(id) && !id.contains('/')
-}
-
-/// The hex SHA-256 of `bytes`.
-pub(crate) fn checksum(bytes: &[u8]) -> String {
-    hex(digest(&SHA256, bytes).as_ref())
-}
-
-/// [`checksum`] with pauses, because a block takes milliseconds and a node may share the processors.
-pub(crate) fn checksum_in_background(bytes: &[u8]) -> String {
-    let mut context = Context::new(&SHA256);
-    for part in bytes.chunks(256 << 10) {
-        context.update(part);
-        crate::resources::time_slice::end();
-    }
-    hex(context.finish().as_ref())
-}
-
-pub(super) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[cfg(test)]
@@ -181,7 +155,7 @@ mod tests {
         let file = BackupFile {
             path: path.to_owned(),
             size: 3,
-            sha256: hex(digest(&SHA256, b"abc").as_ref()),
+            sha256: Hasher::sha256().hash(b"abc"),
         };
         BackupInfo::new("20261121T065000.123Z-0a1b".to_owned(), None, vec![file])
     }

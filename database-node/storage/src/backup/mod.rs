@@ -1,7 +1,7 @@
 //! Online backup to a directory or an object store, and restore into a new data directory.
 //!
 //! ```text
-//! files/SHA-256            a file's content, stored once and shared by all backups
+//! files/CHECKSUM           a file's content, stored once and shared by all backups
 //! backups/ID.json          a backup's manifest; written last, so it lists only files that exist
 //! locks/KIND-RANDOM        marks a running backup, restore or prune
 //! keys/CLUSTER.json        the wrapped key that the next backup of an encrypted cluster reuses
@@ -10,6 +10,7 @@
 //! In format 1, the files are a point-in-time copy of a data directory. In format 2, they are a catalog and blocks of a
 //! cluster's records. Backups of encrypted data are encrypted too.
 
+pub(crate) mod checksum;
 mod cloud;
 mod creation;
 mod local_file;
@@ -29,7 +30,7 @@ pub(crate) use creation::new_id;
 pub use creation::{NodeBackup, PreparedBackup, backup, backup_node, prepare};
 #[doc(hidden)]
 pub use lock::Lock;
-pub(crate) use manifest::{BLOCKS_FORMAT, checksum, checksum_in_background, is_id};
+pub(crate) use manifest::{BLOCKS_FORMAT, is_id};
 pub use manifest::{BackupFile, BackupInfo};
 pub use origin::Origins;
 pub(crate) use origin::origin_file;

@@ -4,8 +4,8 @@ use std::collections::HashSet;
 use std::path::Path;
 use std::{fs, io};
 
+use super::checksum::is_checksum;
 use super::lock::Lock;
-use super::manifest::is_checksum;
 use super::restore::check_complete;
 use super::{BackupError, BackupTarget, StorageError};
 

@@ -3,11 +3,11 @@
 use std::io::{self, Read, Write};
 use std::path::Path;
 
-use aws_lc_rs::digest::{Context, SHA256};
 use futures::{StreamExt, stream};
 use object_store::{ObjectStoreExt, PutPayload, PutPayloadMut, WriteMultipart};
 
-use super::manifest::{BackupFile, hex};
+use super::checksum::Hasher;
+use super::manifest::BackupFile;
 use super::{BackupError, BackupTarget, StorageError};
 use crate::resources::memory;
 
@@ -33,7 +33,7 @@ fn parts_in_flight(memory_limit: u64) -> usize {
 struct Parts<'a, R> {
     source: R,
     file: &'a BackupFile,
-    hash: Context,
+    hash: Hasher,
     read: u64,
 }
 
@@ -49,7 +49,7 @@ impl<R: Read> Parts<'_, R> {
             part.extend_from_slice(&block);
             self.read += block.len() as u64;
         }
-        if self.read == self.file.size && hex(self.hash.clone().finish().as_ref()) != self.file.sha256 {
+        if self.read == self.file.size && self.hash.checksum() != self.file.sha256 {
             return Err(failed(io::Error::other("its content does not match its checksum")).into());
         }
         Ok(part.freeze())
@@ -69,7 +69,7 @@ impl BackupTarget {
         let mut parts = Parts {
             source,
             file,
-            hash: Context::new(&SHA256),
+            hash: Hasher::like(&file.sha256),
             read: 0,
         };
         if file.size <= PART_SIZE {
@@ -118,14 +118,14 @@ impl BackupTarget {
                 .get_range(&object, start..file.size.min(start + PART_SIZE))
         });
         let mut parts = stream::iter(requests).buffered(parts_in_flight(memory::limit()));
-        let mut hash = Context::new(&SHA256);
+        let mut hash = Hasher::like(&file.sha256);
         while let Some(part) = self.block_on(parts.next()) {
             let part = part.map_err(failed)?;
             hash.update(&part);
             let written = into.write_all(&part);
             written.map_err(|error| FetchError::Other(StorageError::io("write", path, error).into()))?;
         }
-        let found = hex(hash.finish().as_ref());
+        let found = hash.checksum();
         if found != file.sha256 {
             let expected = &file.sha256;
             return Err(FetchError::Mismatch(format!(

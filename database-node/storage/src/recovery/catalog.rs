@@ -82,7 +82,11 @@ impl Catalog {
             id: backup.id.clone(),
             reason: format!("does not list {CATALOG_FILE}"),
         })?;
-        let object = Content { size, sha256 }.in_folder(FILES);
+        let object = Content {
+            size,
+            checksum: sha256,
+        }
+        .in_folder(FILES);
         let parsed = serde_json::from_slice(&object.fetch(target)?);
         parsed
             .map(Some)
@@ -91,8 +95,8 @@ impl Catalog {
 
     /// The manifest's entries for all objects that the catalog refers to.
     pub(super) fn into_files(self) -> Vec<BackupFile> {
-        let Object { size, sha256, .. } = self.accounts.object;
-        let mut files = vec![file("ACCOUNTS".to_owned(), Content { size, sha256 })];
+        let Object { size, checksum, .. } = self.accounts.object;
+        let mut files = vec![file("ACCOUNTS".to_owned(), Content { size, checksum })];
         for base in self.databases {
             let id = base.database.entry.id.get();
             files.push(file(format!("database-{id}/metadata"), base.metadata));
@@ -109,6 +113,10 @@ impl Catalog {
     }
 }
 
-pub(super) fn file(path: String, Content { size, sha256 }: Content) -> BackupFile {
-    BackupFile { path, size, sha256 }
+pub(super) fn file(path: String, Content { size, checksum }: Content) -> BackupFile {
+    BackupFile {
+        path,
+        size,
+        sha256: checksum,
+    }
 }

@@ -7,14 +7,16 @@ use serde::{Deserialize, Serialize};
 
 use super::RecoveryError;
 use super::protocol::WrappedKey;
-use crate::backup::{BackupTarget, checksum, checksum_in_background};
+use crate::backup::BackupTarget;
+use crate::backup::checksum::Hasher;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Object {
     /// Relative to the location.
     pub path: String,
     pub size: u64,
-    pub sha256: String,
+    #[serde(alias = "sha256")]
+    pub checksum: String,
 }
 
 impl Object {
@@ -23,7 +25,7 @@ impl Object {
         Self {
             path,
             size: bytes.len() as u64,
-            sha256: checksum(bytes),
+            checksum: Hasher::blake3().hash(bytes),
         }
     }
 
@@ -48,11 +50,11 @@ impl Object {
     pub(super) fn check(&self, location: &str, found: Option<Vec<u8>>) -> Result<Vec<u8>, RecoveryError> {
         self.check_size(location, found.as_ref().map(|bytes| bytes.len() as u64))?;
         let bytes = found.unwrap_or_default();
-        let sha256 = checksum(&bytes);
-        if sha256 != self.sha256 {
+        let checksum = Hasher::like(&self.checksum).hash(&bytes);
+        if checksum != self.checksum {
             return Err(self.error(
                 location,
-                format!("has the checksum {sha256}, expected {}", self.sha256),
+                format!("has the checksum {checksum}, expected {}", self.checksum),
             ));
         }
         Ok(bytes)
@@ -75,16 +77,17 @@ pub struct Sealed {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Content {
     pub size: u64,
-    pub sha256: String,
+    #[serde(alias = "sha256")]
+    pub checksum: String,
 }
 
 impl Content {
     #[must_use]
     pub fn in_folder(&self, folder: &str) -> Object {
         Object {
-            path: format!("{folder}/{}", self.sha256),
+            path: format!("{folder}/{}", self.checksum),
             size: self.size,
-            sha256: self.sha256.clone(),
+            checksum: self.checksum.clone(),
         }
     }
 }
@@ -118,16 +121,16 @@ impl<'a> Folder<'a> {
 
     /// Uploads the bytes unless the folder has them.
     pub fn store(&self, bytes: Vec<u8>) -> Result<Content, RecoveryError> {
-        let (size, sha256) = (bytes.len() as u64, checksum_in_background(&bytes));
-        let is_stored = self.inventory.lock().sizes.get(&sha256) == Some(&size);
+        let (size, checksum) = (bytes.len() as u64, Hasher::blake3().hash_in_background(&bytes));
+        let is_stored = self.inventory.lock().sizes.get(&checksum) == Some(&size);
         if !is_stored {
-            self.target.put(&format!("{}/{sha256}", self.path), bytes)?;
+            self.target.put(&format!("{}/{checksum}", self.path), bytes)?;
             let mut inventory = self.inventory.lock();
-            inventory.sizes.insert(sha256.clone(), size);
+            inventory.sizes.insert(checksum.clone(), size);
             inventory.sent_files += 1;
             inventory.sent_bytes += size;
         }
-        Ok(Content { size, sha256 })
+        Ok(Content { size, checksum })
     }
 
     /// Returns the number and the total size of the uploaded objects.

@@ -14,7 +14,8 @@ use super::segment::{Chunk, FORMAT, Segment};
 use super::status::Monitor;
 use super::store::{Store, is_cluster_id, to_json};
 use super::workers::{Lane, Workers};
-use crate::backup::{BackupTarget, checksum};
+use crate::backup::BackupTarget;
+use crate::backup::checksum::Hasher;
 use crate::recovery::protocol::{Describe, Description, Transport, WrappedKey};
 use crate::recovery::{Object, RecoveryError};
 
@@ -264,7 +265,9 @@ fn append(
 ) -> Result<Option<Segment>, RecoveryError> {
     let at = index.at;
     let put_if_changed = |previous: Option<&Object>, bytes: Vec<u8>| match previous {
-        Some(previous) if previous.sha256 == checksum(&bytes) => Ok(previous.clone()),
+        Some(previous) if previous.checksum == Hasher::like(&previous.checksum).hash(&bytes) => {
+            Ok(previous.clone())
+        }
         _ => store.put(at, bytes),
     };
     let segment = Segment {

@@ -3,7 +3,7 @@
 //! ```text
 //! archive/CLUSTER/segments/THOUSANDS/NUMBER.json   a log; each segment has the whole index, and lists its own writes
 //! archive/CLUSTER/objects/HOUR/TIMESTAMP-HASH      lists of writes, accounts and database descriptions
-//! archive/CLUSTER/bases/ID/SHA-256                 the blocks and the manifest of a base that the archiver took
+//! archive/CLUSTER/bases/ID/CHECKSUM                the blocks and the manifest of a base that the archiver took
 //! ```
 //! A segment is written last, and only if its number is unused. That orders all archivers and prunes without a lock. The newest
 //! segment, the *head*, and the backups determine the recoverable ranges. Nothing is stored in `files/`, where earlier releases

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::index::Index;
-use crate::backup::checksum;
+use crate::backup::checksum::Hasher;
 use crate::recovery::protocol::WrappedKey;
 use crate::recovery::{Object, RecoveryError};
 
@@ -61,7 +61,7 @@ impl Segment {
     pub fn encode(&self) -> serde_json::Result<Vec<u8>> {
         let segment = serde_json::value::to_raw_value(self)?;
         serde_json::to_vec(&Envelope {
-            sha256: checksum(segment.get().as_bytes()),
+            sha256: Hasher::sha256().hash(segment.get().as_bytes()),
             segment: &segment,
         })
     }
@@ -73,7 +73,7 @@ impl Segment {
         }
         let envelope: Envelope<'_> = serde_json::from_slice(bytes)?;
         let json = envelope.segment.get();
-        if checksum(json.as_bytes()) != envelope.sha256 {
+        if Hasher::sha256().hash(json.as_bytes()) != envelope.sha256 {
             return Err(DecodeError::Damaged("its checksum does not match".to_owned()));
         }
         let AnyFormat { format } = serde_json::from_str(json)?;

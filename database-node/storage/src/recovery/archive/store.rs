@@ -9,7 +9,8 @@ use serde::de::DeserializeOwned;
 
 use super::inventory::Archive;
 use super::segment::{DecodeError, FORMAT, Log, Segment};
-use crate::backup::{BackupTarget, checksum};
+use crate::backup::BackupTarget;
+use crate::backup::checksum::{Hasher, digits};
 use crate::recovery::{Object, RecoveryError};
 
 const ROOT: &str = "archive";
@@ -157,15 +158,16 @@ impl Store<'_> {
 
     /// The name starts with `at`, so that a prune needs no manifest to find old objects, even those of a killed archiver.
     pub fn put(&self, at: Timestamp, bytes: Vec<u8>) -> Result<Object, RecoveryError> {
-        let sha256 = checksum(&bytes);
+        let checksum = Hasher::blake3().hash(&bytes);
         let path = self.path(&format!(
-            "objects/{:07}/{:016x}-{sha256:.32}",
+            "objects/{:07}/{:016x}-{:.32}",
             hour(at),
-            at.bits()
+            at.bits(),
+            digits(&checksum)
         ));
         let size = bytes.len() as u64;
         self.write(&path, bytes, PutMode::Overwrite)?;
-        Ok(Object { path, size, sha256 })
+        Ok(Object { path, size, checksum })
     }
 
     pub fn read_json<T: DeserializeOwned>(&self, object: &Object) -> Result<T, RecoveryError> {

@@ -95,10 +95,10 @@ fn restore(
             Some(_) => vec![plan.accounts.object.clone()],
             None => plan.objects().collect(),
         };
-        objects.sort_by(|one, other| one.sha256.cmp(&other.sha256));
-        objects.dedup_by(|one, other| one.sha256 == other.sha256);
+        objects.sort_by(|one, other| one.checksum.cmp(&other.checksum));
+        objects.dedup_by(|one, other| one.checksum == other.checksum);
         fetch_each(target, &objects, progress, |object, sealed| {
-            directory.write(&format!("{UNPACKING_DIRECTORY}/{}", object.sha256), sealed)
+            directory.write(&format!("{UNPACKING_DIRECTORY}/{}", object.checksum), sealed)
         })?;
     }
     Ok(directory.finish()?)

@@ -31,7 +31,7 @@ pub(super) fn fingerprint(cluster: &str, database: &DatabasePlan) -> u64 {
     let source = format!("{cluster} {id} {from} {}", database.until.bits());
     let start = xxh3_64_with_seed(source.as_bytes(), VERSION);
     database.objects().fold(start, |hash, object| {
-        xxh3_64_with_seed(object.sha256.as_bytes(), hash)
+        xxh3_64_with_seed(object.checksum.as_bytes(), hash)
     })
 }
 

@@ -116,7 +116,7 @@ impl<'a> Reader<'a> {
         let sealed = match self.source {
             Source::Target(target) => object.fetch(target)?,
             Source::Directory(path) => {
-                let file = path.join(&object.sha256);
+                let file = path.join(&object.checksum);
                 let found = match fs::read(&file) {
                     Err(error) if error.kind() == io::ErrorKind::NotFound => None,
                     read => Some(read.map_err(|error| StorageError::io("read", &file, error))?),

@@ -95,7 +95,7 @@ fn restore_without_the_key_finishes_at_the_first_open_with_it() {
     ));
 
     // A failure midway leaves the same files as a crash.
-    let name = plan.objects().last().unwrap().sha256;
+    let name = plan.objects().last().unwrap().checksum;
     let (object, aside) = (path.join("unpacking").join(&name), path.join("unpacking/aside"));
     fs::rename(&object, &aside).unwrap();
     assert!(error(Some(1)).to_string().contains(&name));

@@ -38,7 +38,7 @@ fn object(path: String) -> Object {
     Object {
         path,
         size: 0,
-        sha256: String::new(),
+        checksum: String::new(),
     }
 }
 
