@@ -1,11 +1,12 @@
 use pliantdb_core::{Subslot, Timestamp};
 use proptest::collection::vec;
 use proptest::prelude::*;
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::layout::catalog::DatabaseId;
 use crate::layout::segment::Segment;
 use crate::recovery::block::{
-    Write, WriteKind, changes, compress, decompress, frames, push, to_batch, writes,
+    Write, WriteKind, changes, compress, decompress, frames, push, push_frame, to_batch, writes,
 };
 use crate::store::Change;
 
@@ -48,6 +49,24 @@ fn encodings_are_stable() {
         assert_eq!(writes(&list).collect::<Vec<_>>(), [Ok(write)]);
     }
     assert_eq!(compress(b"ab").unwrap(), b"\x02\0\0\0\x03\0\0\0\x20ab");
+}
+
+#[test]
+fn compression_resumes_after_incompressible_frames() {
+    let hashes = (0..32_768_u32).map(|number| xxh3_64(&number.to_le_bytes()));
+    let noise = Vec::from_iter(hashes.clone().flat_map(u64::to_le_bytes));
+    let orders = hashes.take(4000).map(|hash| {
+        let (customer, total) = (hash % 9973, hash % 499);
+        format!(r#"{{"customer":"customer-{customer}","status":"shipped","total":{total}}}"#)
+    });
+    let orders = String::from_iter(orders).into_bytes();
+    let (mut compressed, mut plain) = (Vec::new(), Vec::new());
+    for frame in [&noise, &noise, &orders, &orders] {
+        push_frame(&mut compressed, plain.len() as u64, frame).unwrap();
+        plain.extend_from_slice(frame);
+    }
+    assert_eq!(decompress(&compressed).unwrap(), plain);
+    assert!(compressed.ends_with(&compress(&orders).unwrap()));
 }
 
 #[test]

@@ -46,7 +46,7 @@ pub struct BlockPage {
 impl BlockPage {
     /// Compresses and clears `plain`.
     fn append(&mut self, plain: &mut Vec<u8>) -> Result<(), StoreError> {
-        block::push_frame(&mut self.compressed, plain)?;
+        block::push_frame(&mut self.compressed, self.bytes, plain)?;
         self.bytes += plain.len() as u64;
         plain.clear();
         Ok(())
