@@ -1,11 +1,13 @@
 //! Writes objects to a directory whose disk a node may share.
 //!
-//! A node's log sync waits for all data that the disk is writing at that time. So a process writes one object at a time, and
-//! syncs it in small steps.
+//! A node's log sync waits for all data that the disk is writing at that time. So files are synced in small steps, one step at a
+//! time. One thread runs these syncs: it keeps the disk busy while the callers, which may have a low priority, prepare their next.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::{Sender, channel};
+use std::thread;
 
 use pliantdb_core::sync::Mutex;
 
@@ -13,7 +15,74 @@ use crate::directory::sync_directory;
 
 const SYNC_BYTES: usize = 512 << 10;
 
-static WRITING: Mutex<()> = Mutex::new(());
+/// Its thread ends when it is dropped.
+pub(crate) struct LocalDirectory {
+    pub(crate) path: PathBuf,
+    syncs: Sender<(File, Sender<io::Result<File>>)>,
+    creating: Mutex<()>,
+}
+
+impl LocalDirectory {
+    pub(super) fn open(path: &Path) -> io::Result<Self> {
+        fs::create_dir_all(path)?;
+        let (syncs, queue) = channel::<(File, Sender<_>)>();
+        thread::Builder::new()
+            .name("backup-sync".to_owned())
+            .spawn(move || {
+                for (file, done) in queue {
+                    let _ = done.send(file.sync_data().map(|()| file));
+                }
+            })?;
+        Ok(Self {
+            path: path.to_owned(),
+            syncs,
+            creating: Mutex::new(()),
+        })
+    }
+
+    /// Replaces the file atomically and durably, and creates its ancestors.
+    pub(super) fn write(&self, relative: &str, bytes: &[u8]) -> io::Result<()> {
+        let path = self.path.join(relative);
+        let folder = path.parent().unwrap_or(&path);
+        // Listings hide names that end like this, and a prune removes them.
+        let mut unfinished = path.as_os_str().to_owned();
+        unfinished.push(format!("#{}", rand::random::<u64>()));
+        self.create_folder(folder)?;
+        let file = File::create_new(&unfinished)?;
+        let written = bytes.chunks(SYNC_BYTES).try_fold(file, |mut file, step| {
+            file.write_all(step)?;
+            self.sync(file).inspect(evict)
+        });
+        // Some network file systems cannot rename an open file.
+        if let Err(error) = written.map(drop).and_then(|()| fs::rename(&unfinished, &path)) {
+            let _ = fs::remove_file(&unfinished);
+            return Err(error);
+        }
+        sync_directory(folder)
+    }
+
+    fn create_folder(&self, folder: &Path) -> io::Result<()> {
+        // Otherwise another writer could find the folder, and finish before it is durable.
+        let _creating = self.creating.lock();
+        let missing = folder
+            .ancestors()
+            .take_while(|ancestor| !ancestor.is_dir())
+            .count();
+        fs::create_dir_all(folder)?;
+        folder
+            .ancestors()
+            .skip(1)
+            .take(missing)
+            .try_for_each(sync_directory)
+    }
+
+    fn sync(&self, file: File) -> io::Result<File> {
+        let (done, result) = channel();
+        // If the thread has ended, this drops `done`.
+        drop(self.syncs.send((file, done)));
+        result.recv().map_err(io::Error::other)?
+    }
+}
 
 /// Lets the next step reuse the same pages. Otherwise a backup would fill the page cache, and displace a node's data.
 fn evict(file: &File) {
@@ -24,30 +93,37 @@ fn evict(file: &File) {
     let _ = file;
 }
 
-/// Replaces the file atomically and durably, and creates its ancestors.
-pub(super) fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let folder = path.parent().unwrap_or(path);
-    // Listings hide names that end like this, and a prune removes them.
-    let mut unfinished = path.as_os_str().to_owned();
-    unfinished.push(format!("#{}", rand::random::<u64>()));
-    let _writing = WRITING.lock();
-    let missing = folder
-        .ancestors()
-        .take_while(|ancestor| !ancestor.is_dir())
-        .count();
-    fs::create_dir_all(folder)?;
-    let mut file = File::create_new(&unfinished)?;
-    let written = bytes.chunks(SYNC_BYTES).try_for_each(|step| {
-        file.write_all(step)?;
-        file.sync_data()?;
-        evict(&file);
-        Ok(())
-    });
-    // Some network file systems cannot rename an open file.
-    drop(file);
-    if let Err(error) = written.and_then(|()| fs::rename(&unfinished, path)) {
-        let _ = fs::remove_file(&unfinished);
-        return Err(error);
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn concurrent_writers_get_whole_files_in_a_new_folder() {
+        let root = tempfile::tempdir().unwrap();
+        let directory = LocalDirectory::open(root.path()).unwrap();
+        let content = |number: u8| vec![number; usize::from(number) * (SYNC_BYTES - 1)];
+        thread::scope(|scope| {
+            for number in 0..4 {
+                let directory = &directory;
+                scope.spawn(move || {
+                    directory
+                        .write(&format!("a/b/{number}"), &content(number))
+                        .unwrap()
+                });
+            }
+        });
+        for number in 0..4 {
+            assert!(fs::read(root.path().join(format!("a/b/{number}"))).unwrap() == content(number));
+        }
+        assert_eq!(fs::read_dir(root.path().join("a/b")).unwrap().count(), 4);
     }
-    folder.ancestors().take(missing + 1).try_for_each(sync_directory)
+
+    #[test]
+    fn a_failed_write_leaves_no_file() {
+        let root = tempfile::tempdir().unwrap();
+        let directory = LocalDirectory::open(root.path()).unwrap();
+        fs::create_dir(root.path().join("taken")).unwrap();
+        assert!(directory.write("taken", b"content").is_err());
+        assert_eq!(fs::read_dir(root.path()).unwrap().count(), 1);
+    }
 }

@@ -58,7 +58,11 @@ pub fn prune(target: &BackupTarget, ids: &[String]) -> Result<PruneReport, Backu
             report.bytes += object.size;
         }
     }
-    if let Some(files) = target.directory.as_ref().map(|directory| directory.join("files")) {
+    if let Some(files) = target
+        .directory
+        .as_ref()
+        .map(|directory| directory.path.join("files"))
+    {
         remove_unfinished(&files).map_err(|error| StorageError::io("clean", &files, error))?;
     }
     let (files, bytes) = crate::recovery::archive::prune(target)?;

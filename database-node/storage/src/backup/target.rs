@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::error::Error;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use futures::TryStreamExt;
@@ -12,9 +12,10 @@ use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload};
 use tokio::runtime::{Builder, Handle, Runtime};
 use url::Url;
 
+use super::local_file::LocalDirectory;
 use super::manifest::{BackupFile, BackupInfo, is_id};
 use super::restore::check_complete;
-use super::{BackupError, cloud, local_file};
+use super::{BackupError, cloud};
 
 /// The prefixes of the environment variables that configure each kind of object store, by URL scheme.
 const VARIABLE_PREFIXES: [(&str, &[&str]); 2] = [
@@ -30,7 +31,7 @@ pub struct BackupTarget {
     pub(crate) store: Arc<dyn ObjectStore>,
     pub(crate) prefix: ObjectPath,
     /// Set if the target is a directory.
-    pub(crate) directory: Option<PathBuf>,
+    pub(crate) directory: Option<LocalDirectory>,
     pub(super) handle: Handle,
     /// `None` only during drop.
     runtime: Option<Runtime>,
@@ -83,11 +84,11 @@ impl BackupTarget {
             reason,
         };
         let directory = |path: &Path| {
-            std::fs::create_dir_all(path).map_err(|error| invalid(error.to_string()))?;
+            let directory = LocalDirectory::open(path).map_err(|error| invalid(error.to_string()))?;
             let local = LocalFileSystem::new_with_prefix(path).map_err(|error| invalid(error.to_string()))?;
             let store = Arc::new(local.with_fsync(true));
             let mut target = Self::new(location.to_owned(), store, ObjectPath::default())?;
-            target.directory = Some(path.to_owned());
+            target.directory = Some(directory);
             Ok(target)
         };
         if !location.contains("://") {
@@ -225,7 +226,7 @@ impl BackupTarget {
     pub(crate) fn put(&self, relative: &str, bytes: Vec<u8>) -> Result<(), BackupError> {
         let object = self.path(relative);
         if let Some(directory) = &self.directory {
-            let written = local_file::write(&directory.join(object.to_string()), &bytes);
+            let written = directory.write(object.as_ref(), &bytes);
             return written.map_err(|error| self.failed("write", object.as_ref(), &error));
         }
         let put = self.block_on(self.store.put(&object, PutPayload::from(bytes)));

@@ -144,7 +144,7 @@ impl Sweep<'_> {
         self.bytes += unused.iter().map(|object| object.size).sum::<u64>();
         if let Some(directory) = target.directory.as_ref().filter(|_| is_closed && kept.is_empty()) {
             // This includes interrupted uploads, which listings hide. After a failure, the next prune tries again.
-            let _ = fs::remove_dir_all(directory.join(folder));
+            let _ = fs::remove_dir_all(directory.path.join(folder));
         }
         Ok(())
     }
