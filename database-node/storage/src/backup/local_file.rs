@@ -1,7 +1,7 @@
 //! Writes objects to a directory whose disk a node may share.
 //!
 //! A node's log sync waits for all data that the disk is writing at that time. So files are synced in small steps, one step at a
-//! time. One thread runs these syncs: it keeps the disk busy while the callers, which may have a low priority, prepare their next.
+//! time. One thread runs these syncs: it keeps the disk busy while the callers, which may have a low priority, copy more data.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -19,12 +19,11 @@ const SYNC_BYTES: usize = 512 << 10;
 pub(crate) struct LocalDirectory {
     pub(crate) path: PathBuf,
     syncs: Sender<(File, Sender<io::Result<File>>)>,
-    creating: Mutex<()>,
 }
 
 impl LocalDirectory {
     pub(super) fn open(path: &Path) -> io::Result<Self> {
-        fs::create_dir_all(path)?;
+        create_folder(path)?;
         let (syncs, queue) = channel::<(File, Sender<_>)>();
         thread::Builder::new()
             .name("backup-sync".to_owned())
@@ -36,7 +35,6 @@ impl LocalDirectory {
         Ok(Self {
             path: path.to_owned(),
             syncs,
-            creating: Mutex::new(()),
         })
     }
 
@@ -47,7 +45,7 @@ impl LocalDirectory {
         // Listings hide names that end like this, and a prune removes them.
         let mut unfinished = path.as_os_str().to_owned();
         unfinished.push(format!("#{}", rand::random::<u64>()));
-        self.create_folder(folder)?;
+        create_folder(folder)?;
         let file = File::create_new(&unfinished)?;
         let written = bytes.chunks(SYNC_BYTES).try_fold(file, |mut file, step| {
             file.write_all(step)?;
@@ -61,27 +59,29 @@ impl LocalDirectory {
         sync_directory(folder)
     }
 
-    fn create_folder(&self, folder: &Path) -> io::Result<()> {
-        // Otherwise another writer could find the folder, and finish before it is durable.
-        let _creating = self.creating.lock();
-        let missing = folder
-            .ancestors()
-            .take_while(|ancestor| !ancestor.is_dir())
-            .count();
-        fs::create_dir_all(folder)?;
-        folder
-            .ancestors()
-            .skip(1)
-            .take(missing)
-            .try_for_each(sync_directory)
-    }
-
     fn sync(&self, file: File) -> io::Result<File> {
         let (done, result) = channel();
         // If the thread has ended, this drops `done`.
         drop(self.syncs.send((file, done)));
         result.recv().map_err(io::Error::other)?
     }
+}
+
+/// Creates a folder and its ancestors durably.
+fn create_folder(folder: &Path) -> io::Result<()> {
+    // Otherwise another writer could find the folder, and finish before it is durable.
+    static CREATING: Mutex<()> = Mutex::new(());
+    let (folder, _creating) = (std::path::absolute(folder)?, CREATING.lock());
+    let missing = folder
+        .ancestors()
+        .take_while(|ancestor| !ancestor.is_dir())
+        .count();
+    fs::create_dir_all(&folder)?;
+    folder
+        .ancestors()
+        .skip(1)
+        .take(missing)
+        .try_for_each(sync_directory)
 }
 
 /// Lets the next step reuse the same pages. Otherwise a backup would fill the page cache, and displace a node's data.
