@@ -23,7 +23,7 @@ impl Hasher {
     }
 
     /// The algorithm that produced `checksum`.
-    pub(crate) fn like(checksum: &str) -> Self {
+    pub(crate) fn for_checksum(checksum: &str) -> Self {
         if checksum.starts_with(BLAKE3_PREFIX) {
             Self::blake3()
         } else {
@@ -88,7 +88,7 @@ mod tests {
             "b3-6437b3ac38465133ffb63b75273a8db548c558465d79db03fd359c6cd5bd9d85",
         ] {
             assert!(is_checksum(expected));
-            assert_eq!(Hasher::like(expected).hash(b"abc"), expected);
+            assert_eq!(Hasher::for_checksum(expected).hash(b"abc"), expected);
         }
     }
 
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn other_names_are_no_checksums() {
+    fn other_names_are_not_checksums() {
         let digits = "a".repeat(64);
         for name in [
             "b3-".to_owned(),

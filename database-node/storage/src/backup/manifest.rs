@@ -226,7 +226,7 @@ mod tests {
                 let mut bytes = pliantdb_fuzzing::bytes(input, &seeds);
                 // A valid checksum lets the input reach the parser.
                 if *add_checksum && let Ok(text) = str::from_utf8(&bytes) {
-                    let sha256 = hex(digest(&SHA256, text.as_bytes()).as_ref());
+                    let sha256 = Hasher::sha256().hash(text.as_bytes());
                     bytes = format!(r#"{{"backup":{text},"sha256":"{sha256}"}}"#).into_bytes();
                 }
                 if let Ok(decoded) = BackupInfo::decode(&backup.id, &bytes) {

@@ -71,7 +71,7 @@ pub fn prune(target: &BackupTarget, ids: &[String]) -> Result<PruneReport, Backu
     Ok(report)
 }
 
-/// An interrupted upload to a directory leaves `SHA-256#N`, which listings hide.
+/// An interrupted upload to a directory leaves `CHECKSUM#N`, which listings hide.
 fn remove_unfinished(files: &Path) -> io::Result<()> {
     if !files.exists() {
         return Ok(());

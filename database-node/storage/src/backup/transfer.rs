@@ -69,7 +69,7 @@ impl BackupTarget {
         let mut parts = Parts {
             source,
             file,
-            hash: Hasher::like(&file.sha256),
+            hash: Hasher::for_checksum(&file.sha256),
             read: 0,
         };
         if file.size <= PART_SIZE {
@@ -118,7 +118,7 @@ impl BackupTarget {
                 .get_range(&object, start..file.size.min(start + PART_SIZE))
         });
         let mut parts = stream::iter(requests).buffered(parts_in_flight(memory::limit()));
-        let mut hash = Hasher::like(&file.sha256);
+        let mut hash = Hasher::for_checksum(&file.sha256);
         while let Some(part) = self.block_on(parts.next()) {
             let part = part.map_err(failed)?;
             hash.update(&part);

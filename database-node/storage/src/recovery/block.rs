@@ -24,9 +24,11 @@ const PUT: u8 = 1;
 const DELETE: u8 = 2;
 const DELETE_RANGE: u8 = 3;
 const FRAME_HEADER: usize = 8;
-/// Trades size for speed. After a change, the next backup uploads every block again.
+/// Trades size for speed. After a change to these three settings, the next backup uploads the affected blocks again.
 const ACCELERATION: i32 = 4;
-/// For data that has not shrunk so far. It still finds enough matches to notice when that changes.
+/// A block counts as incompressible until it has shrunk by one part in this many.
+const MIN_SAVING: u64 = 32;
+/// For incompressible blocks. It still finds enough matches to notice when that changes.
 const SKIMMING_ACCELERATION: i32 = 64;
 /// Bounds the memory that a damaged length can claim. The largest record has 64 MiB.
 const MAX_PLAIN_BYTES: usize = 256 << 20;
@@ -36,7 +38,7 @@ pub fn compress(plain: &[u8]) -> Result<Vec<u8>, StoreError> {
     push_frame(&mut frame, 0, plain).map(|()| frame)
 }
 
-/// Appends the compressed form of `plain` to that of `earlier_bytes` plain bytes.
+/// Compresses `plain` and appends it. `earlier_bytes` is the uncompressed size of the frames so far.
 pub(crate) fn push_frame(
     compressed: &mut Vec<u8>,
     earlier_bytes: u64,
@@ -52,11 +54,12 @@ pub(crate) fn push_frame(
         0,
     );
     let (header, body) = compressed.split_at_mut(start).1.split_at_mut(FRAME_HEADER);
-    let mode = lz4::block::CompressionMode::FAST(if start as u64 > earlier_bytes - earlier_bytes / 32 {
-        SKIMMING_ACCELERATION
-    } else {
-        ACCELERATION
-    });
+    let mode =
+        lz4::block::CompressionMode::FAST(if start as u64 > earlier_bytes - earlier_bytes / MIN_SAVING {
+            SKIMMING_ACCELERATION
+        } else {
+            ACCELERATION
+        });
     let length = lz4::block::compress_to_buffer(plain, Some(mode), false, body).map_err(failed)?;
     // LZ4 refuses lengths beyond 31 bits.
     let lengths = [plain.len() as u32, length as u32].map(u32::to_le_bytes);

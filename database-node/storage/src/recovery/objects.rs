@@ -50,7 +50,7 @@ impl Object {
     pub(super) fn check(&self, location: &str, found: Option<Vec<u8>>) -> Result<Vec<u8>, RecoveryError> {
         self.check_size(location, found.as_ref().map(|bytes| bytes.len() as u64))?;
         let bytes = found.unwrap_or_default();
-        let checksum = Hasher::like(&self.checksum).hash(&bytes);
+        let checksum = Hasher::for_checksum(&self.checksum).hash(&bytes);
         if checksum != self.checksum {
             return Err(self.error(
                 location,

@@ -265,7 +265,7 @@ fn append(
 ) -> Result<Option<Segment>, RecoveryError> {
     let at = index.at;
     let put_if_changed = |previous: Option<&Object>, bytes: Vec<u8>| match previous {
-        Some(previous) if previous.checksum == Hasher::like(&previous.checksum).hash(&bytes) => {
+        Some(previous) if previous.checksum == Hasher::for_checksum(&previous.checksum).hash(&bytes) => {
             Ok(previous.clone())
         }
         _ => store.put(at, bytes),

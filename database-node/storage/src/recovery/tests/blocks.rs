@@ -66,6 +66,8 @@ fn compression_resumes_after_incompressible_frames() {
         plain.extend_from_slice(frame);
     }
     assert_eq!(decompress(&compressed).unwrap(), plain);
+    let sizes = Vec::from_iter(frames(&compressed).map(|frame| frame.unwrap().1.len()));
+    assert!(sizes[2] > sizes[3], "{sizes:?}");
     assert!(compressed.ends_with(&compress(&orders).unwrap()));
 }
 
