@@ -108,7 +108,7 @@ mod tests {
                 scope.spawn(move || {
                     directory
                         .write(&format!("a/b/{number}"), &content(number))
-                        .unwrap()
+                        .unwrap();
                 });
             }
         });
