@@ -70,6 +70,8 @@ pub struct RocksStore {
     wal_bytes: AtomicU64,
     batch_bytes: AtomicU64,
     torn: Vec<TornLog>,
+    /// Locked after `written`.
+    wal_readahead: Mutex<wal::Readahead>,
     /// Only a log store has them.
     value_files: Option<ValueFiles>,
     reclamation: reclamation::Reclamation,
@@ -273,6 +275,7 @@ impl RocksStore {
             wal_bytes: AtomicU64::new(0),
             batch_bytes: AtomicU64::new(0),
             torn: Vec::new(),
+            wal_readahead: Mutex::default(),
             value_files: None,
             reclamation: reclamation::Reclamation::default(),
             tuning: Mutex::new(tuning::Tuning::initial(memory.table_file)),
@@ -315,6 +318,18 @@ impl RocksStore {
         self.synced.store(sequence, Ordering::Release);
         self.wal_syncs.fetch_add(1, Ordering::Relaxed);
         self.durable.store(written, Ordering::Release);
+    }
+
+    fn read_wal_ahead(&self, written: &Batch, record_bytes: u64) {
+        let mut readahead = self.wal_readahead.lock();
+        // Each memtable has a WAL file of its own.
+        let entries = self
+            .db
+            .property_int_value(properties::NUM_ENTRIES_ACTIVE_MEM_TABLE);
+        if matches!(entries, Ok(Some(entries)) if entries <= written.len() as u64) {
+            *readahead = wal::Readahead::open(self.path());
+        }
+        readahead.advance(record_bytes);
     }
 
     /// Flushes the memtables, and records that all batches up to `number` are durable.
@@ -559,6 +574,9 @@ impl OrderedStore for RocksStore {
             .invalidate(batch, || self.db.write_opt(rocks, &options))
             .map_err(store_error)?;
         self.wal_bytes.fetch_add(logged, Ordering::Relaxed);
+        if self.kind.recycles_wal() {
+            self.read_wal_ahead(batch, logged);
+        }
         *written += 1;
         if let Some(value_files) = &self.value_files {
             value_files.commit(batch, &files, *written);

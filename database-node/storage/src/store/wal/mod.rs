@@ -6,6 +6,7 @@
 
 mod analysis;
 mod format;
+mod readahead;
 mod synced;
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
@@ -16,6 +17,7 @@ use std::path::{Path, PathBuf};
 use super::StoreError;
 use analysis::{Analyzer, Diagnosis, Leftover, LogPosition};
 pub(super) use format::{checksum_note, synced_note};
+pub(super) use readahead::Readahead;
 pub(super) use synced::SyncedFile;
 
 /// The directory for copies of truncated tails.
