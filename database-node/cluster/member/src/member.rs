@@ -27,6 +27,7 @@ use crate::certificates::renewal::request_any;
 use crate::changes::{ChangeError, MetaClient};
 use crate::options::ADDRESS;
 use crate::resources::disk_space::DiskSpaceMonitor;
+use crate::resources::table_files::BackupActivity;
 use crate::rpc::{MemberRequest, MemberResponse};
 use crate::status::events::{AtomicCounters, EventCounters};
 use crate::status::{Status, status};
@@ -55,6 +56,7 @@ pub struct Member {
     pub(crate) attributes: watch::Sender<BTreeMap<String, String>>,
     /// Whether a leadership transfer was already requested.
     pub(crate) transfer_requested: AtomicBool,
+    pub(crate) backups: Arc<BackupActivity>,
     pub(crate) tasks: Mutex<Vec<AbortOnDropHandle<()>>>,
 }
 
@@ -75,6 +77,16 @@ impl Member {
     #[must_use]
     pub fn disk_space(&self) -> &DiskSpaceMonitor {
         &self.disk_space
+    }
+
+    /// Reports whether a backup reads from this node. Its stores compact less often meanwhile.
+    pub fn set_exporting(&self, has_exports: bool) {
+        self.backups.has_exports.store(has_exports, Ordering::Relaxed);
+    }
+
+    /// Reports whether any local shard records its writes for the archive.
+    pub fn set_archiving(&self, is_archiving: bool) {
+        self.backups.is_archiving.store(is_archiving, Ordering::Relaxed);
     }
 
     /// Checks that the disk has space for a write of `bytes` that frees none.

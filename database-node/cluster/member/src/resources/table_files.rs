@@ -1,6 +1,7 @@
-//! Tunes the state store to the node's workload, and frees the space of removed shards and log entries.
+//! Tunes the stores to the node's workload, and frees the space of removed shards and log entries.
 
-use std::sync::Weak;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use pliantdb_cluster::Node;
@@ -19,6 +20,13 @@ const HOLD: Duration = Duration::from_secs(4);
 /// More bytes of batches in one interval are bulk writes.
 const BULK_BYTES: u64 = 4 << 20;
 
+/// The parts of the [`Workload`] that the server reports.
+#[derive(Default)]
+pub(crate) struct BackupActivity {
+    pub(crate) has_exports: AtomicBool,
+    pub(crate) is_archiving: AtomicBool,
+}
+
 /// The bytes written to each store.
 #[derive(Default)]
 struct Written {
@@ -35,7 +43,12 @@ impl Written {
 }
 
 /// Runs until the store closes. A separate task, because a compaction of the state can take minutes.
-pub(crate) async fn maintain_log(handle: Handle<StateStore>, log: Weak<StateStore>) {
+pub(crate) async fn maintain_log(
+    handle: Handle<StateStore>,
+    log: Weak<StateStore>,
+    disk_space: DiskSpaceMonitor,
+    backups: Arc<BackupActivity>,
+) {
     while let Some(log) = log.upgrade() {
         if handle
             .meta_view()
@@ -46,8 +59,15 @@ pub(crate) async fn maintain_log(handle: Handle<StateStore>, log: Weak<StateStor
         {
             log.inner().enable_value_files();
         }
-        if let Ok(Err(error)) = spawn_blocking(move || log.inner().reclaim()).await {
-            tracing::warn!(%error, "Removing unused log files failed");
+        let (disk_space, has_exports) = (disk_space.clone(), backups.has_exports.load(Ordering::Relaxed));
+        let maintain = move || {
+            let tuned = log
+                .inner()
+                .tune_log(disk_space.usable().unwrap_or(0), has_exports);
+            log.inner().reclaim().and(tuned)
+        };
+        if let Ok(Err(error)) = spawn_blocking(maintain).await {
+            tracing::warn!(%error, "Maintenance of the log files failed");
         }
         sleep(INTERVAL).await;
     }
@@ -58,6 +78,7 @@ pub(crate) async fn maintain_files(
     handle: Handle<StateStore>,
     store: Weak<StateStore>,
     disk_space: DiskSpaceMonitor,
+    backups: Arc<BackupActivity>,
 ) {
     let (mut last_move, mut last_repack, mut last_bulk_write) = (None, None, None);
     let mut written = Written::default();
@@ -80,6 +101,8 @@ pub(crate) async fn maintain_files(
         let workload = Workload {
             has_moves: hold(&mut last_move, was_moving || is_loading),
             has_bulk_writes: hold(&mut last_bulk_write, is_bulk),
+            has_exports: backups.has_exports.load(Ordering::Relaxed),
+            is_archiving: backups.is_archiving.load(Ordering::Relaxed),
         };
         let disk_space = disk_space.clone();
         let maintain = move || {

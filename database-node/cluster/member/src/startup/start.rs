@@ -142,6 +142,7 @@ impl PendingMember {
         let network = Arc::new(network);
         let client = MetaClient { handle, network };
         let desired_attributes = watch::Sender::new(attributes);
+        let backups = Arc::default();
         let mut tasks = vec![
             tokio::spawn(credentials.clone().reload_periodically(RELOAD_INTERVAL)),
             tokio::spawn(sync_addresses(client.clone(), joined)),
@@ -152,10 +153,13 @@ impl PendingMember {
                 client.handle.clone(),
                 Arc::downgrade(directory.state()),
                 disk_space.clone(),
+                Arc::clone(&backups),
             )),
             tokio::spawn(maintain_log(
                 client.handle.clone(),
                 Arc::downgrade(directory.log()),
+                disk_space.clone(),
+                Arc::clone(&backups),
             )),
             tokio::spawn(release_files(
                 [directory.state(), directory.log()].map(|store| store.inner().path().to_owned()),
@@ -192,6 +196,7 @@ impl PendingMember {
             attributes: desired_attributes,
             events,
             credentials,
+            backups,
             transfer_requested: AtomicBool::new(false),
             tasks: Mutex::new(tasks.into_iter().map(AbortOnDropHandle::new).collect()),
         })

@@ -66,8 +66,14 @@ fn run(cluster: &Weak<ClusterNode>, retention: Duration) {
         cluster.router.shard_snapshots.remove_expired();
         cluster.backup_snapshots.remove_expired();
         cluster.exports.remove_expired();
+        cluster.member().set_exporting(!cluster.exports.is_empty());
         let is_running = || !cluster.stop.is_cancelled();
         let is_due = round % FULL_ROUND_EVERY == 0;
+        if is_due {
+            cluster
+                .member()
+                .set_archiving(!cluster.archiving_groups().is_empty());
+        }
         let can_upgrade = is_due && cluster.all_nodes_have_same_schemas();
         for (group, database) in cluster.router.groups.local() {
             if !is_running() {

@@ -56,6 +56,10 @@ impl<T: Clone> SnapshotRegistry<T> {
         Some(self.held.lock().as_mut()?.remove(&number)?.0)
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.held.lock().as_ref().is_none_or(HashMap::is_empty)
+    }
+
     pub(crate) fn remove_expired(&self) {
         if let Some(held) = self.held.lock().as_mut() {
             held.retain(|_, (_, deadline)| Instant::now() < *deadline);

@@ -4,6 +4,7 @@ mod document_cache;
 mod first_segment;
 mod ingestion;
 mod key_filter;
+mod log_tuning;
 mod options;
 mod reclamation;
 mod record_types;
@@ -77,6 +78,8 @@ pub struct RocksStore {
     reclamation: reclamation::Reclamation,
     first_segment: Arc<first_segment::FirstSegment>,
     tuning: Mutex<tuning::Tuning>,
+    /// The number of level 0 files at which a log store compacts them.
+    log_trigger: AtomicU64,
     /// Declared last, so that it is held until RocksDB is closed.
     held: Option<Arc<dyn Any + Send + Sync>>,
 }
@@ -279,6 +282,7 @@ impl RocksStore {
             value_files: None,
             reclamation: reclamation::Reclamation::default(),
             tuning: Mutex::new(tuning::Tuning::initial(memory.table_file)),
+            log_trigger: AtomicU64::new(tuning::LEVEL0_TRIGGER),
             first_segment: Arc::default(),
             held: None,
         })

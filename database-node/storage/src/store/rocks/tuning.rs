@@ -11,6 +11,8 @@ use crate::store::StoreError;
 const MIN_FILE_BYTES: usize = 16 << 20;
 /// Files grow beyond this number, because only so many can stay open.
 const FILES: u64 = 256;
+/// RocksDB's default number of level 0 files that start a compaction. Every store opens with it.
+pub(super) const LEVEL0_TRIGGER: u64 = 4;
 /// Compactions are deferred until level 0 has this many files. Every range scan reads them all.
 const MAX_DEFERRED_FILES: u64 = 24;
 /// On a disk that is a third full, they are deferred only with free space for this many memtables: the deferred files, and their compaction's output.
@@ -32,6 +34,10 @@ pub struct Workload {
     pub has_moves: bool,
     /// Whether writes arrive at megabytes per second.
     pub has_bulk_writes: bool,
+    /// Whether a backup reads from the node. Its snapshot keeps a compaction from freeing the data that it covers.
+    pub has_exports: bool,
+    /// Whether a shard also stores its writes for the archive.
+    pub is_archiving: bool,
 }
 
 impl Workload {
@@ -64,8 +70,10 @@ pub(super) struct Tuning {
     pub(super) defers_compaction: bool,
     /// Whether level 0 has deferred files, which must not stall writes while they are compacted.
     has_backlog: bool,
-    /// Whether level 0 collects more files before they are compacted. Writes then cost less, and scans more.
-    batches_compaction: bool,
+    /// How many files level 0 collects before they are compacted. With more, writes cost less, and scans more.
+    level0_trigger: u64,
+    /// Whether files are written for speed: from full memtables, and with faster compression.
+    is_bulk: bool,
     has_moves: bool,
 }
 
@@ -77,7 +85,8 @@ impl Tuning {
             is_dense: true,
             defers_compaction: false,
             has_backlog: false,
-            batches_compaction: false,
+            level0_trigger: LEVEL0_TRIGGER,
+            is_bulk: false,
             has_moves: false,
         }
     }
@@ -102,19 +111,30 @@ impl Tuning {
         // Once level 0 has filled up, all compactions that are due run before the next deferral.
         let is_draining = self.has_moves && !self.defers_compaction && is_compacting;
         let defers_compaction = workload.permits_deferral(level0_files) && has_space && !is_draining;
+        let is_bulk = workload.has_bulk_writes && !is_dense;
+        let may_batch = has_space && !workload.has_moves;
+        let level0_trigger = if is_bulk || (may_batch && workload.has_exports) {
+            BACKOFF_LEVEL0_FILES - 1
+        } else if may_batch && workload.is_archiving {
+            // The archive's records take half of each file, and most are trimmed before this compaction.
+            2 * LEVEL0_TRIGGER
+        } else {
+            LEVEL0_TRIGGER
+        };
         Self {
             file_bytes: file_bytes.max(MIN_FILE_BYTES).min(memory.table_file),
             is_dense,
             defers_compaction,
             has_backlog: defers_compaction || (self.has_backlog && level0_files >= BACKOFF_LEVEL0_FILES),
-            batches_compaction: workload.has_bulk_writes && !is_dense,
+            level0_trigger,
+            is_bulk,
             has_moves: workload.has_moves,
         }
     }
 
     /// A plan's steps wait for some flushes, so those must not be postponed.
     pub(super) fn fills_memtables(self) -> bool {
-        self.batches_compaction && !self.has_moves
+        self.is_bulk && !self.has_moves
     }
 
     pub(super) fn set_compression(self, options: &mut Options) {
@@ -167,19 +187,18 @@ impl RocksStore {
             } else {
                 base_bytes
             };
-            let trigger = if tuning.batches_compaction { "11" } else { "4" };
             let (slowdown, stop) = if tuning.has_backlog {
                 ("40", "48")
             } else {
                 ("28", "36")
             };
             // Fewer and larger files prolong a deferral. The write buffer manager permits no more, and charges it to the cache.
-            let quarters = if tuning.defers_compaction && !tuning.batches_compaction {
+            let quarters = if tuning.defers_compaction && !tuning.is_bulk {
                 7
             } else {
                 4
             };
-            let is_busy = tuning.batches_compaction || (tuning.has_moves && !tuning.is_dense);
+            let is_busy = tuning.is_bulk || (tuning.has_moves && !tuning.is_dense);
             let level = if is_busy { -LZ4_ACCELERATION } else { DEFAULT_LEVEL };
             let options = [
                 (
@@ -191,7 +210,10 @@ impl RocksStore {
                 ("max_bytes_for_level_multiplier", &multiplier.to_string()),
                 ("max_bytes_for_level_base", &base_bytes.to_string()),
                 ("target_file_size_base", &tuning.file_bytes.to_string()),
-                ("level0_file_num_compaction_trigger", trigger),
+                (
+                    "level0_file_num_compaction_trigger",
+                    &tuning.level0_trigger.to_string(),
+                ),
                 ("level0_slowdown_writes_trigger", slowdown),
                 ("level0_stop_writes_trigger", stop),
                 ("disable_auto_compactions", &tuning.defers_compaction.to_string()),
@@ -228,15 +250,7 @@ mod tests {
             store.level0_files()
         };
         assert_eq!([ingest(&["a", "z"]), ingest(&["b"])], [0, 1]);
-        store
-            .tune(
-                u64::MAX,
-                Workload {
-                    has_moves: true,
-                    has_bulk_writes: false,
-                },
-            )
-            .unwrap();
+        store.tune(u64::MAX, MOVES).unwrap();
         assert_eq!([ingest(&["c"]), ingest(&["d"])], [1, 1]);
     }
 
@@ -261,6 +275,8 @@ mod tests {
                 !Workload {
                     has_moves,
                     has_bulk_writes,
+                    has_exports: true,
+                    is_archiving: true,
                 }
                 .permits_deferral(*files)
             })
@@ -279,6 +295,8 @@ mod tests {
     const MOVES: Workload = Workload {
         has_moves: true,
         has_bulk_writes: false,
+        has_exports: false,
+        is_archiving: false,
     };
 
     /// A disk of 100 GiB.
@@ -329,6 +347,34 @@ mod tests {
             at_rest(0).next(usage, MOVES, MEMORY).defers_compaction
         };
         assert_eq!([1300, 1400].map(defers), [true, false]);
+    }
+
+    #[test]
+    fn backups_and_the_archive_batch_compaction_while_there_is_free_space() {
+        let archive = Workload {
+            is_archiving: true,
+            ..Workload::default()
+        };
+        let backup = Workload {
+            has_exports: true,
+            ..archive
+        };
+        for (workload, gib, level0_trigger) in [
+            (archive, 1, 8),
+            (archive, 95, 4),
+            (backup, 50, 11),
+            (backup, 95, 4),
+        ] {
+            let during = at_rest(gib).next(disk(gib), workload, MEMORY);
+            assert_eq!(
+                during,
+                Tuning {
+                    level0_trigger,
+                    ..at_rest(gib)
+                }
+            );
+            assert_eq!(during.next(disk(gib), Workload::default(), MEMORY), at_rest(gib));
+        }
     }
 
     #[test]

@@ -148,6 +148,7 @@ fn a_removed_replica_frees_its_space_once_no_snapshot_reads_it() {
             Workload {
                 has_moves: true,
                 has_bulk_writes: true,
+                ..Workload::default()
             },
         )
         .unwrap();

@@ -215,7 +215,7 @@ impl ClusterNode {
         tokio::spawn(self.stop.clone().run_until_cancelled_owned(guarding));
     }
 
-    fn archiving_groups(&self) -> Vec<GroupId> {
+    pub(in crate::cluster::node) fn archiving_groups(&self) -> Vec<GroupId> {
         let groups = self
             .router
             .groups
