@@ -5,6 +5,8 @@
 
 use std::sync::atomic::Ordering;
 
+use rocksdb::Options;
+
 use super::options::LOG_BUFFER;
 use super::tuning::LEVEL0_TRIGGER;
 use super::{RocksStore, store_error};
@@ -17,6 +19,12 @@ const MAX_FILES: u64 = 28;
 const SPACE_DIVISOR: u64 = 16;
 /// RocksDB's default distance from the compaction to the write slowdown, and from there to the write stop.
 const STALL_MARGIN: u64 = 16;
+
+/// The collected files must not stall writes, even if the store opens with them.
+pub(super) fn set_stall_limits(options: &mut Options) {
+    options.set_level_zero_slowdown_writes_trigger((MAX_FILES + STALL_MARGIN) as i32);
+    options.set_level_zero_stop_writes_trigger((MAX_FILES + 2 * STALL_MARGIN) as i32);
+}
 
 fn files_per_compaction(free_bytes: u64, has_exports: bool) -> u64 {
     let desired = if has_exports { MAX_FILES } else { USUAL_FILES };
@@ -34,20 +42,16 @@ impl RocksStore {
         if self.log_trigger.swap(files, Ordering::Relaxed) == files {
             return Ok(());
         }
-        // The files that an earlier setting collected must not stall writes.
-        let [trigger, slowdown, stop] =
-            [files, MAX_FILES + STALL_MARGIN, MAX_FILES + 2 * STALL_MARGIN].map(|files| files.to_string());
-        let options = [
-            ("level0_file_num_compaction_trigger", trigger.as_str()),
-            ("level0_slowdown_writes_trigger", &slowdown),
-            ("level0_stop_writes_trigger", &stop),
-        ];
-        self.db.set_options(&options).map_err(store_error)
+        self.db
+            .set_options(&[("level0_file_num_compaction_trigger", &files.to_string())])
+            .map_err(store_error)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
     use rocksdb::WaitForCompactOptions;
 
     use super::*;
@@ -62,19 +66,18 @@ mod tests {
         assert_eq!(free.map(|mib| files(mib, true)), [4, 4, 8, 16, 28]);
     }
 
-    #[test]
-    fn collected_files_are_compacted_when_space_becomes_short() {
-        let directory = tempfile::tempdir().unwrap();
-        let store = RocksStore::create_log(directory.path(), MemoryPlan::for_limit(1 << 30)).unwrap();
-        let settled_files = || {
-            store
-                .db
-                .wait_for_compact(&WaitForCompactOptions::default())
-                .unwrap();
-            store.level0_files()
-        };
-        store.tune_log(u64::MAX, false).unwrap();
-        for index in 0..7 {
+    fn settled_files(store: &RocksStore) -> u64 {
+        store
+            .db
+            .wait_for_compact(&WaitForCompactOptions::default())
+            .unwrap();
+        store.level0_files()
+    }
+
+    fn store_with_25_files(path: &Path) -> RocksStore {
+        let store = RocksStore::create_log(path, MemoryPlan::for_limit(1 << 30)).unwrap();
+        store.tune_log(u64::MAX, true).unwrap();
+        for index in 0..25 {
             let mut batch = Batch::default();
             for group in 0..2 {
                 batch.put([group, index], "entry");
@@ -82,8 +85,24 @@ mod tests {
             store.write(&batch, Durability::Buffered).unwrap();
             store.flush().unwrap();
         }
-        assert_eq!(settled_files(), 7);
-        store.tune_log(0, false).unwrap();
-        assert_eq!(settled_files(), 0);
+        assert_eq!(settled_files(&store), 25);
+        store
+    }
+
+    #[test]
+    fn collected_files_are_compacted_when_space_becomes_short() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = store_with_25_files(directory.path());
+        store.tune_log(0, true).unwrap();
+        assert_eq!(settled_files(&store), 0);
+    }
+
+    #[test]
+    fn collected_files_do_not_stall_writes_after_a_restart() {
+        let directory = tempfile::tempdir().unwrap();
+        let memory = store_with_25_files(directory.path()).memory;
+        drop(RocksStore::open_log(directory.path(), memory).unwrap());
+        let messages = std::fs::read_to_string(directory.path().join("LOG")).unwrap();
+        assert!(!messages.contains("Stalling writes"), "{messages}");
     }
 }

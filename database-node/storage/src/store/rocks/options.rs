@@ -97,6 +97,9 @@ pub(super) fn options(cache: &Cache, memory: MemoryPlan, kind: Kind) -> Result<O
     options.set_bottommost_compression_type(compressed(DBCompressionType::Zstd));
     options.set_level_compaction_dynamic_level_bytes(true);
     options.set_max_background_jobs(2);
+    if is_log {
+        super::log_tuning::set_stall_limits(&mut options);
+    }
     options.set_max_open_files(i32::from(match kind {
         Kind::Database | Kind::State => open_files::for_data(open_files::limit()),
         Kind::Log => open_files::for_log(open_files::limit()),

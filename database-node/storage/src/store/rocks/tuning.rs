@@ -36,7 +36,7 @@ pub struct Workload {
     pub has_bulk_writes: bool,
     /// Whether a backup reads from the node. Its snapshot keeps a compaction from freeing the data that it covers.
     pub has_exports: bool,
-    /// Whether a shard also stores its writes for the archive.
+    /// Whether a shard also stores its writes for the archive. Those records take half of each new file, but are soon trimmed.
     pub is_archiving: bool,
 }
 
@@ -112,11 +112,9 @@ impl Tuning {
         let is_draining = self.has_moves && !self.defers_compaction && is_compacting;
         let defers_compaction = workload.permits_deferral(level0_files) && has_space && !is_draining;
         let is_bulk = workload.has_bulk_writes && !is_dense;
-        let may_batch = has_space && !workload.has_moves;
-        let level0_trigger = if is_bulk || (may_batch && workload.has_exports) {
+        let level0_trigger = if is_bulk {
             BACKOFF_LEVEL0_FILES - 1
-        } else if may_batch && workload.is_archiving {
-            // The archive's records take half of each file, and most are trimmed before this compaction.
+        } else if (workload.has_exports || workload.is_archiving) && has_space && !workload.has_moves {
             2 * LEVEL0_TRIGGER
         } else {
             LEVEL0_TRIGGER
@@ -357,12 +355,12 @@ mod tests {
         };
         let backup = Workload {
             has_exports: true,
-            ..archive
+            ..Workload::default()
         };
         for (workload, gib, level0_trigger) in [
             (archive, 1, 8),
             (archive, 95, 4),
-            (backup, 50, 11),
+            (backup, 50, 8),
             (backup, 95, 4),
         ] {
             let during = at_rest(gib).next(disk(gib), workload, MEMORY);
