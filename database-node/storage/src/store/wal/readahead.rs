@@ -46,7 +46,8 @@ impl Readahead {
     }
 }
 
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests {
     use rustix::fs::{Advice, fadvise};
 
