@@ -36,7 +36,7 @@ pub struct Workload {
     pub has_bulk_writes: bool,
     /// Whether a backup reads from the node. Its snapshot keeps a compaction from freeing the data that it covers.
     pub has_exports: bool,
-    /// Whether a shard also stores its writes for the archive. Those records take half of each new file, but are soon trimmed.
+    /// Whether a shard also stores its writes for the archive. Those records take half of a memtable, but are soon trimmed.
     pub is_archiving: bool,
 }
 
@@ -72,6 +72,8 @@ pub(super) struct Tuning {
     has_backlog: bool,
     /// How many files level 0 collects before they are compacted. With more, writes cost less, and scans more.
     level0_trigger: u64,
+    /// Fewer and larger files prolong a deferral, and archive records that are trimmed before a flush never reach the disk.
+    has_large_memtables: bool,
     /// Whether files are written for speed: from full memtables, and with faster compression.
     is_bulk: bool,
     has_moves: bool,
@@ -86,6 +88,7 @@ impl Tuning {
             defers_compaction: false,
             has_backlog: false,
             level0_trigger: LEVEL0_TRIGGER,
+            has_large_memtables: false,
             is_bulk: false,
             has_moves: false,
         }
@@ -125,6 +128,7 @@ impl Tuning {
             defers_compaction,
             has_backlog: defers_compaction || (self.has_backlog && level0_files >= BACKOFF_LEVEL0_FILES),
             level0_trigger,
+            has_large_memtables: (defers_compaction || (workload.is_archiving && has_space)) && !is_bulk,
             is_bulk,
             has_moves: workload.has_moves,
         }
@@ -163,6 +167,7 @@ impl RocksStore {
     pub(super) fn end_deferral(&self) -> Result<(), StoreError> {
         let tuning = Tuning {
             defers_compaction: false,
+            has_large_memtables: false,
             ..*self.tuning.lock()
         };
         self.set_tuning(tuning)
@@ -190,12 +195,8 @@ impl RocksStore {
             } else {
                 ("28", "36")
             };
-            // Fewer and larger files prolong a deferral. The write buffer manager permits no more, and charges it to the cache.
-            let quarters = if tuning.defers_compaction && !tuning.is_bulk {
-                7
-            } else {
-                4
-            };
+            // The write buffer manager permits no more, and charges it to the cache.
+            let quarters = if tuning.has_large_memtables { 7 } else { 4 };
             let is_busy = tuning.is_bulk || (tuning.has_moves && !tuning.is_dense);
             let level = if is_busy { -LZ4_ACCELERATION } else { DEFAULT_LEVEL };
             let options = [
@@ -357,17 +358,18 @@ mod tests {
             has_exports: true,
             ..Workload::default()
         };
-        for (workload, gib, level0_trigger) in [
-            (archive, 1, 8),
-            (archive, 95, 4),
-            (backup, 50, 8),
-            (backup, 95, 4),
+        for (workload, gib, level0_trigger, has_large_memtables) in [
+            (archive, 1, 8, true),
+            (archive, 95, 4, false),
+            (backup, 50, 8, false),
+            (backup, 95, 4, false),
         ] {
             let during = at_rest(gib).next(disk(gib), workload, MEMORY);
             assert_eq!(
                 during,
                 Tuning {
                     level0_trigger,
+                    has_large_memtables,
                     ..at_rest(gib)
                 }
             );
