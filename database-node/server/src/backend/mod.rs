@@ -34,6 +34,7 @@ use storage_api::{StorageRequest, StorageResponse};
 
 use crate::backup_place::{self, backup_error};
 use crate::cluster::node::{ClusterNode, QueueHandler};
+use crate::execution::boxing::boxed;
 use crate::execution::executor::{MAX_PAGE_BYTES, is_too_large, read_snapshot};
 
 use crate::backend::queue::{Broker, QueueRequest, QueueResponse};
@@ -147,8 +148,8 @@ impl Databases {
                     .await?,
                 None,
             )),
-            Self::Clustered(cluster, _) => cluster.execute(database, work, options).await,
-            Self::Remote(remote) => Box::pin(remote.execute(database, work, options)).await,
+            Self::Clustered(cluster, _) => boxed(|| cluster.execute(database, work, options)).await,
+            Self::Remote(remote) => boxed(|| remote.execute(database, work, options)).await,
         }
     }
 

@@ -8,6 +8,7 @@ use pliantdb_query::{Call, CursorKey, CursorSeal, Endpoint};
 
 use super::{Dispatcher, NotCalled};
 use crate::dispatch::response_cache::Fetched;
+use crate::execution::boxing::boxed;
 use crate::execution::work::{DeclaredWork, RequestOptions, Work};
 
 /// The key never changes, so any replica that has it will do.
@@ -24,7 +25,7 @@ impl Dispatcher {
         if call.has_cursor()
             && let Some(seal) = endpoint.cursor_seal(&call)
         {
-            let key = Box::pin(self.cursor_key(database)).await?;
+            let key = boxed(|| self.cursor_key(database)).await?;
             seal.open(&key, &mut call).map_err(NotCalled::Parameters)?;
         }
         Ok(call)
@@ -46,7 +47,7 @@ impl Dispatcher {
             return Err(Error::unexpected_response());
         };
         if let Some(seal) = seal.filter(|_| CursorSeal::has_next(&body)) {
-            body = seal.seal(&Box::pin(self.cursor_key(database)).await?, &body)?;
+            body = seal.seal(&boxed(|| self.cursor_key(database)).await?, &body)?;
         }
         Ok(Fetched { body, position })
     }

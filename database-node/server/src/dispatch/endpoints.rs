@@ -16,6 +16,7 @@ use super::{Dispatcher, Outcome};
 use crate::access::{Caller, network};
 use crate::dispatch::idempotency::IdempotencyKey;
 use crate::dispatch::response_cache::{CacheReport, Cacheable, Fetched};
+use crate::execution::boxing::boxed;
 
 /// How often a call is checked again because the schema changed, and the pause in between.
 const MAX_ATTEMPTS: u32 = 40;
@@ -154,7 +155,7 @@ impl Dispatcher {
                 Err(_) if attempt == 0 => {}
                 Err(refusal) => return Err(refusal),
             }
-            schema = self.declared_schema(database, *consistency).await?;
+            schema = boxed(|| self.declared_schema(database, *consistency)).await?;
         }
         Err(Error::Busy.into())
     }
@@ -181,7 +182,7 @@ impl Dispatcher {
         let unsuccessful = &OnceLock::new();
         let run = |call| async move {
             if is_queued {
-                let mut task = Box::pin(self.submit(caller, request, schema, endpoint)).await?;
+                let mut task = boxed(|| self.submit(caller, request, schema, endpoint)).await?;
                 let body = task.result.take().ok_or_else(|| {
                     // Concurrent callers of a cached endpoint get this error. The task is not theirs.
                     match &unsuccessful.get_or_init(|| Box::new(task)).error {
@@ -195,7 +196,7 @@ impl Dispatcher {
                 return Ok(Fetched { body, position: None });
             }
             if let Some(key) = &request.key {
-                return Box::pin(self.call_once(caller, request, key, endpoint, call)).await;
+                return boxed(|| self.call_once(caller, request, key, endpoint, call)).await;
             }
             self.execute_call(database, endpoint, call, consistency).await
         };
@@ -217,7 +218,7 @@ impl Dispatcher {
                 max_age,
             };
             // Boxed only on a miss, because the future is large.
-            let read = async { Box::pin(run(call)).await };
+            let read = async { boxed(|| run(call)).await };
             let (fetched, report) = self
                 .responses
                 .get(&database.name, cacheable, read)

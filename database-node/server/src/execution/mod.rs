@@ -1,5 +1,6 @@
 //! The work that a database can be given, and its execution on a local database.
 
+pub(crate) mod boxing;
 pub(crate) mod detach;
 pub(crate) mod executor;
 pub(crate) mod keyed_locks;

@@ -10,6 +10,7 @@ use pliantdb_storage::{AsyncDatabase, Database};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::Executor;
+use crate::execution::boxing::boxed;
 use crate::execution::work::{DeclaredWork, Output, Served};
 use crate::execution::write_calls::CallTarget;
 
@@ -85,7 +86,7 @@ impl Executor {
             DeclaredWork::Fetch { .. } => return execute(database.blocking(), work),
             DeclaredWork::Call(call) if call.is_write() => {
                 let target = Arc::new(LocalTarget(Arc::clone(self), database.clone()));
-                return Ok(Box::pin(self.write_call(database, target, call.clone())).await?.0);
+                return Ok(boxed(|| self.write_call(database, target, call.clone())).await?.0);
             }
             DeclaredWork::Call(call) => match database.blocking().try_run_endpoint(call) {
                 Some(body) => return Ok(Output::Response(Response::Called(Ok(body)))),
@@ -95,7 +96,7 @@ impl Executor {
             DeclaredWork::Find(_) => &self.permits.finds,
             DeclaredWork::Command { .. } => &self.permits.commands,
         };
-        run_blocking(permits, database, |database| execute(database, work)).await
+        boxed(|| run_blocking(permits, database, |database| execute(database, work))).await
     }
 
     /// Executes a call that writes. `database` must have the current schema, and may be one of the shards of `target`.

@@ -10,6 +10,7 @@ use pliantdb_storage::{AsyncDatabase, AsyncDatabaseSnapshot};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
+use crate::execution::boxing::boxed;
 use crate::execution::patch::{Patch, Patcher};
 use crate::execution::schemas::Schemas;
 use crate::execution::work::{Output, Work};
@@ -56,8 +57,8 @@ impl Executor {
         id: Option<RequestId>,
     ) -> Result<Output, Error> {
         Ok(match work {
-            Work::Request(request) => Output::Response(self.execute(database, request, id).await?),
-            Work::Patch(patch) => Output::Response(Box::pin(self.patch(database, patch, id)).await?),
+            Work::Request(request) => Output::Response(boxed(|| self.execute(database, request, id)).await?),
+            Work::Patch(patch) => Output::Response(boxed(|| self.patch(database, patch, id)).await?),
             Work::Define(schema) => {
                 let schemas = Arc::clone(&self.schemas);
                 database
@@ -83,7 +84,7 @@ impl Executor {
         id: Option<RequestId>,
     ) -> Result<Response, Error> {
         if let Request::Changes { from, limit, wait } = request {
-            return Box::pin(self.changes(database, from, limit, wait)).await;
+            return boxed(|| self.changes(database, from, limit, wait)).await;
         }
         let request = match request {
             // The size limit does not apply to a single document.

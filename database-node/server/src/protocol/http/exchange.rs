@@ -1,6 +1,7 @@
 //! The per-request context of a handler: the caller, the path parameters and the common headers.
 
 use std::borrow::Cow;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -350,13 +351,13 @@ impl Exchange {
                 ..request
             },
         );
-        let calling = tracker.observe(async {
+        let calling = pin!(async {
             match self.app.dispatcher().call_endpoint(&self.caller, &request).await {
                 Err(NotCalled::Failed(error)) => Err(error),
                 result => Ok(result),
             }
         });
-        match tokio::time::timeout(self.app.request_timeout, calling).await {
+        match tokio::time::timeout(self.app.request_timeout, tracker.observe(calling)).await {
             Ok(Err(error))
                 if error == key_reused()
                     || (self.key.is_some()

@@ -8,6 +8,7 @@ use axum::extract::{RawQuery, Request};
 use axum::http::Method;
 use axum::http::header::ORIGIN;
 use axum::response::{IntoResponse, Response};
+use futures::FutureExt;
 
 use super::Problem;
 use super::exchange::{Exchange, SCHEMA_VERSION, Segments};
@@ -17,6 +18,7 @@ use super::middleware::{auth, framing, unread_body};
 use super::routes::endpoints::{self, Target};
 use super::routes::{documents, key_values};
 use crate::access::Peer;
+use crate::execution::boxing::boxed;
 use crate::protocol::app::App;
 use crate::protocol::connections::Shortcut;
 
@@ -96,21 +98,16 @@ async fn respond(
     request: Request,
 ) -> Response {
     let (app, position) = (&app, &ResponsePosition::default());
-    let handled = |request: Request| async move {
+    let handled = |request: Request| {
         let response = match resource {
-            Resource::Point(segments) => handle(app, peer, route, segments, position, request).await,
+            Resource::Point(segments) => {
+                boxed(|| handle(app, peer, route, segments, position, request)).left_future()
+            }
             Resource::Endpoint(target) => {
-                Box::pin(endpoints::serve(
-                    app,
-                    target,
-                    Some(peer),
-                    position.clone(),
-                    request,
-                ))
-                .await
+                boxed(|| endpoints::serve(app, target, Some(peer), position.clone(), request)).right_future()
             }
         };
-        response.into_response()
+        response.map(IntoResponse::into_response)
     };
     let checked = |request| framing::check(framing::Unprotected(app.access().is_open()), request, handled);
     let read = |request| unread_body::discard_unread(request, checked);
@@ -131,12 +128,12 @@ async fn handle(
     let caller = auth::caller(app.access(), &parts.headers, peer).await?;
     let exchange = Exchange::new(app, caller, segments, &parts, position.clone())?;
     match (route == KEY, parts.method == Method::GET) {
-        (false, true) => Box::pin(documents::read(exchange, parts.headers)).await,
-        (false, false) => Box::pin(documents::write(exchange, Request::from_parts(parts, body))).await,
-        (true, true) => Box::pin(key_values::read(exchange)).await,
+        (false, true) => boxed(|| documents::read(exchange, parts.headers)).await,
+        (false, false) => boxed(|| documents::write(exchange, Request::from_parts(parts, body))).await,
+        (true, true) => boxed(|| key_values::read(exchange)).await,
         (true, false) => {
             let query = RawQuery(parts.uri.query().map(str::to_owned));
-            Box::pin(key_values::set(exchange, query, Request::from_parts(parts, body))).await
+            boxed(|| key_values::set(exchange, query, Request::from_parts(parts, body))).await
         }
     }
 }

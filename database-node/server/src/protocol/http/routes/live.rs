@@ -14,6 +14,7 @@ use tokio::time::timeout;
 
 use crate::dispatch::live::{LiveBody, LiveSubscription};
 use crate::dispatch::{Called, EndpointRequest, NotCalled};
+use crate::execution::boxing::boxed;
 use crate::protocol::app::App;
 use crate::protocol::connections::StreamPermit;
 use crate::protocol::http::Problem;
@@ -78,10 +79,10 @@ pub(super) async fn subscribe_or_call(
 ) -> Result<Served, Problem> {
     if accepted != Accepted::Json {
         let app = &exchange.app;
-        let checking = Box::pin(app.dispatcher().is_live(&exchange.caller, &request));
+        let checking = boxed(|| app.dispatcher().is_live(&exchange.caller, &request));
         let checked = timeout(app.request_timeout, checking).await;
         match checked.map_err(|_| no_first_result(app))? {
-            Ok(true) => return Box::pin(subscribe(exchange, request)).await,
+            Ok(true) => return boxed(|| subscribe(exchange, request)).await,
             Ok(false) if accepted == Accepted::Stream => return Err(not_live()),
             Ok(false) => {}
             Err(refusal) => return Ok(ControlFlow::Continue(Err(refusal))),
