@@ -67,10 +67,21 @@ build_release() {
         fail "the build failed: see the messages above"
 }
 
-# Builds the node on its own, so that its dependencies have the same features as with `cargo install`.
+# Builds the node on its own, so that its dependencies have the same features as with `cargo install`. Other features would
+# also rename some of the symbols in hot-functions.txt.
 build_release_node() { build_release -p pliantdb-server --features functions; }
 
 build_release_operator() { build_release -p pliant-operator -p pliant-kubectl; }
+
+# Builds the node and the benchmark runner, unless NODES_NODE and NODES_BENCHMARKS name prebuilt ones.
+need_benchmark_programs() {
+    [[ -z ${NODES_NODE:-} || -z ${NODES_BENCHMARKS:-} ]] || return 0
+    need_packages "${BUILD_TOOLS[@]}"
+    need_rust
+    log "building the node and the benchmarks"
+    [[ -n ${NODES_NODE:-} ]] || build_release_node
+    [[ -n ${NODES_BENCHMARKS:-} ]] || build_release -p benchmarks
+}
 
 # need_cargo_tool NAME VERSION: puts a tool from crates.io on PATH. Installs conda-forge's build if possible, else compiles it.
 need_cargo_tool() {
