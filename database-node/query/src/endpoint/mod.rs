@@ -1,6 +1,7 @@
 //! Compiled endpoints.
 
 mod function;
+mod inline_backoff;
 pub(crate) mod inventory;
 pub(crate) mod merge;
 mod omissions;
@@ -13,11 +14,11 @@ mod steps;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU32;
 
 use pliantdb_core::access::Action;
 use pliantdb_core::{ApiName, CollectionName, Error};
 
+use self::inline_backoff::InlineBackoff;
 use self::inventory::{Inventory, Role};
 pub(crate) use self::reads::{Include, Node};
 pub(crate) use self::response::Returning;
@@ -47,8 +48,8 @@ pub struct Endpoint {
     pub(crate) is_extended: bool,
     /// The conditions of the row rule that do not read the document.
     pub(crate) caller_rule: Vec<Condition>,
-    /// How many further calls are expected to be long. See [`crate::Schema::is_short`].
-    pub(crate) long_calls: AtomicU32,
+    /// See [`crate::Schema::is_short`].
+    pub(crate) inline_backoff: InlineBackoff,
 }
 
 #[derive(Debug)]
@@ -250,7 +251,7 @@ impl Endpoint {
             route,
             operation,
             caller_rule,
-            long_calls: AtomicU32::new(0),
+            inline_backoff: InlineBackoff::default(),
         };
         for (query, role) in endpoint.queries().iter().zip(&endpoint.inventory.roles) {
             let is_step = endpoint.steps().iter().any(|step| step.at == query.name);
@@ -286,7 +287,7 @@ impl Endpoint {
             inventory: Inventory::default(),
             is_extended: false,
             caller_rule: Vec::new(),
-            long_calls: AtomicU32::new(0),
+            inline_backoff: InlineBackoff::default(),
         }
     }
 

@@ -1,7 +1,6 @@
 //! Serves an endpoint that reads: finds a page, adds computed fields and includes, and writes the response.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::Ordering::Relaxed;
 
 use pliantdb_core::{Body, Document, Error};
 
@@ -22,7 +21,6 @@ use crate::values::key::Key;
 use crate::values::path::ID;
 
 const SHORT_CALL_DOCUMENTS: usize = 128;
-const CALLS_AFTER_LONG: u32 = 32;
 
 struct Page {
     items: Vec<String>,
@@ -367,10 +365,7 @@ impl Schema {
         let queries = endpoint.queries();
         queries.iter().all(|query| query.is_bounded())
             && call.limit * queries.len() <= SHORT_CALL_DOCUMENTS
-            && endpoint
-                .long_calls
-                .fetch_update(Relaxed, Relaxed, |calls| calls.checked_sub(1))
-                .is_err()
+            && endpoint.inline_backoff.permits_attempt()
     }
 
     /// Whether a call may scan a collection, which is too expensive to repeat after a concurrent write.
@@ -383,7 +378,15 @@ impl Schema {
     /// Reports that a short call read too many bytes. The endpoint's next calls then do not count as short.
     pub fn report_long(&self, call: &Call) {
         if let Ok(endpoint) = self.called(call) {
-            endpoint.long_calls.store(CALLS_AFTER_LONG, Relaxed);
+            endpoint.inline_backoff.start();
+        }
+    }
+
+    /// Reports whether a short call succeeded without blocking. While most need the disk, few count as short.
+    #[doc(hidden)]
+    pub fn report_inline(&self, call: &Call, is_success: bool) {
+        if let Ok(endpoint) = self.called(call) {
+            endpoint.inline_backoff.record(is_success);
         }
     }
 }

@@ -163,6 +163,7 @@ impl Database {
         }
         let reader = InlineReader::new(&self.engine, self.name()).ok()?;
         let body = schema.run_read(call, &reader).ok();
+        schema.report_inline(call, body.is_some());
         if reader.has_exceeded_bytes() {
             schema.report_long(call);
         }

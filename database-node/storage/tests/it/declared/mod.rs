@@ -173,6 +173,15 @@ fn index_build_spans_several_commands_and_short_reads_run_inline() {
         None,
         "the documents are on the disk"
     );
+    let empty = by_age(&database, 300);
+    database.run_endpoint(&empty).unwrap();
+    let runs_inline = || database.try_run_endpoint(&empty).is_some();
+    assert!(runs_inline(), "one cache miss starts no backoff");
+    for _ in 0..20 {
+        assert_eq!(database.try_run_endpoint(&by_age(&database, 7)), None);
+    }
+    assert!(!runs_inline());
+    assert!((0..32).any(|_| runs_inline()));
 }
 
 #[test]
