@@ -6,3 +6,4 @@ pub mod database;
 pub(crate) mod repack;
 pub mod snapshot;
 pub mod storage;
+mod tuner;

@@ -12,6 +12,7 @@ use pliantdb_core::{
 use crate::directory::DataDirectory;
 use crate::embedded::apis::Apis;
 use crate::embedded::database::Database;
+use crate::embedded::tuner::Tuner;
 use crate::encryption::{self, KeyVault};
 use crate::engine::Engine;
 use crate::engine::accounts::SharedAccounts;
@@ -67,6 +68,7 @@ pub(crate) struct Inner {
     standalone: Standalone<StateStore>,
     pub(crate) apis: Arc<Apis>,
     housekeeper: Housekeeper,
+    tuner: Tuner,
     /// Declared last, so that the directory lock outlives the store.
     directory: DataDirectory,
 }
@@ -87,6 +89,7 @@ impl Inner {
         } else {
             self.housekeeper.stop();
         }
+        self.tuner.stop();
         self.standalone.close();
     }
 }
@@ -164,6 +167,8 @@ impl Storage {
                 tracing::warn!(%database, "A repack was interrupted, and its partial copy takes space; `pliant-node repack` resumes it");
             }
         }
+        let tuner = Tuner::start(Arc::clone(&engine.store), Arc::clone(&standalone.disk))
+            .map_err(|error| StorageError::io("start the tuning thread for", &path, error))?;
         let retention = options.change_retention.unwrap_or(CHANGE_RETENTION);
         let housekeeper = Housekeeper::start(Arc::clone(&engine), retention)
             .map_err(|error| StorageError::io("start the maintenance thread for", &path, error))?;
@@ -173,6 +178,7 @@ impl Storage {
                 standalone,
                 apis: Arc::new(options.apis),
                 housekeeper,
+                tuner,
                 directory,
             }),
         })

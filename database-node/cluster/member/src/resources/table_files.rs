@@ -18,7 +18,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// How long an activity counts after its end. Meanwhile the source of a move drops its files, and the next move starts.
 const HOLD: Duration = Duration::from_secs(4);
 /// More bytes of batches in one interval are bulk writes.
-const BULK_BYTES: u64 = 4 << 20;
+const BULK_BYTES: u64 = Workload::BULK_BYTES_PER_SECOND * INTERVAL.as_secs();
 
 /// The parts of the [`Workload`] that the server reports.
 #[derive(Default)]

@@ -1,4 +1,4 @@
-//! Adapts a state store's table files and compactions to its size, its disk and its workload.
+//! Adapts a store's table files and compactions to its size, its disk and its workload.
 
 use rocksdb::{DBCompressionType, Options};
 
@@ -41,6 +41,9 @@ pub struct Workload {
 }
 
 impl Workload {
+    /// Batches at a higher rate are bulk writes.
+    pub const BULK_BYTES_PER_SECOND: u64 = 4 << 20;
+
     fn permits_deferral(self, level0_files: u64) -> bool {
         // Bulk writes add files while the compaction runs, and must not reach the write stall.
         let limit = if self.has_bulk_writes {
@@ -149,7 +152,8 @@ impl Tuning {
 }
 
 impl RocksStore {
-    /// Chooses the size and compression of new table files. It must be called regularly, on the thread that reclaims space.
+    /// Chooses the size and compression of new table files. It must be called regularly, and for a state store on the thread that
+    /// reclaims space.
     #[doc(hidden)]
     pub fn tune(&self, free_bytes: u64, workload: Workload) -> Result<(), StoreError> {
         let stats = self.stats();
@@ -159,12 +163,20 @@ impl RocksStore {
             level0_files: self.level0_files(),
             is_compacting: stats.running_compactions > 0,
         };
-        let tuning = self.tuning.lock().next(usage, workload, self.memory);
+        let mut tuning = self.tuning.lock().next(usage, workload, self.memory);
+        // Such a store never drops files, and a program that embeds it may have few file descriptors.
+        if self.kind.has_wal() {
+            tuning.file_bytes = self.memory.table_file;
+        }
         self.set_tuning(tuning)
     }
 
     /// A manual compaction would otherwise pass its data through all levels.
     pub(super) fn end_deferral(&self) -> Result<(), StoreError> {
+        // Such a store never defers, and another thread tunes it.
+        if self.kind.has_wal() {
+            return Ok(());
+        }
         let tuning = Tuning {
             defers_compaction: false,
             has_large_memtables: false,
