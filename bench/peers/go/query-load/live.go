@@ -127,13 +127,15 @@ func numberAfter(text []byte, name string) (value float64, err error) {
 	return value, nil
 }
 
-func evaluations() (float64, error) {
+func nodeMetric(name string) (float64, error) {
 	text, err := new(keepalive.Connection).Send(*adminURL, "GET", "/metrics", nil)
 	if err != nil {
 		return 0, err
 	}
-	return numberAfter(text, "pliantdb_live_evaluations_total ")
+	return numberAfter(text, name+" ")
 }
+
+func evaluations() (float64, error) { return nodeMetric("pliantdb_live_evaluations_total") }
 
 func residentKiB() (float64, error) {
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", *pliantPID))

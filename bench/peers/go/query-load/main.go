@@ -32,7 +32,7 @@ var (
 	rounds       = flag.Int("rounds", 3, "runs per job and database")
 	milliseconds = flag.Int("milliseconds", 3000, "duration of a timed run")
 	subscribers  = flag.Int("subscribers", 0, "instead of the comparison, measure a live endpoint with this many subscribers")
-	adminURL     = flag.String("admin", "", "HOST:PORT of the node's admin listener, for -subscribers")
+	adminURL     = flag.String("admin", "", "HOST:PORT of the node's admin listener, for -subscribers and -large")
 	pliantPID    = flag.Int("pid", 0, "the node's process id, for its memory and CPU time")
 	mongoPID     = flag.Int("mongodb-pid", 0, "MongoDB's process id, for its CPU time")
 	postgresPID  = flag.Int("postgres-pid", 0, "PostgreSQL's process id, for its CPU time")
@@ -169,10 +169,5 @@ func run() error {
 	if *large <= *documents {
 		return nil
 	}
-	if err := load(pliant, *documents, *large); err != nil {
-		return err
-	}
-	grown, err := measure(map[string]database{ours: pliant}, lookups(*large))
-	grown.compareWithSmaller(small)
-	return err
+	return measureLarge(pliant, small)
 }

@@ -66,10 +66,10 @@ func (all samples) compareWithPeers() {
 	}
 }
 
-func (all samples) compareWithSmaller(smaller samples) {
+func (all samples) compareWithSmaller(prefix string, smaller samples, goal float64) {
 	for _, metric := range slices.Sorted(maps.Keys(all)) {
 		if strings.HasSuffix(metric, "per_s") {
-			printLine("large_"+metric, all[metric][ours], fmt.Sprintf("%d documents", *documents), smaller[metric][ours], 1/1.5)
+			printLine(prefix+metric, all[metric][ours], fmt.Sprintf("%d documents", *documents), smaller[metric][ours], goal)
 		}
 	}
 }
