@@ -46,6 +46,12 @@ impl Tuner {
     }
 }
 
+impl Drop for Tuner {
+    fn drop(&mut self) {
+        self.stop();
+    }
+}
+
 #[derive(Default)]
 struct State {
     batch_bytes: u64,
@@ -55,6 +61,7 @@ struct State {
 
 impl State {
     fn tick(&mut self, store: &RocksStore, disk: &DiskSpace) -> Result<(), StorageError> {
+        store.release_iterators();
         let written = store.batch_bytes() - self.batch_bytes;
         self.batch_bytes += written;
         self.is_active = self.is_active || store.stats().table_bytes >= MIN_TABLE_BYTES;
@@ -66,7 +73,9 @@ impl State {
             has_bulk_writes: written / INTERVAL.as_secs() > Workload::BULK_BYTES_PER_SECOND,
             ..Workload::default()
         };
-        Ok(store.tune(free.saturating_sub(reserve), workload)?)
+        // The tuning must also suit the disk at the next tick, because bulk compactions need more space.
+        let usable = free.saturating_sub(reserve).saturating_sub(2 * written);
+        Ok(store.tune(usable, workload)?)
     }
 }
 
@@ -79,7 +88,7 @@ mod tests {
     use rand::{Rng, SeedableRng};
 
     use super::*;
-    use crate::Storage;
+    use crate::embedded::storage::{Options, Storage};
     use crate::resources::memory::MemoryPlan;
     use crate::store::{Batch, Durability, OrderedStore};
 
@@ -136,7 +145,11 @@ mod tests {
     #[test]
     fn storage_tunes_itself_and_reopens() {
         let directory = tempfile::tempdir().unwrap();
-        let storage = Storage::open(directory.path()).unwrap();
+        let options = Options {
+            min_free_space: Some(0),
+            ..Options::default()
+        };
+        let storage = Storage::open_with(directory.path(), options).unwrap();
         let (store, start) = (storage.engine().store.inner(), Instant::now());
         fill(store);
         while !has_option(store, LZ4) {

@@ -444,6 +444,9 @@ pub(crate) fn split_entry(entry: &[u8]) -> Option<(&[u8], &[u8])> {
     ))
 }
 
+/// The length of the prefix that [`view`] returns.
+pub(crate) const VIEW_PREFIX_BYTES: usize = 11;
+
 /// The part of an entry's full key that precedes the document id. `None` for keys of other spaces.
 ///
 /// Table files have bloom filters of these prefixes, so a change needs a new `ENTRY_PREFIXES` name in the RocksDB options.

@@ -121,6 +121,10 @@ pub(crate) async fn watch_disk_space(handle: Handle<StateStore>, disk_space: Dis
     loop {
         let monitor = disk_space.clone();
         let check = spawn_blocking(move || {
+            // Not only in the maintenance of the table files, which can wait minutes for a compaction.
+            for store in monitor.0.stores.iter().filter_map(Weak::upgrade) {
+                store.inner().release_iterators();
+            }
             let (level, reason) = monitor.level();
             let reclaimed_at = match level {
                 FreeSpaceLevel::Sufficient => reclaimed_at,

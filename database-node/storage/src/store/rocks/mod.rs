@@ -3,6 +3,7 @@
 mod document_cache;
 mod first_segment;
 mod ingestion;
+mod iterator_pool;
 mod key_filter;
 mod log_tuning;
 mod options;
@@ -39,6 +40,8 @@ const BACKOFF_LEVEL0_FILES: u64 = 12;
 const MIN_SORTED_CHANGES: usize = 2048;
 /// The number of keys that RocksDB looks up together.
 const MULTI_GET_KEYS: usize = 32;
+/// Idle iterators are released after this many written bytes, so that they never keep several flushed memtables alive.
+const ITERATOR_RELEASE_BYTES: u64 = 512 << 10;
 
 /// An [`OrderedStore`] backed by a RocksDB directory.
 ///
@@ -48,7 +51,8 @@ const MULTI_GET_KEYS: usize = 32;
 ///   Batches stay in memory until a sync, or RocksDB itself, flushes them to tables in order.
 /// - [`RocksStore::create_log`], [`RocksStore::open_log`]: those groups' Raft logs, with a WAL and little memory.
 pub struct RocksStore {
-    db: DB,
+    db: Arc<DB>,
+    iterators: iterator_pool::IteratorPool,
     kind: Kind,
     memory: MemoryPlan,
     cache: Cache,
@@ -258,11 +262,12 @@ impl RocksStore {
         record_types::check_manifest(path)?;
         let cache = Cache::new_lru_cache(memory.cache);
         let mut options = options(&cache, memory, kind).map_err(store_error)?;
-        let db = open(&mut options).map_err(|error| explain_wal_corruption(store_error(error)))?;
+        let db = Arc::new(open(&mut options).map_err(|error| explain_wal_corruption(store_error(error)))?);
         let mut cached_read_options = ReadOptions::default();
         cached_read_options.set_read_tier(ReadTier::BlockCache);
         Ok(Self {
             synced: AtomicU64::new(db.latest_sequence_number()),
+            iterators: iterator_pool::IteratorPool::new(Arc::clone(&db)),
             db,
             kind,
             memory,
@@ -394,6 +399,12 @@ impl RocksStore {
         Ok([last, &[0]].concat())
     }
 
+    /// Releases the table files that idle iterators hold. It must be called every few seconds.
+    #[doc(hidden)]
+    pub fn release_iterators(&self) {
+        self.iterators.clear();
+    }
+
     /// The size of all batches since the store was opened.
     #[doc(hidden)]
     pub fn batch_bytes(&self) -> u64 {
@@ -517,7 +528,12 @@ impl OrderedStore for RocksStore {
 
     fn write(&self, batch: &Batch, durability: Durability) -> Result<BatchNumber, StoreError> {
         self.first_segment.before_storing(batch)?;
-        self.batch_bytes.fetch_add(batch.size() as u64, Ordering::Relaxed);
+        let bytes = batch.size() as u64;
+        if self.batch_bytes.fetch_add(bytes, Ordering::Relaxed) % ITERATOR_RELEASE_BYTES + bytes
+            >= ITERATOR_RELEASE_BYTES
+        {
+            self.release_iterators();
+        }
         let files = self
             .value_files
             .as_ref()
@@ -633,8 +649,7 @@ impl OrderedStore for RocksStore {
         let is_filling_last_memtable = property(properties::NUM_IMMUTABLE_MEM_TABLE) > 0
             && property(properties::CUR_SIZE_ACTIVE_MEM_TABLE) >= self.memory.write_buffer as u64 / 2;
 
-        is_filling_last_memtable
-            || (self.level0_files() >= BACKOFF_LEVEL0_FILES && !self.tuning.lock().defers_compaction)
+        is_filling_last_memtable || self.is_level0_crowded()
     }
 
     fn is_flush_premature(&self) -> bool {

@@ -85,6 +85,7 @@ impl RocksStore {
     /// Frees the space of removed replicas, segments and log entries. Those that a snapshot can still read are left for a later call.
     #[doc(hidden)]
     pub fn reclaim(&self) -> Result<(), StoreError> {
+        self.release_iterators();
         self.trim_value_files(SPARE_LIFETIME)?;
         let deleted = mem::take(&mut *self.reclamation.deleted.lock());
         for (range, calls) in deleted {

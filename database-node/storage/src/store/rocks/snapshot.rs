@@ -9,6 +9,7 @@ use rocksdb::{DB, DBRawIterator, ReadOptions, ReadTier};
 use self_cell::self_cell;
 
 use super::document_cache::{Bucket, DocumentCache, Version};
+use super::iterator_pool::IteratorPool;
 use super::reclamation::ReaderGuard;
 use super::value_files::{Reader, ValueFiles, read_value};
 use super::{RocksStore, store_error};
@@ -31,6 +32,7 @@ fn disable_perf_counters() {
 /// A snapshot of a [`RocksStore`].
 pub struct RocksSnapshot<'a> {
     db: &'a DB,
+    iterators: &'a IteratorPool,
     /// Shared by all point reads.
     get_options: OnceLock<ReadOptions>,
     snapshot: rocksdb::Snapshot<'a>,
@@ -49,6 +51,7 @@ impl<'a> RocksSnapshot<'a> {
         let (reader, version) = (store.reclamation.reader(), store.documents.version());
         Self {
             db: &store.db,
+            iterators: &store.iterators,
             get_options: OnceLock::new(),
             snapshot: store.db.snapshot(),
             tier,
@@ -141,35 +144,54 @@ impl Snapshot for RocksSnapshot<'_> {
     }
 
     fn few_keys(&self, prefixes: &[Vec<u8>]) -> Result<Option<Vec<Vec<u8>>>, StoreError> {
-        let mut options = self.options();
-        options.set_prefix_same_as_start(true);
-        // Without a bound, a seek visits the range deletions that follow its prefix.
-        if let Some(end) = prefixes
+        // Another thread may have created the iterator.
+        disable_perf_counters();
+        // Without a bound, a seek visits the range deletions that follow its prefix. A view contains none, and its end lets
+        // lookups share an iterator.
+        let last_view = prefixes
             .iter()
             .max()
-            .and_then(|last| KeyRange::prefixed(last).end)
-        {
-            options.set_iterate_upper_bound(end);
+            .and_then(|last| last.get(..keys::VIEW_PREFIX_BYTES));
+        let Some(end) = last_view.and_then(|view| KeyRange::prefixed(view).end) else {
+            return Ok(prefixes.is_empty().then(Vec::new));
+        };
+        let options = || {
+            let mut options = self.options();
+            options.set_prefix_same_as_start(true);
+            options
+        };
+        if self.tier == ReadTier::BlockCache {
+            return self.iterators.read(&self.snapshot, end, options, |iterator| {
+                seek_prefixes(iterator, prefixes)
+            });
         }
-        let mut iterator = self.snapshot.raw_iterator_opt(options);
-        let mut found = Vec::new();
-        for prefix in prefixes {
-            if keys::entry_prefix(prefix) != Some(prefix) {
+        let mut options = options();
+        options.set_iterate_upper_bound(end);
+        seek_prefixes(&mut self.snapshot.raw_iterator_opt(options), prefixes)
+    }
+}
+
+fn seek_prefixes(
+    iterator: &mut DBRawIterator<'_>,
+    prefixes: &[Vec<u8>],
+) -> Result<Option<Vec<Vec<u8>>>, StoreError> {
+    let mut found = Vec::new();
+    for prefix in prefixes {
+        if keys::entry_prefix(prefix) != Some(prefix) {
+            return Ok(None);
+        }
+        // One iterator serves all prefixes, and the Bloom filters spare it most files.
+        iterator.seek(prefix);
+        while let Some(key) = iterator.key().filter(|key| key.starts_with(prefix)) {
+            if found.len() == FEW_KEYS {
                 return Ok(None);
             }
-            // One iterator serves all prefixes, and the Bloom filters spare it most files.
-            iterator.seek(prefix);
-            while let Some(key) = iterator.key().filter(|key| key.starts_with(prefix)) {
-                if found.len() == FEW_KEYS {
-                    return Ok(None);
-                }
-                found.push(key.to_vec());
-                iterator.next();
-            }
-            iterator.status().map_err(store_error)?;
+            found.push(key.to_vec());
+            iterator.next();
         }
-        Ok(Some(found))
+        iterator.status().map_err(store_error)?;
     }
+    Ok(Some(found))
 }
 
 self_cell!(

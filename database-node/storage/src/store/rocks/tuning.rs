@@ -164,16 +164,28 @@ impl RocksStore {
             is_compacting: stats.running_compactions > 0,
         };
         let mut tuning = self.tuning.lock().next(usage, workload, self.memory);
-        // Such a store never drops files, and a program that embeds it may have few file descriptors.
+        // An embedded store never drops files, and its program may have few file descriptors.
         if self.kind.has_wal() {
             tuning.file_bytes = self.memory.table_file;
         }
         self.set_tuning(tuning)
     }
 
+    /// Whether bulk writers should wait for a compaction.
+    pub(super) fn is_level0_crowded(&self) -> bool {
+        let tuning = *self.tuning.lock();
+        // An embedded store's repacks and index builds count as bulk writes, and must not wait for each of their compactions.
+        let margin = if self.kind.has_wal() {
+            tuning.level0_trigger - LEVEL0_TRIGGER
+        } else {
+            0
+        };
+        !tuning.defers_compaction && self.level0_files() >= BACKOFF_LEVEL0_FILES + margin
+    }
+
     /// A manual compaction would otherwise pass its data through all levels.
     pub(super) fn end_deferral(&self) -> Result<(), StoreError> {
-        // Such a store never defers, and another thread tunes it.
+        // An embedded store never defers, and another thread tunes it.
         if self.kind.has_wal() {
             return Ok(());
         }
