@@ -20,7 +20,7 @@ const MIB: u64 = 1 << 20;
 pub struct MemoryPlan {
     /// The block cache, memtables included.
     pub cache: usize,
-    /// The size of one memtable. Two exist during a flush.
+    /// The usual size of one memtable. Two exist during a flush. Some workloads get larger ones while the disk has space.
     pub write_buffer: usize,
     /// The target size of a table or blob file. The temporary disk space for a compaction grows with it.
     pub table_file: usize,
@@ -37,6 +37,11 @@ impl MemoryPlan {
             table_file: self.table_file.min(max),
             ..self
         }
+    }
+
+    /// The size to which an embedded store's memtable can grow during bulk writes. A restart after a crash replays up to two.
+    pub(crate) fn bulk_write_buffer(self) -> usize {
+        (self.cache / 8).clamp(self.write_buffer, self.write_buffer.saturating_mul(4))
     }
 
     /// The size of the document cache, which is not part of the block cache.

@@ -1,5 +1,6 @@
 //! The RocksDB store.
 
+mod compaction_pacing;
 mod document_cache;
 mod first_segment;
 mod ingestion;
@@ -82,6 +83,8 @@ pub struct RocksStore {
     reclamation: reclamation::Reclamation,
     first_segment: Arc<first_segment::FirstSegment>,
     tuning: Mutex<tuning::Tuning>,
+    /// `None` while the tuning lets compactions be paced.
+    urgency: Mutex<Option<compaction_pacing::Urgency>>,
     /// The number of level 0 files at which a log store compacts them.
     log_trigger: AtomicU64,
     /// Declared last, so that it is held until RocksDB is closed.
@@ -286,7 +289,8 @@ impl RocksStore {
             wal_readahead: Mutex::default(),
             value_files: None,
             reclamation: reclamation::Reclamation::default(),
-            tuning: Mutex::new(tuning::Tuning::initial(memory.table_file)),
+            tuning: Mutex::new(tuning::Tuning::initial(memory)),
+            urgency: Mutex::new(Some(compaction_pacing::Urgency::new())),
             log_trigger: AtomicU64::new(tuning::LEVEL0_TRIGGER),
             first_segment: Arc::default(),
             held: None,

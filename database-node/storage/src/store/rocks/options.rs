@@ -133,7 +133,11 @@ pub(super) fn options(cache: &Cache, memory: MemoryPlan, kind: Kind) -> Result<O
         options.set_prefix_extractor(SliceTransform::create(
             ENTRY_PREFIXES,
             |key| keys::entry_prefix(key).unwrap_or(key),
-            Some(|key| keys::entry_prefix(key).is_some()),
+            Some(|key| {
+                // A compaction filter would also see each key, but it makes RocksDB read every blob.
+                super::compaction_pacing::count_key();
+                keys::entry_prefix(key).is_some()
+            }),
         ));
     }
     let write_buffer = match kind {
@@ -144,7 +148,10 @@ pub(super) fn options(cache: &Cache, memory: MemoryPlan, kind: Kind) -> Result<O
     options.set_write_buffer_size(write_buffer);
     // One memtable fills while the other is flushed. Beyond that, writes stall to keep memory within the plan.
     options.set_max_write_buffer_number(2);
-    let all_buffers = 2 * write_buffer;
+    let all_buffers = 2 * match kind {
+        Kind::Database => memory.bulk_write_buffer(),
+        Kind::State | Kind::Log => write_buffer,
+    };
     options.set_write_buffer_manager(&WriteBufferManager::new_write_buffer_manager_with_cache(
         all_buffers,
         false,

@@ -161,6 +161,7 @@ impl RocksStore {
     fn compact(&self, range: &KeyRange, last_level: BottommostLevelCompaction) {
         // On a full disk this reports an error, but takes effect.
         let _ = self.end_deferral();
+        let _urgency = super::compaction_pacing::Urgency::new();
         let mut options = CompactOptions::default();
         options.set_exclusive_manual_compaction(false);
         options.set_bottommost_level_compaction(last_level);

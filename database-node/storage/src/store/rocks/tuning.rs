@@ -2,6 +2,7 @@
 
 use rocksdb::{DBCompressionType, Options};
 
+use super::compaction_pacing::Urgency;
 use super::options::{DENSE_BASE_FILES, DENSE_MULTIPLIER};
 use super::{BACKOFF_LEVEL0_FILES, RocksStore, store_error};
 use crate::resources::memory::MemoryPlan;
@@ -17,6 +18,10 @@ pub(super) const LEVEL0_TRIGGER: u64 = 4;
 const MAX_DEFERRED_FILES: u64 = 24;
 /// On a disk that is a third full, they are deferred only with free space for this many memtables: the deferred files, and their compaction's output.
 const DEFERRAL_BUFFERS: u64 = 4 * MAX_DEFERRED_FILES;
+/// An embedded store's memtable grows to about this fraction of the store during bulk writes.
+const BULK_BUFFER_DIVISOR: u64 = 8;
+/// Compactions with a larger backlog are not paced. RocksDB delays writes from 64 GiB on.
+const MAX_PACED_BYTES: u64 = 8 << 30;
 /// For ingested tables, and during moves and bulk writes. It halves the time to compress a table, and can make it a quarter larger
 /// until its next compaction.
 const LZ4_ACCELERATION: i32 = 4;
@@ -61,12 +66,15 @@ struct Usage {
     stored: u64,
     free: u64,
     level0_files: u64,
+    pending_compaction: u64,
     is_compacting: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Tuning {
     pub(super) file_bytes: usize,
+    /// The size of a memtable, unless `has_large_memtables` is set.
+    write_buffer: usize,
     /// Whether to save space rather than processor time, with Zstandard instead of LZ4 and with smaller upper levels.
     pub(super) is_dense: bool,
     /// A compaction would compete with the moves, and rewrite data that is about to be dropped.
@@ -75,6 +83,10 @@ pub(super) struct Tuning {
     has_backlog: bool,
     /// How many files level 0 collects before they are compacted. With more, writes cost less, and scans more.
     level0_trigger: u64,
+    /// The number of level 0 files at which bulk writers wait for a compaction.
+    level0_backoff: u64,
+    /// Whether compactions slow down on a busy processor.
+    paces_compaction: bool,
     /// Fewer and larger files prolong a deferral, and archive records that are trimmed before a flush never reach the disk.
     has_large_memtables: bool,
     /// Whether files are written for speed: from full memtables, and with faster compression.
@@ -84,13 +96,16 @@ pub(super) struct Tuning {
 
 impl Tuning {
     /// The settings with which every store opens.
-    pub(super) fn initial(file_bytes: usize) -> Self {
+    pub(super) fn initial(memory: MemoryPlan) -> Self {
         Self {
-            file_bytes,
+            file_bytes: memory.table_file,
+            write_buffer: memory.write_buffer,
             is_dense: true,
             defers_compaction: false,
             has_backlog: false,
             level0_trigger: LEVEL0_TRIGGER,
+            level0_backoff: BACKOFF_LEVEL0_FILES,
+            paces_compaction: false,
             has_large_memtables: false,
             is_bulk: false,
             has_moves: false,
@@ -103,6 +118,7 @@ impl Tuning {
             free,
             level0_files,
             is_compacting,
+            ..
         } = usage;
         let file_bytes = usize::try_from((stored / FILES).next_power_of_two()).unwrap_or(usize::MAX);
         let is_dense = stored
@@ -127,13 +143,41 @@ impl Tuning {
         };
         Self {
             file_bytes: file_bytes.max(MIN_FILE_BYTES).min(memory.table_file),
+            write_buffer: memory.write_buffer,
             is_dense,
             defers_compaction,
             has_backlog: defers_compaction || (self.has_backlog && level0_files >= BACKOFF_LEVEL0_FILES),
             level0_trigger,
+            level0_backoff: BACKOFF_LEVEL0_FILES,
+            paces_compaction: false,
             has_large_memtables: (defers_compaction || (workload.is_archiving && has_space)) && !is_bulk,
             is_bulk,
             has_moves: workload.has_moves,
+        }
+    }
+
+    /// Adapts the result of [`Self::next`] to an embedded store.
+    fn for_embedded(self, usage: Usage, memory: MemoryPlan) -> Self {
+        // The same data then takes fewer files in level 0, and every index lookup searches them all.
+        let growth = if self.is_bulk {
+            let wanted = (usage.stored / BULK_BUFFER_DIVISOR).min(memory.bulk_write_buffer() as u64);
+            wanted.checked_div(memory.write_buffer as u64).unwrap_or(1).max(1)
+        } else {
+            1
+        };
+        let level0_trigger = self.level0_trigger.div_ceil(growth).max(LEVEL0_TRIGGER);
+        // The pacing must end well before any writer backs off.
+        let is_behind =
+            usage.level0_files >= 2 * LEVEL0_TRIGGER || usage.pending_compaction > MAX_PACED_BYTES;
+        Self {
+            // It never drops files, and its program may have few file descriptors.
+            file_bytes: memory.table_file,
+            write_buffer: memory.write_buffer * usize::try_from(growth).unwrap_or(1),
+            level0_trigger,
+            // Repacks and index builds can count as bulk writes, and must not wait for each of their compactions.
+            level0_backoff: BACKOFF_LEVEL0_FILES + level0_trigger - LEVEL0_TRIGGER,
+            paces_compaction: !self.is_bulk && !self.is_dense && !is_behind,
+            ..self
         }
     }
 
@@ -161,12 +205,12 @@ impl RocksStore {
             stored: stats.table_bytes + self.blob_bytes(),
             free: free_bytes,
             level0_files: self.level0_files(),
+            pending_compaction: stats.pending_compaction_bytes,
             is_compacting: stats.running_compactions > 0,
         };
         let mut tuning = self.tuning.lock().next(usage, workload, self.memory);
-        // An embedded store never drops files, and its program may have few file descriptors.
         if self.kind.has_wal() {
-            tuning.file_bytes = self.memory.table_file;
+            tuning = tuning.for_embedded(usage, self.memory);
         }
         self.set_tuning(tuning)
     }
@@ -174,13 +218,7 @@ impl RocksStore {
     /// Whether bulk writers should wait for a compaction.
     pub(super) fn is_level0_crowded(&self) -> bool {
         let tuning = *self.tuning.lock();
-        // An embedded store's repacks and index builds count as bulk writes, and must not wait for each of their compactions.
-        let margin = if self.kind.has_wal() {
-            tuning.level0_trigger - LEVEL0_TRIGGER
-        } else {
-            0
-        };
-        !tuning.defers_compaction && self.level0_files() >= BACKOFF_LEVEL0_FILES + margin
+        !tuning.defers_compaction && self.level0_files() >= tuning.level0_backoff
     }
 
     /// A manual compaction would otherwise pass its data through all levels.
@@ -226,7 +264,7 @@ impl RocksStore {
             let options = [
                 (
                     "write_buffer_size",
-                    &*(self.memory.write_buffer / 4 * quarters).to_string(),
+                    &*(tuning.write_buffer / 4 * quarters).to_string(),
                 ),
                 ("bottommost_compression", compression),
                 ("compression_opts.level", &level.to_string()),
@@ -243,6 +281,7 @@ impl RocksStore {
             ];
             // RocksDB applies valid options even if it cannot save them.
             *self.tuning.lock() = tuning;
+            *self.urgency.lock() = (!tuning.paces_compaction).then(Urgency::new);
             self.db.set_options(&options).map_err(store_error)?;
         }
         Ok(())
@@ -332,7 +371,7 @@ mod tests {
     }
 
     fn at_rest(stored_gib: u64) -> Tuning {
-        let empty = Tuning::initial(MEMORY.table_file).next(disk(0), Workload::default(), MEMORY);
+        let empty = Tuning::initial(MEMORY).next(disk(0), Workload::default(), MEMORY);
         empty.next(disk(stored_gib), Workload::default(), MEMORY)
     }
 
@@ -401,9 +440,82 @@ mod tests {
         }
     }
 
+    fn embedded(usage: Usage, has_bulk_writes: bool, memory: MemoryPlan) -> Tuning {
+        let workload = Workload {
+            has_bulk_writes,
+            ..Workload::default()
+        };
+        at_rest(0)
+            .next(usage, workload, memory)
+            .for_embedded(usage, memory)
+    }
+
+    #[test]
+    fn bulk_memtables_grow_with_the_store_while_memory_and_disk_permit() {
+        for (stored_gib, limit_gib, has_bulk_writes, expected) in [
+            (0, 16, true, (64, 11, 19)),
+            (1, 16, true, (128, 6, 14)),
+            (30, 16, true, (256, 4, 12)),
+            (30, 4, true, (128, 6, 14)),
+            (30, 1, true, (32, 11, 19)),
+            (30, 16, false, (64, 4, 12)),
+            (40, 16, true, (64, 4, 12)),
+        ] {
+            let tuning = embedded(
+                disk(stored_gib),
+                has_bulk_writes,
+                MemoryPlan::for_limit(limit_gib << 30),
+            );
+            assert_eq!(
+                (
+                    tuning.write_buffer >> 20,
+                    tuning.level0_trigger,
+                    tuning.level0_backoff
+                ),
+                expected
+            );
+        }
+    }
+
+    #[test]
+    fn bulk_writes_a_backlog_and_a_filling_disk_end_the_pacing() {
+        for (stored_gib, level0_files, pending_compaction, has_bulk_writes, is_paced) in [
+            (1, 7, MAX_PACED_BYTES, false, true),
+            (1, 0, 0, true, false),
+            (1, 8, 0, false, false),
+            (1, 0, MAX_PACED_BYTES + 1, false, false),
+            (40, 0, 0, false, false),
+        ] {
+            let usage = Usage {
+                level0_files,
+                pending_compaction,
+                ..disk(stored_gib)
+            };
+            let tuning = embedded(usage, has_bulk_writes, MEMORY);
+            assert_eq!(tuning.paces_compaction, is_paced, "{usage:?}");
+        }
+    }
+
+    #[test]
+    fn only_a_tuned_embedded_store_permits_pacing() {
+        let directory = tempfile::tempdir().unwrap();
+        let stores = [
+            RocksStore::create(&directory.path().join("embedded"), MEMORY).unwrap(),
+            RocksStore::create_state(&directory.path().join("state"), MEMORY).unwrap(),
+        ];
+        let urgent = || stores.each_ref().map(|store| store.urgency.lock().is_some());
+        assert_eq!(urgent(), [true, true]);
+        for (free_bytes, expected) in [(u64::MAX, [false, true]), (0, [true, true])] {
+            for store in &stores {
+                store.tune(free_bytes, Workload::default()).unwrap();
+            }
+            assert_eq!(urgent(), expected);
+        }
+    }
+
     #[test]
     fn a_filling_disk_gets_larger_and_denser_files() {
-        let mut tuning = Tuning::initial(64 << 20);
+        let mut tuning = Tuning::initial(MEMORY);
         let steps = [1, 6, 25, 34, 25, 19].map(|gib: u64| {
             tuning = tuning.next(disk(gib), Workload::default(), MEMORY);
             (tuning.file_bytes >> 20, tuning.is_dense)
