@@ -498,10 +498,10 @@ mod tests {
 
     #[test]
     fn only_a_tuned_embedded_store_permits_pacing() {
-        let directory = tempfile::tempdir().unwrap();
+        let directories = [(); 2].map(|()| tempfile::tempdir().unwrap());
         let stores = [
-            RocksStore::create(&directory.path().join("embedded"), MEMORY).unwrap(),
-            RocksStore::create_state(&directory.path().join("state"), MEMORY).unwrap(),
+            RocksStore::create(directories[0].path(), MEMORY).unwrap(),
+            RocksStore::create_state(directories[1].path(), MEMORY).unwrap(),
         ];
         let urgent = || stores.each_ref().map(|store| store.urgency.lock().is_some());
         assert_eq!(urgent(), [true, true]);
