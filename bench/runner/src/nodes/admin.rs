@@ -98,7 +98,7 @@ impl Admin {
     }
 
     /// The number of segments in all shards of a database; `None` until their leaders have reported them.
-    pub async fn segments(&self, database: &str) -> Result<Option<u16>, Failure> {
+    async fn segments(&self, database: &str) -> Result<Option<u16>, Failure> {
         let path = format!("/shards?database={database}");
         let ShardList { shards, .. } = serde_json::from_slice(&self.request("GET", &path, None).await?)?;
         Ok(shards.iter().map(|shard| shard.segments).sum())
@@ -110,14 +110,14 @@ impl Admin {
         self.request("POST", &path, Some(json!({}))).await.map(drop)
     }
 
-    /// Lets the planner merge all shards of a database, and waits until the shard map shows one.
+    /// Lets the planner merge all shards of a database, and waits until it has also joined their segments.
     pub async fn merge(&self, database: &str) -> Result<(), Failure> {
         let path = format!("/databases/{database}/shards");
         self.request("PUT", &path, Some(json!({"minimum": 1}))).await?;
         let start = Instant::now();
         loop {
             let shards = self.shards(database).await?;
-            if shards.len() == 1 {
+            if shards.len() == 1 && self.segments(database).await? == Some(1) {
                 return Ok(());
             }
             if start.elapsed() > TIMEOUT {

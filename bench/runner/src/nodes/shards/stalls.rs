@@ -1,7 +1,7 @@
 //! Splits a database's only shard and merges it again, under a light write load over all slots.
 //!
 //! The writes follow a fixed schedule, so the longest latency in a period is its longest stall. Each split or merge is
-//! followed by an equally long period without one.
+//! followed by an equally long period without one. Each includes its repack.
 
 use std::ops::Range;
 use std::path::Path;
@@ -27,7 +27,6 @@ const WARM_UP: Duration = Duration::from_secs(5);
 const SETTLING: Duration = Duration::from_secs(2);
 
 /// The period of a split or merge, and the period at rest after it.
-#[derive(Clone)]
 struct Periods {
     transfer: Range<Instant>,
     rest: Range<Instant>,
@@ -47,18 +46,13 @@ async fn measure(cluster: &Cluster, rounds: u64) -> Result<Vec<String>, Failure>
     open_loop::fill(&nodes, DATABASE, BYTES, DOCUMENT_BYTES).await?;
     let writers = Writers::start(&nodes, DATABASE, WRITES_PER_SECOND);
     sleep(WARM_UP).await;
-    let (mut splits, mut repacking_splits, mut merges) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut splits, mut merges) = (Vec::new(), Vec::new());
     for round in 0..rounds {
         eprintln!("stalls, round {round}");
-        // A merge leaves two segments. Until the planner joins them, a split between them needs no repack.
-        let needs_repack = admin.segments(DATABASE).await?.is_some_and(|count| count != 2);
-        let split = observe(admin.split(DATABASE)).await?;
-        repacking_splits.extend(needs_repack.then(|| split.clone()));
-        splits.push(split);
+        splits.push(observe(admin.split(DATABASE)).await?);
         merges.push(observe(admin.merge(DATABASE)).await?);
     }
     let writes = writers.stop().await?;
-    eprintln!("{} of {rounds} splits needed a repack", repacking_splits.len());
 
     let longest = |period| {
         writes
@@ -66,11 +60,7 @@ async fn measure(cluster: &Cluster, rounds: u64) -> Result<Vec<String>, Failure>
             .ok_or("no write succeeded in a measured period")
     };
     let mut lines = Vec::new();
-    for (name, rounds, goal) in [
-        ("split", &splits, 50.0),
-        ("split_with_repack", &repacking_splits, 50.0),
-        ("merge", &merges, 250.0),
-    ] {
+    for (name, rounds, goal) in [("split", &splits, 50.0), ("merge", &merges, 250.0)] {
         let (mut stalls, mut at_rest) = (Vec::new(), Vec::new());
         for periods in rounds {
             stalls.push(longest(&periods.transfer)?);
