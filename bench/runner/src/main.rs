@@ -6,6 +6,7 @@
 mod cluster;
 mod contender;
 mod engine;
+mod http_clients;
 mod nodes;
 mod operator_scale;
 mod postgres;

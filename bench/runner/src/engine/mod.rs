@@ -14,6 +14,7 @@ use load::{Failure, env_number};
 
 use crate::contender::{Contender, Deployment, run_jobs};
 use crate::data_directory;
+use crate::nodes::regression::{self, BASELINE};
 
 const BONSAIDB: &str = "BonsaiDb 0.5";
 const ROCKSDB_ASYNC: &str = "raw RocksDB, tasks";
@@ -46,9 +47,55 @@ pub fn run(arguments: &[&str]) -> Result<(), Failure> {
         ["pliantdb", directory, api] => pliantdb::run(directory, api, None),
         ["pliantdb", directory, api, limit] => pliantdb::run(directory, api, Some(limit.parse()?)),
         ["rocksdb", directory, api] => raw_rocksdb::run(directory, api),
+        ["regression", baseline] => compare_builds(baseline.as_ref()),
         [bonsaidb, with_jemalloc] => compare(bonsaidb.as_ref(), with_jemalloc.as_ref()),
         _ => Err("usage: benchmarks engine CONTENDER-BONSAIDB BENCHMARKS-WITH-JEMALLOC".into()),
     }
+}
+
+fn jobs(documents: u64, milliseconds: u64) -> [(&'static str, Job); 8] {
+    [
+        ("load", Job::Load { documents }),
+        ("get_1", Job::get(1, milliseconds)),
+        ("get_64", Job::get(64, milliseconds)),
+        ("insert_1", Job::insert(1, milliseconds)),
+        ("insert_64", Job::insert(64, milliseconds)),
+        ("load_view", Job::LoadView { documents }),
+        (
+            "view_1",
+            Job::View {
+                clients: 1,
+                milliseconds,
+            },
+        ),
+        ("reduce", Job::Reduce { milliseconds }),
+    ]
+}
+
+/// Compares the async API with that in another build of this program.
+fn compare_builds(baseline: &Path) -> Result<(), Failure> {
+    let (rounds, milliseconds) = regression::rounds()?;
+    let directory = data_directory("NODES_DIRECTORY", "pliantdb-engine-")?;
+    let start = |name, program| {
+        let data = format!("{}/{name}", directory.path().display());
+        Contender::start(name, program, &["engine", "pliantdb", &data, "async"])
+    };
+    let this = std::env::current_exe()?;
+    let contenders = vec![start("embedded", &*this)?, start(BASELINE, baseline)?];
+    let jobs = jobs(env_number("ENGINE_DOCUMENTS", 100_000)?, milliseconds);
+    let samples = run_jobs(contenders, &jobs, rounds, Deployment::Embedded)?;
+    for (job, _) in jobs {
+        for line in samples.lines(
+            regression::BENCH,
+            job,
+            "embedded",
+            BASELINE,
+            &[("per_s", regression::GOAL)],
+        ) {
+            println!("{line}");
+        }
+    }
+    Ok(())
 }
 
 fn compare(bonsaidb: &Path, with_jemalloc: &Path) -> Result<(), Failure> {
@@ -72,22 +119,7 @@ fn compare(bonsaidb: &Path, with_jemalloc: &Path) -> Result<(), Failure> {
         start(ROCKSDB_BLOCKING, "rocksdb", "blocking")?,
         Contender::start(BONSAIDB, bonsaidb, &[&data("bonsaidb")])?,
     ];
-    let jobs = [
-        ("load", Job::Load { documents }),
-        ("get_1", Job::get(1, milliseconds)),
-        ("get_64", Job::get(64, milliseconds)),
-        ("insert_1", Job::insert(1, milliseconds)),
-        ("insert_64", Job::insert(64, milliseconds)),
-        ("load_view", Job::LoadView { documents }),
-        (
-            "view_1",
-            Job::View {
-                clients: 1,
-                milliseconds,
-            },
-        ),
-        ("reduce", Job::Reduce { milliseconds }),
-    ];
+    let jobs = jobs(documents, milliseconds);
     let samples = run_jobs(contenders, &jobs, rounds, Deployment::Embedded)?;
     for (job, ours, peer, ratio) in GOALS {
         let goal = ratio.map(|ratio| ("per_s", ratio));

@@ -5,14 +5,14 @@
 //! library's connections, which use TLS.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use load::clients::{Run, tasks};
 use load::http::Connection as Http;
 use load::{Failure, next_random, text};
 use pliantdb_client::{AsyncClient, AsyncRemoteDatabase, Connection, Options, StorageConnection};
-use tokio::sync::Mutex;
+
+use crate::http_clients::run_requests;
 
 pub const KEYS: u64 = 20_000;
 /// The size of a value as JSON, including its quotes.
@@ -33,12 +33,12 @@ fn key(number: u64) -> String {
     format!("k{number:010}")
 }
 
-fn path(number: u64) -> String {
-    format!("/v1/default/_kv/bench/{}", key(number))
+pub fn key_path(database: &str, number: u64) -> String {
+    format!("/v1/{database}/_kv/bench/{}", key(number))
 }
 
 /// Sets every key once.
-pub async fn fill(address: SocketAddr) -> Result<(), Failure> {
+pub async fn fill(address: SocketAddr, database: &'static str) -> Result<(), Failure> {
     let clients = 64;
     let mut loaders = Vec::new();
     for client in 0..clients {
@@ -46,7 +46,7 @@ pub async fn fill(address: SocketAddr) -> Result<(), Failure> {
             let mut connection = Http::open(address).await?;
             let body = format!("\"{}\"", value(client as usize));
             for number in (client..KEYS).step_by(clients as usize) {
-                connection.send("PUT", &path(number), &body).await?;
+                connection.send("PUT", &key_path(database, number), &body).await?;
             }
             Ok::<_, Failure>(())
         }));
@@ -64,25 +64,11 @@ pub async fn run_http(
     milliseconds: u64,
     operation: Operation,
 ) -> Result<Run, Failure> {
-    let mut connections = Vec::with_capacity(clients);
-    for address in addresses.iter().cycle().take(clients) {
-        connections.push(Arc::new(Mutex::new(Http::open(*address).await?)));
-    }
-    tasks(clients, Duration::from_millis(milliseconds), |client| {
-        let connection = connections.get(client).cloned();
-        let body: Arc<str> = format!("\"{}\"", value(client)).into();
-        let mut state = client as u64;
-        move || {
-            let (connection, body) = (connection.clone(), Arc::clone(&body));
-            let path = path(next_random(&mut state) % KEYS);
-            async move {
-                let connection = connection.ok_or("there is no connection")?;
-                let mut connection = connection.lock().await;
-                match operation {
-                    Operation::Put => connection.send("PUT", &path, &body).await.map(drop),
-                    Operation::Get => connection.send("GET", &path, "").await.map(drop),
-                }
-            }
+    run_requests(addresses, clients, milliseconds, move |client, random| {
+        let path = key_path("default", random % KEYS);
+        match operation {
+            Operation::Put => ("PUT", path, format!("\"{}\"", value(client as usize))),
+            Operation::Get => ("GET", path, String::new()),
         }
     })
     .await

@@ -4,7 +4,7 @@
 //!
 //! `e2e/bench nodes` passes the part to run and the binaries, and lists the environment variables.
 //!
-//! The benchmarks `application`, `backup`, `rebalance`, `shards` and `windows` run the other parts, and list their variables.
+//! The benchmarks `application`, `backup`, `rebalance`, `regression`, `shards` and `windows` run the other parts, and list their variables.
 
 mod admin;
 mod backup;
@@ -21,6 +21,7 @@ mod open_loop;
 mod peer;
 mod profile;
 mod rebalance;
+pub mod regression;
 mod rounds;
 mod shards;
 mod switch;
@@ -37,6 +38,7 @@ const USAGE: &str = "usage: benchmarks nodes quorum PLIANT-NODE GO-PROGRAMS POST
      benchmarks nodes application PLIANT-NODE GO-PROGRAMS [MONGOD], \
      benchmarks nodes standalone-backup|sharded-backup PLIANT-NODE GO-PROGRAMS [MONGOD MONGO-TOOLS], \
      benchmarks nodes spread PLIANT-NODE [BASELINE-NODE], \
+     benchmarks nodes regression PLIANT-NODE BASELINE-NODE, \
      benchmarks nodes windows PLIANT-NODE KUBECTL, \
      benchmarks nodes load PLIANT-NODE GO-PROGRAMS MONGOD MONGO-TOOLS, \
      or benchmarks nodes one-leader|failover|switch|rebalance|shards|stalls PLIANT-NODE";
@@ -60,6 +62,7 @@ pub fn run(arguments: &[&str]) -> Result<(), Failure> {
         ("load", [node, go, mongod, tools]) => {
             rebalance::import::run(&runtime, node, go, mongod, tools, directory)
         }
+        ("regression", [node, baseline]) => return regression::run(&runtime, node, baseline, directory),
         ("shards", [node]) => shards::run(&runtime, node, directory),
         ("application", [node, go]) => shards::application::run(&runtime, node, go, None, directory),
         ("application", &[node, go, mongod]) => {

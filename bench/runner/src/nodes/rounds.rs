@@ -90,7 +90,7 @@ fn short_name(contender: &str) -> String {
 }
 
 /// The comma-separated names in an environment variable, or all `known` names if it has none.
-fn selection(variable: &str, known: Vec<String>) -> Result<Vec<String>, Failure> {
+pub fn selection(variable: &str, known: Vec<String>) -> Result<Vec<String>, Failure> {
     let value = std::env::var(variable).unwrap_or_default();
     let names = value.split(',').map(str::trim).filter(|name| !name.is_empty());
     let names: Vec<String> = names.map(str::to_owned).collect();
@@ -278,7 +278,7 @@ pub fn wait_until_idle(pids: &BTreeSet<u32>, timeout: Duration) -> Result<(), Fa
 }
 
 /// The total CPU seconds of these processes and their children.
-fn cpu(pids: &BTreeSet<u32>) -> Result<f64, Failure> {
+pub fn cpu(pids: &BTreeSet<u32>) -> Result<f64, Failure> {
     pids.iter().try_fold(0.0, |sum, pid| {
         Ok(sum + Process::with_pid(*pid).cpu_with_children()?)
     })

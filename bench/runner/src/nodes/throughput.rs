@@ -119,7 +119,7 @@ pub fn one_leader(runtime: &Runtime, node: &Path, directory: &Path) -> Result<Ve
         |job| http(runtime, &[cluster.leader_http()?], job, milliseconds),
     )];
     if let Some(node) = &standalone {
-        runtime.block_on(fill(node.address))?;
+        runtime.block_on(fill(node.address, "default"))?;
         let run = |job| http(runtime, &[node.address], job, milliseconds);
         contenders.push(Contender::new(
             STANDALONE,
@@ -148,7 +148,7 @@ pub fn one_leader(runtime: &Runtime, node: &Path, directory: &Path) -> Result<Ve
 /// Bootstraps a cluster and sets every key once.
 fn start_cluster(runtime: &Runtime, node: &Path, directory: &Path, mode: Mode) -> Result<Cluster, Failure> {
     let cluster = Cluster::bootstrap(node, &directory.join("pliantdb"), mode)?;
-    runtime.block_on(fill(cluster.leader_http()?))?;
+    runtime.block_on(fill(cluster.leader_http()?, "default"))?;
     cluster.wait_until_settled()?;
     Ok(cluster)
 }

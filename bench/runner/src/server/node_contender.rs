@@ -1,11 +1,9 @@
 //! The contender that runs `pliant-node` as a child process, with the clients in this one.
 
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use load::clients::{Run, tasks};
-use load::http::Connection as Http;
 use load::job::{Job, serve};
 use load::{Failure, loaded_id, next_random, text};
 use pliantdb_client::{
@@ -14,7 +12,8 @@ use pliantdb_client::{
 };
 use pliantdb_testkit::NodeProcess;
 use serde::{Deserialize, Serialize};
-use tokio::sync::Mutex;
+
+use crate::http_clients::run_requests;
 
 /// Documents per transaction during loading.
 const BATCH_SIZE: u64 = 1000;
@@ -56,8 +55,8 @@ pub fn run(directory: &Path, program: &Path, protocol: &str) -> Result<(), Failu
                 } if protocol == "http" => {
                     let body = |client| format!("{{\"text\":\"{}\"}}", text(client, 256));
                     let next_request =
-                        move |client, _: &mut u64| ("POST", "/v1/default/plain".to_owned(), body(client));
-                    run_http(&node, clients, milliseconds, next_request)
+                        move |client, _| ("POST", "/v1/default/plain".to_owned(), body(client));
+                    run_requests(&[node.address], clients, milliseconds, next_request)
                         .await
                         .map(Some)
                 }
@@ -65,11 +64,11 @@ pub fn run(directory: &Path, program: &Path, protocol: &str) -> Result<(), Failu
                     clients,
                     milliseconds,
                 } if protocol == "http" => {
-                    let next_request = move |_, state: &mut u64| {
-                        let id = loaded_id(next_random(state) % loaded);
+                    let next_request = move |_, random: u64| {
+                        let id = loaded_id(random % loaded);
                         ("GET", format!("/v1/default/plain/{id}"), String::new())
                     };
-                    run_http(&node, clients, milliseconds, next_request)
+                    run_requests(&[node.address], clients, milliseconds, next_request)
                         .await
                         .map(Some)
                 }
@@ -118,32 +117,6 @@ async fn get(
             let id = loaded_id(next_random(&mut state) % loaded).parse::<DocumentId>();
             let found = id.map(|id| database.collection::<Plain>().get(&id));
             async move { Ok(found?.await?.map(drop).ok_or("a loaded document is missing")?) }
-        }
-    })
-    .await
-}
-
-/// Runs HTTP clients, each with its own keep-alive connection.
-async fn run_http(
-    node: &NodeProcess,
-    clients: usize,
-    milliseconds: u64,
-    next_request: impl Fn(u64, &mut u64) -> (&'static str, String, String) + Copy + Send + 'static,
-) -> Result<Run, Failure> {
-    let mut connections = Vec::with_capacity(clients);
-    for _ in 0..clients {
-        connections.push(Arc::new(Mutex::new(Http::open(node.address).await?)));
-    }
-    tasks(clients, Duration::from_millis(milliseconds), |client| {
-        let connection = connections.get(client).cloned();
-        let mut state = client as u64;
-        move || {
-            let (method, path, body) = next_request(client as u64, &mut state);
-            let connection = connection.clone();
-            async move {
-                let connection = connection.ok_or("there is no connection")?;
-                connection.lock().await.send(method, &path, &body).await.map(drop)
-            }
         }
     })
     .await
