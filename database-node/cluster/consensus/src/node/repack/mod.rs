@@ -4,6 +4,8 @@
 //! It needs no state of its own, so its successor simply continues. Followers report their progress, because a step is tiny in
 //! the log, and Raft's flow control would not notice that they fall behind.
 
+mod step_size;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,6 +25,7 @@ use crate::meta::{META, Meta};
 use crate::seeded_bugs::{SeededBug, has};
 use crate::timing::{Instant, Now};
 use crate::wire::{Message, Peer, RepackAck, SegmentReport};
+use step_size::StepSize;
 
 /// The most steps by which a voter may lag.
 const MAX_LAG_STEPS: usize = 8;
@@ -60,6 +63,7 @@ struct Local {
     /// The log indexes of the last entries that this leader proposed for the current repack, newest first.
     steps: VecDeque<u64>,
     bucket: Bucket,
+    step_size: StepSize,
     last_bulk_step: Option<Instant>,
     acks: BTreeMap<NodeId, (RepackAck, Instant)>,
     failure: Option<(String, Instant)>,
@@ -134,6 +138,7 @@ impl<L: OrderedStore> Node<L> {
             round_trip: Duration::ZERO,
             steps: VecDeque::new(),
             bucket: Bucket::default(),
+            step_size: StepSize::default(),
             last_bulk_step: None,
             acks: BTreeMap::new(),
             failure: None,
@@ -142,12 +147,14 @@ impl<L: OrderedStore> Node<L> {
         let mut has_advanced = local.segments != segments;
         let before = local.cost();
         local.segments = segments;
-        // A full step may have read much less than it wrote, because some records go to every output.
-        let written = match local.cost().saturating_sub(before) {
-            0 => 0,
-            read => read.max(self.settings.limits.repack_step_bytes.into()),
-        };
+        let cost = local.cost().saturating_sub(before);
         let limits = self.settings.limits;
+        let requested = local.step_size.requested().unwrap_or(limits.repack_step_bytes);
+        // A full step may have read much less than it wrote, because some records go to every output.
+        let written = match cost {
+            0 => 0,
+            read => read.max(requested.min(limits.repack_step_bytes).into()),
+        };
         // The first ingestion needs a flush, and would wait for it on the apply thread.
         let threshold = u64::from(limits.repack_step_bytes);
         let is_first = before < threshold && threshold <= local.cost();
@@ -166,6 +173,7 @@ impl<L: OrderedStore> Node<L> {
                 .min(local.round_trip + Duration::from_millis(1));
             local.proposed = None;
             local.bucket.settle(0, written as usize);
+            local.step_size.record(cost);
             local.steps.push_front(at.index);
             local.steps.truncate(MAX_LAG_STEPS);
             // An entry that had no effect is repeated on the next tick.
@@ -175,7 +183,7 @@ impl<L: OrderedStore> Node<L> {
             }
         }
         if local.segments.repack.is_none() {
-            (local.steps, local.bucket, local.last_bulk_step) = Default::default();
+            (local.steps, local.bucket, local.step_size, local.last_bulk_step) = Default::default();
         }
         if has_advanced {
             local.reported = None;
@@ -202,6 +210,9 @@ impl<L: OrderedStore> Node<L> {
             return;
         };
         if !self.leads(id) {
+            if let Some(local) = self.repacks.groups.get_mut(&id) {
+                local.step_size = StepSize::default();
+            }
             return self.ack_repack(&meta, id);
         }
         let Some(operation) = self.next_repack_operation(now, &meta, id) else {
@@ -250,14 +261,17 @@ impl<L: OrderedStore> Node<L> {
                         .div_ceil(if is_near_write_stall { STALL_DIVISOR } else { 1 });
                 let local = self.repacks.groups.get_mut(&id)?;
                 let per_round_trip = (rate as f64 * local.round_trip.as_secs_f64()) as u32;
-                let bytes = per_round_trip.clamp(step_bytes, step_bytes.saturating_mul(MAX_STEP_FACTOR));
+                let budget = per_round_trip.clamp(step_bytes, step_bytes.saturating_mul(MAX_STEP_FACTOR));
                 let runs = wanted.len().saturating_sub(1).div_ceil(OUTPUTS_PER_RUN).max(1) as u32;
                 let run_bytes = self.settings.limits.repack_run_bytes.saturating_mul(runs);
                 let is_waiting = is_near_write_stall && local.last_bulk_step.is_some_and(is_within_wait);
                 // A step is charged once it is applied, so a small shard never waits.
                 let is_due = !is_waiting && !is_lagging && local.bucket.reserve(now.monotonic, rate, 0);
                 if is_due && !is_near_write_stall {
-                    operation = RepackOperation::BulkStep { bytes, run_bytes };
+                    if local.cost() == 0 {
+                        local.step_size.begin_family();
+                    }
+                    operation = local.step_size.next(budget, run_bytes);
                     local.last_bulk_step = Some(now.monotonic);
                 }
                 is_due
