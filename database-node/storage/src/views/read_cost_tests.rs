@@ -226,6 +226,15 @@ fn a_reduce_reads_partial_results() {
     }
 }
 
+#[test]
+fn a_reduce_of_an_unchanged_view_opens_one_cursor() {
+    let engine = engine(1_000);
+    let reduce = || assert_eq!(reduced(&engine, KeySelection::All), 1_000);
+    reduce();
+    assert_eq!(engine.store.count(reduce).1, 1);
+    engine.close();
+}
+
 /// This holds for any number of slots.
 #[test]
 fn a_query_of_a_lazy_view_opens_one_cursor() {

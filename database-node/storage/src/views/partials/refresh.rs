@@ -55,8 +55,15 @@ impl<S: OrderedStore> Engine<S> {
         let complete = self.marked_up_to(view, runtime);
         self.across_repacks(view, |view| {
             let mut marked_from = runtime.partials.lock();
-            let mut segments = view.location().active(&view.state.segments);
-            segments.try_for_each(|segment| self.refresh_segment(view, segment, &mut marked_from, complete))
+            for segment in view.location().active(&view.state.segments) {
+                // Other views also get markers while an intent holds `complete` back.
+                let is_unchanged =
+                    view.is_lazy() && complete.is_some() && marked_from.get(&segment).copied() > complete;
+                if !is_unchanged {
+                    self.refresh_segment(view, segment, &mut marked_from, complete)?;
+                }
+            }
+            Ok(())
         })
     }
 
