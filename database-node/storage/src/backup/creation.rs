@@ -3,6 +3,7 @@
 use std::fs::{self, File};
 use std::io::Read;
 use std::path::Path;
+use std::thread;
 
 use pliantdb_core::GroupId;
 
@@ -15,7 +16,12 @@ use crate::embedded::storage::Storage;
 use crate::encryption;
 use crate::error::StorageError;
 use crate::layout::catalog::DatabaseEntry;
+use crate::recovery::parallel;
+use crate::resources::time_slice;
 use crate::sharding::replica::{Chunk, Position};
+
+/// More would only wait for the disk.
+const MAX_HASH_THREADS: usize = 4;
 
 /// Takes a point-in-time backup of an open storage, and returns once it is complete in `target`. Reads and writes
 /// continue, but the disk space of replaced data is not reclaimed until the backup ends. Every file is read, and
@@ -176,11 +182,10 @@ pub struct PreparedBackup<'a> {
 impl<'a> PreparedBackup<'a> {
     fn new(checkpoint: Checkpoint<'a>) -> Result<Self, BackupError> {
         let (id, root) = (new_id(), checkpoint.path());
-        let files = checkpoint.files()?.into_iter().map(|path| {
-            let on_disk = root.join(&path);
-            describe(path, &on_disk)
-        });
-        let files = files.collect::<Result<_, _>>()?;
+        let threads = thread::available_parallelism().map_or(1, |cores| cores.get().min(MAX_HASH_THREADS));
+        let files = parallel::map(threads, &checkpoint.files()?, |path| {
+            describe(path.clone(), &root.join(path))
+        })?;
         let manifest = BackupInfo::new(id, encryption::master_key_of(&root)?, files);
         Ok(Self { checkpoint, manifest })
     }
@@ -216,13 +221,14 @@ pub(crate) fn new_id() -> String {
 fn describe(path: String, on_disk: &Path) -> Result<BackupFile, BackupError> {
     let read = || -> std::io::Result<(u64, String)> {
         let (mut file, mut hash, mut size) = (File::open(on_disk)?, Hasher::sha256(), 0);
-        let mut buffer = vec![0; 1 << 20];
+        let mut buffer = vec![0; 256 << 10];
         loop {
             match file.read(&mut buffer)? {
                 0 => return Ok((size, hash.checksum())),
                 read => {
                     hash.update(buffer.get(..read).unwrap_or_default());
                     size += read as u64;
+                    time_slice::end();
                 }
             }
         }

@@ -40,6 +40,15 @@ impl LocalDirectory {
 
     /// Replaces the file atomically and durably, and creates its ancestors.
     pub(super) fn write(&self, relative: &str, bytes: &[u8]) -> io::Result<()> {
+        self.write_parts(relative, [Ok([bytes])])
+    }
+
+    /// Like [`Self::write`], for parts that consist of blocks. An error among them leaves the file unchanged.
+    pub(super) fn write_parts<P: IntoIterator<Item: AsRef<[u8]>>>(
+        &self,
+        relative: &str,
+        parts: impl IntoIterator<Item = io::Result<P>>,
+    ) -> io::Result<()> {
         let path = self.path.join(relative);
         let folder = path.parent().unwrap_or(&path);
         // Listings hide names that end like this, and a prune removes them.
@@ -47,10 +56,9 @@ impl LocalDirectory {
         unfinished.push(format!("#{}", rand::random::<u64>()));
         create_folder(folder)?;
         let file = File::create_new(&unfinished)?;
-        let written = bytes.chunks(SYNC_BYTES).try_fold(file, |mut file, step| {
-            file.write_all(step)?;
-            self.sync(file).inspect(evict)
-        });
+        let written = parts
+            .into_iter()
+            .try_fold(file, |file, part| self.append(file, part?));
         // Some network file systems cannot rename an open file.
         if let Err(error) = written.map(drop).and_then(|()| fs::rename(&unfinished, &path)) {
             let _ = fs::remove_file(&unfinished);
@@ -59,11 +67,25 @@ impl LocalDirectory {
         sync_directory(folder)
     }
 
+    fn append(&self, mut file: File, blocks: impl IntoIterator<Item: AsRef<[u8]>>) -> io::Result<File> {
+        let mut unsynced = 0;
+        for block in blocks {
+            for step in block.as_ref().chunks(SYNC_BYTES) {
+                file.write_all(step)?;
+                unsynced += step.len();
+                if unsynced >= SYNC_BYTES {
+                    (file, unsynced) = (self.sync(file)?, 0);
+                }
+            }
+        }
+        if unsynced > 0 { self.sync(file) } else { Ok(file) }
+    }
+
     fn sync(&self, file: File) -> io::Result<File> {
         let (done, result) = channel();
         // If the thread has ended, this drops `done`.
         drop(self.syncs.send((file, done)));
-        result.recv().map_err(io::Error::other)?
+        result.recv().map_err(io::Error::other)?.inspect(evict)
     }
 }
 

@@ -5,11 +5,11 @@ use std::io::sink;
 use std::path::Path;
 
 use super::manifest::{BackupFile, BackupInfo};
-use super::transfer::FetchError;
+use super::transfer::{FetchError, concurrent_downloads};
 use super::{BackupError, BackupTarget, Lock, origin};
 use crate::directory::RestoredDirectory;
 use crate::error::StorageError;
-use crate::recovery::{self, Catalog, RecoveryError};
+use crate::recovery::{self, Catalog, RecoveryError, parallel};
 
 /// Restores the backup `id`, or the newest one, into `path`, which must be empty or not exist. Every file is verified.
 /// If one is missing or corrupt, nothing is left at `path`. A directory whose restore was interrupted cannot be opened,
@@ -30,13 +30,17 @@ pub fn restore(target: &BackupTarget, id: Option<&str>, path: &Path) -> Result<B
         return Ok(backup);
     }
     let directory = RestoredDirectory::begin(path)?;
-    let mut files: Vec<_> = backup.files.iter().collect();
-    files.sort_by_key(|file| !RestoredDirectory::is_marker(&file.path));
-    for file in files {
-        let (mut into, destination) = directory.create(&file.path)?;
-        fetch(target, &backup, file, &mut into, &destination)?;
-        let synced = File::sync_all(&into);
-        synced.map_err(|error| StorageError::io("write", &destination, error))?;
+    let (marker, others): (Vec<_>, Vec<_>) = backup
+        .files
+        .iter()
+        .partition(|file| RestoredDirectory::is_marker(&file.path));
+    for files in [marker, others] {
+        parallel::map(concurrent_downloads(), &files, |file| {
+            let (mut into, destination) = directory.create(&file.path)?;
+            fetch(target, &backup, file, &mut into, &destination)?;
+            let synced = File::sync_all(&into);
+            synced.map_err(|error| BackupError::from(StorageError::io("write", &destination, error)))
+        })?;
     }
     directory.finish()?;
     Ok(backup)
@@ -56,9 +60,9 @@ pub fn verify(target: &BackupTarget, id: Option<&str>) -> Result<BackupInfo, Bac
         recovery::verify(target, &catalog.into(), None, &|_, _| {}).map_err(explain)?;
         unchecked.retain(|file| file.path.starts_with(origin::FILE_PREFIX));
     }
-    for file in unchecked {
-        fetch(target, &backup, file, &mut sink(), Path::new(""))?;
-    }
+    parallel::map(concurrent_downloads(), &unchecked, |file| {
+        fetch(target, &backup, file, &mut sink(), Path::new(""))
+    })?;
     Ok(backup)
 }
 

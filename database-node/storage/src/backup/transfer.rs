@@ -2,11 +2,13 @@
 
 use std::io::{self, Read, Write};
 use std::path::Path;
+use std::sync::mpsc::sync_channel;
+use std::{iter, thread};
 
-use futures::{StreamExt, stream};
 use object_store::{ObjectStoreExt, PutPayload, PutPayloadMut, WriteMultipart};
 
 use super::checksum::Hasher;
+use super::local_file::LocalDirectory;
 use super::manifest::BackupFile;
 use super::{BackupError, BackupTarget, StorageError};
 use crate::resources::memory;
@@ -26,6 +28,11 @@ pub(super) enum FetchError {
 /// The parts in flight take at most a sixteenth of the memory limit. An upload reads one more part meanwhile.
 fn parts_in_flight(memory_limit: u64) -> usize {
     (memory_limit / 16 / PART_SIZE).clamp(1, 4) as usize
+}
+
+/// How many files to fetch at once. Each has one part in flight.
+pub(super) fn concurrent_downloads() -> usize {
+    parts_in_flight(memory::limit())
 }
 
 /// Reads a file part by part. It fails instead of returning the last part if the checksum is wrong, so wrong content
@@ -54,6 +61,32 @@ impl<R: Read> Parts<'_, R> {
         }
         Ok(part.freeze())
     }
+
+    /// Another thread writes and syncs each part while this one reads the next. The inner result is that of the writes.
+    fn write_to(
+        mut self,
+        directory: &LocalDirectory,
+        relative: &str,
+        mut progress: impl FnMut(u64),
+    ) -> Result<io::Result<()>, BackupError> {
+        thread::scope(|scope| {
+            // `None` ends the file. If the sender is dropped instead, the writer discards it.
+            let (sender, receiver) = sync_channel::<Option<PutPayload>>(0);
+            let parts = iter::from_fn(move || receiver.recv().map_err(io::Error::other).transpose());
+            let writer = scope.spawn(move || directory.write_parts(relative, parts));
+            while sender.send(Some(self.next()?)).is_ok() {
+                progress(self.read);
+                if self.read == self.file.size {
+                    // A writer that has stopped returns its error.
+                    let _ = sender.send(None);
+                    break;
+                }
+            }
+            Ok(writer
+                .join()
+                .unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+        })
+    }
 }
 
 impl BackupTarget {
@@ -72,6 +105,10 @@ impl BackupTarget {
             hash: Hasher::for_checksum(&file.sha256),
             read: 0,
         };
+        if let Some(directory) = &self.directory {
+            let written = parts.write_to(directory, object.as_ref(), progress)?;
+            return written.map_err(|error| self.failed("write", object.as_ref(), &error));
+        }
         if file.size <= PART_SIZE {
             let put = self.block_on(self.store.put(&object, parts.next()?));
             return put.map(drop).map_err(failed);
@@ -112,15 +149,17 @@ impl BackupTarget {
             object_store::Error::NotFound { .. } => FetchError::Missing,
             error => FetchError::Other(self.failed("read", object.as_ref(), &error)),
         };
-        let starts = (0..file.size).step_by(PART_SIZE as usize);
-        let requests = starts.map(|start| {
-            self.store
-                .get_range(&object, start..file.size.min(start + PART_SIZE))
-        });
-        let mut parts = stream::iter(requests).buffered(parts_in_flight(memory::limit()));
+        let part_size = if self.directory.is_some() {
+            BLOCK_SIZE as u64
+        } else {
+            PART_SIZE
+        };
         let mut hash = Hasher::for_checksum(&file.sha256);
-        while let Some(part) = self.block_on(parts.next()) {
-            let part = part.map_err(failed)?;
+        for start in (0..file.size).step_by(part_size as usize) {
+            let range = start..file.size.min(start + part_size);
+            let part = self
+                .block_on(self.store.get_range(&object, range))
+                .map_err(failed)?;
             hash.update(&part);
             let written = into.write_all(&part);
             written.map_err(|error| FetchError::Other(StorageError::io("write", path, error).into()))?;
@@ -139,6 +178,28 @@ impl BackupTarget {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_directory_gets_a_file_only_if_it_is_whole_and_matches_its_checksum() {
+        for size in [0, 1, PART_SIZE + 1] {
+            let root = tempfile::tempdir().unwrap();
+            let target = BackupTarget::from_env(root.path().to_str().unwrap()).unwrap();
+            let content = Vec::from_iter((0..size).map(|index| (index % 251) as u8));
+            let file = |size, hashed: &[u8]| BackupFile {
+                path: "table".to_owned(),
+                size,
+                sha256: Hasher::sha256().hash(hashed),
+            };
+            for wrong in [file(size, b"other"), file(size + 1, &content)] {
+                assert!(target.upload(&*content, &wrong, |_| {}).is_err());
+                assert_eq!(std::fs::read_dir(root.path().join("files")).unwrap().count(), 0);
+            }
+            let (file, mut fetched) = (file(size, &content), Vec::new());
+            target.upload(&*content, &file, |_| {}).unwrap();
+            assert!(target.fetch(&file, &mut fetched, Path::new("")).is_ok());
+            assert!(fetched == content);
+        }
+    }
 
     #[test]
     fn parts_in_flight_follow_the_memory_limit() {
