@@ -61,7 +61,12 @@ func (all samples) add(job, database string, metrics map[string]float64) {
 func (all samples) compareWithPeers() {
 	for _, metric := range slices.Sorted(maps.Keys(all)) {
 		for _, peer := range []string{mongoName, postgresName} {
-			printLine(metric+"/"+peer, all[metric][ours], peer, all[metric][peer], goals[metric][peer])
+			goal := goals[metric][peer]
+			// The run under a memory limit has no goals for its rates.
+			if *lookupsOnly {
+				goal = 0
+			}
+			printLine(metric+"/"+peer, all[metric][ours], peer, all[metric][peer], goal)
 		}
 	}
 }
