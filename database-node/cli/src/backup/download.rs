@@ -29,15 +29,8 @@ pub(super) fn run(
     if let Some(name) = name {
         name.clone_into(&mut manifest.id);
     }
-    let (total, report) = (manifest.bytes(), progress("copied", out));
-    let upload = || {
-        backup::upload(
-            manifest,
-            location,
-            |file| Ok(export.open(file)),
-            |done| report(done, total),
-        )
-    };
+    let report = progress("copied", out);
+    let upload = || backup::upload_concurrently(manifest, location, |file| Ok(export.open(file)), report);
     export.while_renewing(upload).map_err(failed)
 }
 

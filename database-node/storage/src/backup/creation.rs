@@ -10,7 +10,7 @@ use pliantdb_core::GroupId;
 use super::checksum::Hasher;
 use super::manifest::{BackupFile, BackupInfo};
 use super::node_copy::{CopySource, ImportError, Inventory, StateCopy};
-use super::{BackupError, BackupReport, BackupTarget, origin, upload};
+use super::{BackupError, BackupReport, BackupTarget, origin, upload_concurrently};
 use crate::directory::{DataDirectory, raise_format};
 use crate::embedded::storage::Storage;
 use crate::encryption;
@@ -205,10 +205,11 @@ impl<'a> PreparedBackup<'a> {
     /// Sends the backup to `target`.
     ///
     /// # Errors
-    /// As [`upload`].
+    /// As [`upload_concurrently`].
     pub fn upload(&self, target: &BackupTarget) -> Result<BackupReport, BackupError> {
-        let open = |file: &BackupFile| File::open(self.directory().join(&file.path));
-        upload(self.manifest.clone(), target, open, |_| {})
+        let directory = self.directory();
+        let open = |file: &BackupFile| File::open(directory.join(&file.path));
+        upload_concurrently(self.manifest.clone(), target, open, |_, _| {})
     }
 }
 

@@ -14,6 +14,7 @@ use pliantdb_core::sync::Mutex;
 use crate::directory::sync_directory;
 
 const SYNC_BYTES: usize = 512 << 10;
+const WRITE_BEHIND_BYTES: usize = 2 << 20;
 
 /// Its thread ends when it is dropped.
 pub(crate) struct LocalDirectory {
@@ -33,7 +34,7 @@ impl LocalDirectory {
                 }
             })?;
         Ok(Self {
-            path: path.to_owned(),
+            path: fs::canonicalize(path)?,
             syncs,
         })
     }
@@ -104,6 +105,35 @@ fn create_folder(folder: &Path) -> io::Result<()> {
         .skip(1)
         .take(missing)
         .try_for_each(sync_directory)
+}
+
+/// Starts the writeback of a file as it grows, so that the final sync is short. The file does not stay in the page cache.
+pub(super) struct WriteBehind<'a> {
+    file: &'a File,
+    dirty_bytes: usize,
+}
+
+impl<'a> WriteBehind<'a> {
+    pub(super) fn new(file: &'a File) -> Self {
+        Self { file, dirty_bytes: 0 }
+    }
+}
+
+impl Write for WriteBehind<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let written = self.file.write(bytes)?;
+        self.dirty_bytes += written;
+        if self.dirty_bytes >= WRITE_BEHIND_BYTES {
+            // Linux starts the writeback of the pages that it cannot evict yet.
+            evict(self.file);
+            self.dirty_bytes = 0;
+        }
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.file.flush()
+    }
 }
 
 /// Lets the next step reuse the same pages. Otherwise a backup would fill the page cache, and displace a node's data.

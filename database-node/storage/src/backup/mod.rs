@@ -37,7 +37,7 @@ pub(crate) use origin::origin_file;
 pub use prune::{PruneReport, prune};
 pub use restore::{restore, verify};
 pub use target::BackupTarget;
-pub use upload::{BackupReport, upload};
+pub use upload::{BackupReport, upload, upload_concurrently};
 
 use pliantdb_core::DatabaseName;
 

@@ -1,9 +1,11 @@
 //! Restoring a backup.
 
+use std::cmp::Reverse;
 use std::fs::File;
 use std::io::sink;
 use std::path::Path;
 
+use super::local_file::WriteBehind;
 use super::manifest::{BackupFile, BackupInfo};
 use super::transfer::{FetchError, concurrent_downloads};
 use super::{BackupError, BackupTarget, Lock, origin};
@@ -30,14 +32,15 @@ pub fn restore(target: &BackupTarget, id: Option<&str>, path: &Path) -> Result<B
         return Ok(backup);
     }
     let directory = RestoredDirectory::begin(path)?;
-    let (marker, others): (Vec<_>, Vec<_>) = backup
+    let (marker, mut others): (Vec<_>, Vec<_>) = backup
         .files
         .iter()
         .partition(|file| RestoredDirectory::is_marker(&file.path));
+    others.sort_by_key(|file| Reverse(file.size));
     for files in [marker, others] {
         parallel::map(concurrent_downloads(), &files, |file| {
-            let (mut into, destination) = directory.create(&file.path)?;
-            fetch(target, &backup, file, &mut into, &destination)?;
+            let (into, destination) = directory.create(&file.path)?;
+            fetch(target, &backup, file, &mut WriteBehind::new(&into), &destination)?;
             let synced = File::sync_all(&into);
             synced.map_err(|error| BackupError::from(StorageError::io("write", &destination, error)))
         })?;

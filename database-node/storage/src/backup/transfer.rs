@@ -1,5 +1,6 @@
 //! Uploads and downloads of single files, in parts and with bounded memory.
 
+use std::fs::File;
 use std::io::{self, Read, Write};
 use std::path::Path;
 use std::sync::mpsc::sync_channel;
@@ -11,7 +12,7 @@ use super::checksum::Hasher;
 use super::local_file::LocalDirectory;
 use super::manifest::BackupFile;
 use super::{BackupError, BackupTarget, StorageError};
-use crate::resources::memory;
+use crate::resources::{memory, time_slice};
 
 /// S3 requires parts of at least 5 MiB, and at most 10,000 of them.
 const PART_SIZE: u64 = 8 << 20;
@@ -35,6 +36,16 @@ pub(super) fn concurrent_downloads() -> usize {
     parts_in_flight(memory::limit())
 }
 
+/// How many files to send at once. Each holds two parts. An object store gets the parts of one file in parallel instead, and more
+/// requests could time out on a slow link.
+pub(super) fn concurrent_uploads(target: &BackupTarget) -> usize {
+    if target.directory.is_some() {
+        parts_in_flight(memory::limit() / 2)
+    } else {
+        1
+    }
+}
+
 /// Reads a file part by part. It fails instead of returning the last part if the checksum is wrong, so wrong content
 /// never becomes an object that later backups reuse.
 struct Parts<'a, R> {
@@ -55,6 +66,7 @@ impl<R: Read> Parts<'_, R> {
             self.hash.update(&block);
             part.extend_from_slice(&block);
             self.read += block.len() as u64;
+            time_slice::end();
         }
         if self.read == self.file.size && self.hash.checksum() != self.file.sha256 {
             return Err(failed(io::Error::other("its content does not match its checksum")).into());
@@ -145,24 +157,36 @@ impl BackupTarget {
         path: &Path,
     ) -> Result<(), FetchError> {
         let object = self.content_path(file);
-        let failed = |error: object_store::Error| match error {
-            object_store::Error::NotFound { .. } => FetchError::Missing,
-            error => FetchError::Other(self.failed("read", object.as_ref(), &error)),
-        };
-        let part_size = if self.directory.is_some() {
-            BLOCK_SIZE as u64
-        } else {
-            PART_SIZE
-        };
         let mut hash = Hasher::for_checksum(&file.sha256);
-        for start in (0..file.size).step_by(part_size as usize) {
-            let range = start..file.size.min(start + part_size);
-            let part = self
-                .block_on(self.store.get_range(&object, range))
-                .map_err(failed)?;
-            hash.update(&part);
-            let written = into.write_all(&part);
-            written.map_err(|error| FetchError::Other(StorageError::io("write", path, error).into()))?;
+        let mut consume = |part: &[u8]| {
+            hash.update(part);
+            let written = into.write_all(part);
+            written.map_err(|error| FetchError::Other(StorageError::io("write", path, error).into()))
+        };
+        if let Some(directory) = &self.directory {
+            let failed = |error: io::Error| match error.kind() {
+                io::ErrorKind::NotFound => FetchError::Missing,
+                _ => FetchError::Other(self.failed("read", object.as_ref(), &error)),
+            };
+            // The kernel reads ahead only while a file stays open.
+            let mut source = File::open(directory.path.join(object.as_ref())).map_err(failed)?;
+            let mut block = Vec::new();
+            for start in (0..file.size).step_by(BLOCK_SIZE) {
+                block.resize(BLOCK_SIZE.min((file.size - start) as usize), 0);
+                source.read_exact(&mut block).map_err(failed)?;
+                consume(&block)?;
+            }
+        } else {
+            let failed = |error: object_store::Error| match error {
+                object_store::Error::NotFound { .. } => FetchError::Missing,
+                error => FetchError::Other(self.failed("read", object.as_ref(), &error)),
+            };
+            for start in (0..file.size).step_by(PART_SIZE as usize) {
+                let part = self
+                    .store
+                    .get_range(&object, start..file.size.min(start + PART_SIZE));
+                consume(&self.block_on(part).map_err(failed)?)?;
+            }
         }
         let found = hash.checksum();
         if found != file.sha256 {

@@ -1,14 +1,18 @@
 //! Writing a backup to its target.
 
+use std::cmp::Reverse;
 use std::io::{self, Read};
+use std::mem;
 use std::path::Path;
 
 use pliantdb_core::protocol::BackupSummary;
 
 use super::lock::Lock;
 use super::manifest::{BackupFile, BackupInfo};
+use super::transfer::concurrent_uploads;
 use super::{BackupError, BackupTarget};
 use crate::error::StorageError;
+use crate::recovery::parallel::{self, Meter};
 
 /// The result of a backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,27 +51,72 @@ pub fn upload<R: Read>(
     mut open: impl FnMut(&BackupFile) -> io::Result<R>,
     mut progress: impl FnMut(u64),
 ) -> Result<BackupReport, BackupError> {
+    publish(backup, target, |missing, mut done| {
+        progress(done);
+        missing.into_iter().try_for_each(|file| {
+            send(target, file, open(file), |bytes| {
+                done += bytes;
+                progress(done);
+            })
+        })
+    })
+}
+
+/// Like [`upload`], but at a low priority, and a directory gets several files at once. `progress` also gets the total.
+///
+/// # Errors
+/// As [`upload`].
+pub fn upload_concurrently<R: Read>(
+    backup: BackupInfo,
+    target: &BackupTarget,
+    open: impl Fn(&BackupFile) -> io::Result<R> + Sync,
+    progress: impl Fn(u64, u64) + Sync,
+) -> Result<BackupReport, BackupError> {
+    let meter = Meter::new(&progress, backup.bytes());
+    publish(backup, target, |mut missing, done| {
+        meter.add(done);
+        // The threads then finish at about the same time.
+        missing.sort_by_key(|file| Reverse(file.size));
+        parallel::pipeline(concurrent_uploads(target), missing, |file, _| {
+            send(target, file, open(file), |bytes| meter.add(bytes))
+        })
+    })
+}
+
+/// `send_all` gets one file for each content that the target lacks, and the total size of the other files.
+fn publish(
+    backup: BackupInfo,
+    target: &BackupTarget,
+    send_all: impl FnOnce(Vec<&BackupFile>, u64) -> Result<(), BackupError>,
+) -> Result<BackupReport, BackupError> {
     // The manifest may come from another process, and its checksums become object names.
     BackupInfo::decode(&backup.id, backup.encode()?.as_bytes())?;
     let _lock = Lock::for_backup(target)?;
     let mut present = target.sizes("files")?;
-    let (mut sent_files, mut sent_bytes, mut done) = (0, 0, 0);
-    for file in &backup.files {
-        if present.get(&file.sha256) != Some(&file.size) {
-            let source =
-                open(file).map_err(|error| StorageError::io("read", Path::new(&file.path), error))?;
-            target.upload(source, file, |read| progress(done + read))?;
-            present.insert(file.sha256.clone(), file.size);
-            sent_files += 1;
-            sent_bytes += file.size;
-        }
-        done += file.size;
-        progress(done);
-    }
+    let mut missing = Vec::from_iter(&backup.files);
+    missing.retain(|file| present.insert(file.sha256.clone(), file.size) != Some(file.size));
+    let (sent_files, sent_bytes) = (missing.len(), missing.iter().map(|file| file.size).sum::<u64>());
+    send_all(missing, backup.bytes() - sent_bytes)?;
     target.publish(&backup)?;
     Ok(BackupReport {
         backup,
         sent_files,
         sent_bytes,
     })
+}
+
+/// `advance` gets the number of bytes read since its last call.
+fn send(
+    target: &BackupTarget,
+    file: &BackupFile,
+    source: io::Result<impl Read>,
+    mut advance: impl FnMut(u64),
+) -> Result<(), BackupError> {
+    let source = source.map_err(|error| StorageError::io("read", Path::new(&file.path), error))?;
+    let mut reported = 0;
+    target.upload(source, file, |read| {
+        advance(read - mem::replace(&mut reported, read));
+    })?;
+    advance(file.size - reported);
+    Ok(())
 }

@@ -14,18 +14,18 @@ use crate::resources::memory;
 /// As for a node's background work. A lower priority would starve a backup on a busy machine.
 const NICENESS: i32 = 10;
 
-/// Gets the bytes done and the total, once per object and from one thread at a time.
+/// Gets the bytes done and the total, at least once per object and from one thread at a time.
 pub type Progress<'a> = &'a (dyn Fn(u64, u64) + Sync);
 
 /// Sums the progress of several threads.
-pub(super) struct Meter<'a> {
+pub(crate) struct Meter<'a> {
     progress: Progress<'a>,
     done: Mutex<u64>,
     total: u64,
 }
 
 impl<'a> Meter<'a> {
-    pub(super) fn new(progress: Progress<'a>, total: u64) -> Self {
+    pub(crate) fn new(progress: Progress<'a>, total: u64) -> Self {
         Self {
             progress,
             done: Mutex::new(0),
@@ -33,7 +33,7 @@ impl<'a> Meter<'a> {
         }
     }
 
-    pub(super) fn add(&self, bytes: u64) {
+    pub(crate) fn add(&self, bytes: u64) {
         let mut done = self.done.lock();
         *done += bytes;
         (self.progress)(*done, self.total.max(*done));
@@ -95,7 +95,7 @@ pub(super) fn map_cancellable<T: Sync, U: Send, E: Send + Sync>(
 
 /// Works on the items in parallel, at low priority. `work` can pass a successor to its second argument, which another thread starts
 /// at once. After an error, no further item is started.
-pub(super) fn pipeline<T: Send, E: Send + Sync>(
+pub(crate) fn pipeline<T: Send, E: Send + Sync>(
     threads: usize,
     items: Vec<T>,
     work: impl Fn(T, &dyn Fn(T)) -> Result<(), E> + Sync,

@@ -6,8 +6,10 @@ use std::io::{self, Read};
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
+use pliantdb_core::sync::Mutex;
 use pliantdb_storage::backup::{
-    BackupError, BackupFile, BackupTarget, backup, prepare, prune, restore, upload, verify,
+    BackupError, BackupFile, BackupTarget, backup, prepare, prune, restore, upload, upload_concurrently,
+    verify,
 };
 
 use crate::backup::{local, random_body};
@@ -125,14 +127,48 @@ fn truncated_or_corrupt_source_leaves_no_backup_and_no_wrong_file() {
             let source = File::open(prepared.directory().join(&file.path))?;
             Ok(source.take(9 << 20).chain(io::repeat(0).take(padding)))
         };
-        let error = upload(manifest.clone(), &target, open_file, |_| {}).unwrap_err();
-        assert!(error.to_string().contains(&large.path), "{error}");
+        for error in [
+            upload(manifest.clone(), &target, open_file, |_| {}).unwrap_err(),
+            upload_concurrently(manifest.clone(), &target, open_file, |_, _| {}).unwrap_err(),
+        ] {
+            assert!(error.to_string().contains(&large.path), "{error}");
+        }
         assert!(target.backups().unwrap().is_empty());
         assert!(!names(&s3.files().join("files")).contains(&large.sha256));
     }
     let resumed = prepared.upload(&target).unwrap();
     assert!(resumed.sent_files < manifest.files.len());
     verify(&target, None).unwrap();
+}
+
+#[test]
+fn concurrent_upload_sends_equal_files_once_and_reports_every_byte() {
+    let (s3, root) = (S3::start(), tempfile::tempdir().unwrap());
+    let storage = open(&root.path().join("data"), None).unwrap();
+    put(&storage, "large", &random_body(10 << 20));
+    let prepared = prepare(&storage).unwrap();
+    let mut manifest = prepared.manifest().clone();
+    let mut copy = manifest
+        .files
+        .iter()
+        .max_by_key(|file| file.size)
+        .unwrap()
+        .clone();
+    copy.path.push('2');
+    manifest.files.push(copy);
+    for target in [s3.target(), local(&root.path().join("backups"))] {
+        let reported = Mutex::new(Vec::new());
+        let open_file = |file: &BackupFile| File::open(prepared.directory().join(&file.path));
+        let progress = |done, _| reported.lock().push(done);
+        let report = upload_concurrently(manifest.clone(), &target, open_file, progress).unwrap();
+        assert_eq!(report.sent_bytes, prepared.manifest().bytes());
+        let reported = reported.into_inner();
+        assert!(
+            reported.is_sorted() && reported.last() == Some(&manifest.bytes()),
+            "{reported:?}"
+        );
+        verify(&target, None).unwrap();
+    }
 }
 
 #[test]
