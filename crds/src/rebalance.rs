@@ -97,7 +97,7 @@ pub struct RebalanceSummary {
     /// The first 20 of those moves, running ones first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub required_moves: Vec<Move>,
-    /// The number of shards that need a move for which no node qualifies, or that are too large and cannot be split.
+    /// The number of shards that fit no node, are too large and cannot be split, or cannot be repacked.
     #[serde(default)]
     pub blocked_count: i64,
     /// The first 20 of those shards.
@@ -105,7 +105,7 @@ pub struct RebalanceSummary {
     pub blocked: Vec<BlockedDatabase>,
 }
 
-/// A database with a shard that needs a move for which no node qualifies, or that is too large and cannot be split.
+/// A database with a shard that fits no node, is too large and cannot be split, or cannot be repacked.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 pub struct BlockedDatabase {
     /// The database.
@@ -209,7 +209,7 @@ pub struct PliantRebalanceStatus {
     /// The end of that period. Unfinished transfers resume in the next; before apply version 8, they are rolled back.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub closes: Option<Time>,
-    /// The bytes that all moves copy, before compression.
+    /// The bytes that all moves copy or repack, before compression.
     pub bytes_total: i64,
     /// The bytes copied so far. It decreases when a transfer is rolled back.
     pub bytes_moved: i64,
@@ -283,7 +283,7 @@ pub struct Move {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<String>,
     /// Repair, Drain, ReplicationFactor, Placement, ByteBalance, LeaderBalance, ShardSize, ShardLoad, ShardCount or
-    /// SmallShards.
+    /// SmallShards. A Repack has the reason of the split that it prepares, and otherwise SmallShards.
     pub reason: String,
     /// Pending, Copying, Finishing, Done, Skipped or Failed.
     pub state: String,

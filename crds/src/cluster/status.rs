@@ -278,7 +278,7 @@ pub enum ConditionType {
     ModeReached,
     /// A pending operation fits into no maintenance window. Present only if windows are defined.
     WindowTooShort,
-    /// A shard cannot be split further, or fits no node. Present only while it is true.
+    /// A shard cannot be split further, cannot be repacked, or fits no node. Present only while it is true.
     ShardsBlocked,
     /// A disk is expected to fill before the next window that allows rebalancing. Present only while it is true.
     DiskFillsBeforeWindow,

@@ -14,8 +14,9 @@ use crate::directory::{self, DataArgs};
 use crate::failure::{Failure, Kind};
 use crate::output::Output;
 
-pub(crate) const HELP: &str = "Only databases from older releases need this, and those releases cannot open the data \
-    directory afterwards. It needs free space for a second copy of the largest database. A running node keeps serving \
+pub(crate) const HELP: &str = "Only databases from older releases or from a sharded cluster need this. Releases up to \
+    0.1.1 cannot open the data directory afterwards. \
+    It needs free space for a second copy of the largest database. A running node keeps serving \
     requests, and continues if this command is interrupted. After a crash or a restart, run it again to resume. A cluster \
     repacks its shards in its plans instead.";
 

@@ -307,7 +307,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Rebalancing cannot finish.
-          description: A shard of ${cluster} cannot be moved or split, or its rebalancing plan fits no maintenance window.
+          description: A shard of ${cluster} cannot be moved, split or repacked, or its rebalancing plan fits no maintenance window.
           runbook_url: blocked-rebalance.md
 
       - alert: PliantDBRebalanceStalled

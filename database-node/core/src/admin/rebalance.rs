@@ -48,7 +48,7 @@ pub struct RebalanceStatus {
     pub history: Vec<Plan>,
     /// Moves that need no permit (repair, drains and replication-factor changes), running ones first.
     pub required_moves: Vec<Move>,
-    /// Shards that need a move for which no node qualifies, or that are too large and cannot be split.
+    /// Shards that fit no node, are too large and cannot be split, or cannot be repacked.
     pub blocked: Vec<Blocked>,
     /// The current transfer rate of all nodes together.
     pub bytes_per_second: u64,
@@ -311,7 +311,7 @@ pub enum MoveReason {
     ShardLoad,
     /// The database has fewer shards than its minimum.
     ShardCount,
-    /// Two adjacent shards are so small that they are merged.
+    /// Two adjacent shards are so small that they are merged, or a shard's segments are repacked into one.
     SmallShards,
 }
 
@@ -332,7 +332,7 @@ pub enum MoveState {
     Failed,
 }
 
-/// A shard that needs a move for which no node qualifies, or that is too large and cannot be split.
+/// A shard that fits no node, is too large and cannot be split, or cannot be repacked.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Blocked {
     /// The database.

@@ -407,7 +407,7 @@ pub enum ViewStatus {
     Building {
         /// The number of documents processed so far.
         documents: u64,
-        /// The number of slots completed.
+        /// The processed share of the documents, scaled to `slots`.
         slots_done: u16,
         /// The database's total number of slots.
         slots: u16,

@@ -35,8 +35,8 @@ impl Database {
         Ok(self.state()?.segments.active().len())
     }
 
-    /// Rewrites a database from an earlier release into one segment, which makes ordered reads and index lookups faster.
-    /// It does nothing if the database already has that layout.
+    /// Rewrites a database from an earlier release or a sharded cluster into one segment, which makes ordered reads and
+    /// index lookups faster. It does nothing if the database already has that layout.
     ///
     /// Reads and writes continue, and the repack takes at most half of the writer's time. It needs free space for a second
     /// copy of the database. After a crash, another call resumes it. Once it has begun, earlier releases refuse the directory.

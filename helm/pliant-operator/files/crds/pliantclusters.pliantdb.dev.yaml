@@ -2795,8 +2795,8 @@ spec:
                     description: The first 20 of those shards.
                     items:
                       description: >-
-                        A database with a shard that needs a move for which no node qualifies, or that
-                        is too large and cannot be split.
+                        A database with a shard that fits no node, is too large and cannot be split, or
+                        cannot be repacked.
                       properties:
                         database:
                           description: The database.
@@ -2812,8 +2812,8 @@ spec:
                   blockedCount:
                     default: 0
                     description: >-
-                      The number of shards that need a move for which no node qualifies, or that are
-                      too large and cannot be split.
+                      The number of shards that fit no node, are too large and cannot be split, or
+                      cannot be repacked.
                     format: int64
                     type: integer
                   limits:
@@ -2864,7 +2864,8 @@ spec:
                         reason:
                           description: >-
                             Repair, Drain, ReplicationFactor, Placement, ByteBalance, LeaderBalance,
-                            ShardSize, ShardLoad, ShardCount or SmallShards.
+                            ShardSize, ShardLoad, ShardCount or SmallShards. A Repack has the reason of the split
+                            that it prepares, and otherwise SmallShards.
                           type: string
                         slots:
                           description: >-

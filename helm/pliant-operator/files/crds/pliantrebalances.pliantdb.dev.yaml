@@ -81,7 +81,7 @@ spec:
                 type: integer
               bytesTotal:
                 default: 0
-                description: The bytes that all moves copy, before compression.
+                description: The bytes that all moves copy or repack, before compression.
                 format: int64
                 type: integer
               closes:
@@ -132,7 +132,8 @@ spec:
                     reason:
                       description: >-
                         Repair, Drain, ReplicationFactor, Placement, ByteBalance, LeaderBalance,
-                        ShardSize, ShardLoad, ShardCount or SmallShards.
+                        ShardSize, ShardLoad, ShardCount or SmallShards. A Repack has the reason of the split
+                        that it prepares, and otherwise SmallShards.
                       type: string
                     slots:
                       description: >-
