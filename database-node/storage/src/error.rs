@@ -70,8 +70,8 @@ pub enum StorageError {
     },
     /// Part of a previously complete directory is missing. Nothing was changed.
     #[error(
-        "the data directory {} is incomplete: {} is missing or empty; nothing was changed; put the file \
-         back, or restore the whole directory from a backup",
+        "the data directory {} is incomplete: {} is missing or empty; nothing was changed; check the path; \
+         if it is correct, put the file back, or restore the whole directory from a backup",
         .path.display(), .missing.display()
     )]
     Incomplete {

@@ -137,8 +137,9 @@ pub(super) fn describe_progress(status: &ClusterStatus) -> String {
         text.push_str("; ");
         text.push_str(&merges);
     }
+    // A new meta leader has no contact times yet.
     let is_unreachable =
-        |seconds: Option<f64>| seconds.is_none_or(|seconds| seconds >= UNREACHABLE_AFTER_SECONDS);
+        |seconds: Option<f64>| seconds.is_some_and(|seconds| seconds >= UNREACHABLE_AFTER_SECONDS);
     let unreachable = status
         .nodes
         .iter()
@@ -171,6 +172,23 @@ mod tests {
         let text = summary(&serde_json::from_value(status).unwrap());
         let expected = "in progress  to quorum, aborted and rolling back; 1 of 2 groups settled";
         assert!(text.contains(expected), "{text}");
+    }
+
+    #[test]
+    fn node_without_contact_time_is_not_listed_as_unreachable() {
+        let nodes = [("a", None), ("b", Some(0.1)), ("c", Some(5.0))].map(|(name, seconds)| {
+            json!({
+                "id": "01", "name": name, "role": "Voter", "state": "Active", "attributes": {},
+                "silentSeconds": seconds, "leads": 0, "holds": 1, "halted": []
+            })
+        });
+        let status = json!({
+            "cluster": "00", "node": "a", "mode": "Quorum", "survivesMinorities": true, "supervised": true,
+            "groups": 2, "settled": 1, "failover": {"policy": "Manual"}, "replicationFactor": 3, "applyVersion": 3,
+            "nodes": nodes, "databases": []
+        });
+        let text = describe_progress(&serde_json::from_value(status).unwrap());
+        assert_eq!(text, "1 of 2 groups settled; unreachable: c");
     }
 
     #[test]

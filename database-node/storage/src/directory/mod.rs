@@ -543,6 +543,17 @@ mod tests {
     }
 
     #[test]
+    fn wrong_path_is_named_as_a_possible_cause() {
+        let root = tempfile::tempdir().unwrap();
+        let file = root.path().join("file");
+        fs::write(&file, "").unwrap();
+        for path in [root.path(), &file] {
+            let message = DataDirectory::open_any(path).unwrap_err().to_string();
+            assert!(message.contains("check the path"), "{message}");
+        }
+    }
+
+    #[test]
     fn records_whether_it_is_encrypted() {
         let root = tempfile::tempdir().unwrap();
         let directory = DataDirectory::open(root.path(), true).unwrap();
