@@ -15,6 +15,8 @@ const ROOT: &str = "/admin/v1/recovery/";
 const PROBE_INTERVAL: Duration = Duration::from_secs(3);
 /// How long a command waits for the other nodes after the first has responded.
 const STRAGGLER_TIMEOUT: Duration = Duration::from_secs(1);
+/// Keeps the error short enough for a pod's termination message.
+const MAX_REPORTED_NODES: usize = 5;
 
 pub(super) struct HttpTransport {
     access: Arc<Access>,
@@ -70,6 +72,20 @@ fn classify(response: Result<AdminResponse, Failure>) -> Attempt {
         },
         Err(failure) => Err(Fault::Unreachable(failure.message)),
     }
+}
+
+/// The error when no node responded. The quickest failure can be that of a node that is known to be down, so it is not enough.
+fn combine(failures: &[Failure]) -> Option<Failure> {
+    let first = failures.first()?;
+    if first.kind != Kind::Unreachable {
+        return Some(Failure::new(first.kind, &first.message));
+    }
+    let shown = failures.iter().take(MAX_REPORTED_NODES);
+    let mut reasons = Vec::from_iter(shown.map(|failure| failure.message.clone()));
+    if failures.len() > reasons.len() {
+        reasons.push(format!("none of the {} nodes is reachable", failures.len()));
+    }
+    Some(Failure::new(Kind::Unreachable, reasons.join("; ")))
 }
 
 impl Endpoint {
@@ -154,10 +170,12 @@ impl HttpTransport {
                 }
             }
         }
+        if deadline.is_none()
+            && let Some(failure) = combine(&failures)
+        {
+            return Err(failure);
+        }
         for failure in failures {
-            if deadline.is_none() {
-                return Err(failure);
-            }
             out.warning(&failure.message);
         }
         self.check_cluster().map_err(Failure::usage)
@@ -304,6 +322,21 @@ mod tests {
         drop(b.stop);
         b.thread.join().unwrap();
         assert_eq!([Some("b"), None].map(responder), ["a", "a"]);
+    }
+
+    #[test]
+    fn reports_several_nodes_if_none_is_reachable() {
+        for (count, reported) in [(2, 2), (7, MAX_REPORTED_NODES)] {
+            let nodes = Vec::from_iter((0..count).map(|_| node("one", "a")));
+            let urls = Vec::from_iter(nodes.iter().map(|node| node.url.replace("http:", "https:")));
+            let access = AccessArgs::default().load().unwrap();
+            // The TLS handshakes fail.
+            let transport = HttpTransport::new(&urls, "--pull", access).unwrap();
+            let Failure { kind, message } = transport.connect(Output::new(Format::Text)).unwrap_err();
+            let named = urls.iter().filter(|url| message.contains(&format!("{url}:")));
+            assert_eq!((kind, named.count()), (Kind::Unreachable, reported), "{message}");
+            assert_eq!(message.ends_with("none of the 7 nodes is reachable"), count == 7);
+        }
     }
 
     #[test]
