@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use crate::command::{Output, run, wait_for};
 use crate::namespace::Namespace;
+use crate::pod::{CPU_REQUEST, restricted_pod};
 use crate::process;
 
 /// The curl arguments for reading from a node's local replica.
@@ -23,10 +24,9 @@ pub struct Database<'a> {
 impl<'a> Database<'a> {
     /// The manifest of a small database, with `spec` merged over the defaults.
     pub fn manifest(name: &str, spec: &Value) -> Value {
-        // CPU is shared in proportion to the requests. With less than the default, the pods of the guides would starve these.
         let mut merged = json!({
             "storage": {"size": "256Mi"},
-            "resources": {"requests": {"cpu": "100m", "memory": "64Mi"}, "limits": {"memory": "256Mi"}}
+            "resources": {"requests": {"cpu": CPU_REQUEST, "memory": "64Mi"}, "limits": {"memory": "256Mi"}}
         });
         if let (Some(merged), Some(spec)) = (merged.as_object_mut(), spec.as_object()) {
             merged.extend(spec.clone());
@@ -303,21 +303,10 @@ impl<'a> Database<'a> {
     pub fn run_pod(&self, name: &str, mut container: Value, volumes: &Value) -> String {
         container["name"] = name.into();
         container["image"] = self.status()["image"].take();
-        container["securityContext"] = json!({
-            "allowPrivilegeEscalation": false, "readOnlyRootFilesystem": true, "capabilities": {"drop": ["ALL"]}
-        });
-        let pod = json!({
-            "apiVersion": "v1", "kind": "Pod", "metadata": {"name": name},
-            "spec": {
-                "restartPolicy": "Never",
-                "automountServiceAccountToken": false,
-                "securityContext": {
-                    "runAsNonRoot": true, "runAsUser": 65532, "fsGroup": 65532, "seccompProfile": {"type": "RuntimeDefault"}
-                },
-                "containers": [container],
-                "volumes": volumes
-            }
-        });
+        container["securityContext"]["readOnlyRootFilesystem"] = true.into();
+        let mut pod = restricted_pod(name, container, volumes);
+        pod["spec"]["restartPolicy"] = "Never".into();
+        pod["spec"]["automountServiceAccountToken"] = false.into();
         self.namespace.apply(&pod).ok();
         let phase = wait_for(
             &format!("the pod {name} to finish"),

@@ -5,7 +5,7 @@ use std::process::Command;
 use std::sync::mpsc::{self, TryRecvError};
 use std::time::Duration;
 
-use e2e::{Database, Namespace, TESTBED_LOCK, Testbed, run, wait_for};
+use e2e::{Database, Namespace, TESTBED_LOCK, Testbed, restricted_pod, run, wait_for};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
@@ -42,7 +42,7 @@ impl ObjectStore {
         });
         store
             .namespace
-            .apply(&server_pod(
+            .apply(&restricted_pod(
                 "s3",
                 container,
                 &json!([{"name": "data", "emptyDir": {}}]),
@@ -91,16 +91,6 @@ impl ObjectStore {
     pub fn location(&self) -> Value {
         json!({"url": "s3://backups/shop", "endpoint": self.endpoint(), "credentialsSecret": "s3"})
     }
-}
-
-/// A pod that meets the restricted Pod Security level.
-pub fn server_pod(name: &str, mut container: Value, volumes: &Value) -> Value {
-    container["securityContext"] =
-        json!({"allowPrivilegeEscalation": false, "capabilities": {"drop": ["ALL"]}});
-    json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": {
-        "containers": [container], "volumes": volumes, "terminationGracePeriodSeconds": 1,
-        "securityContext": {"runAsNonRoot": true, "runAsUser": 65532, "fsGroup": 65532, "seccompProfile": {"type": "RuntimeDefault"}},
-    }})
 }
 
 fn secret(name: &str, data: &Value) -> Value {

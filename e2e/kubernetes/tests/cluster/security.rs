@@ -4,11 +4,10 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
-use e2e::{Database, Namespace, TESTBED_LOCK, run, wait_for};
+use e2e::{Database, Namespace, TESTBED_LOCK, restricted_pod, run, wait_for};
 use rcgen::{KeyPair, PKCS_ED25519, SigningKey};
 use serde_json::{Value, json};
 
-use crate::backups::server_pod;
 use crate::schemas::run_guide;
 
 #[test]
@@ -42,7 +41,7 @@ fn servers_accept_jwts_signed_by_the_keys_at_the_url() {
         "volumeMounts": [{"name": "keys", "mountPath": "/keys"}],
     });
     namespace
-        .apply(&server_pod(
+        .apply(&restricted_pod(
             "provider",
             provider,
             &json!([{"name": "keys", "configMap": {"name": "keys"}}]),
