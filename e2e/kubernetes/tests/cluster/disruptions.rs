@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use e2e::{Database, Ledger, Load, Namespace, SampleData, TESTBED_LOCK, wait_for};
+use e2e::{Database, Ledger, Namespace, SampleData, TESTBED_LOCK, wait_for};
 use serde_json::{Value, json};
 
 use crate::a_exclusive::rolling_updates::released_image;
@@ -19,7 +19,7 @@ fn five_nodes<'a>(namespace: &'a Namespace, image: &Value) -> (Database<'a>, Sam
     (cluster, data)
 }
 
-fn await_ready_pod(namespace: &Namespace, pod: &str) {
+pub fn await_ready_pod(namespace: &Namespace, pod: &str) {
     let is_ready = || namespace.get("pod", pod)["status"]["containerStatuses"][0]["ready"] == true;
     wait_for(&format!("{pod} to be ready"), TIMEOUT, is_ready, |is_ready| {
         *is_ready
@@ -114,46 +114,5 @@ fn shard_that_loses_two_volumes_is_reported_and_recovered_by_the_runbook() {
         .ok();
     namespace.await_condition("db", "Degraded", "False", "AsExpected");
     await_reason(&namespace, "sample0", "Ready", "Applied");
-    data.verify(&cluster);
-}
-
-#[test]
-fn every_volume_is_replaced_while_a_window_rebalances_and_no_write_fails() {
-    let _shared = TESTBED_LOCK.read();
-    let namespace = Namespace::new("node-pool");
-    let window = json!({"name": "always", "start": "0 0 * * *", "duration": "24h", "allow": ["Rebalance"]});
-    let spec = json!({"nodes": 3, "mode": "Quorum", "maintenance": {"windows": [window]}});
-    let cluster = Database::create(&namespace, "db", &spec);
-    apply(&namespace, "shop", &json!({"cluster": "db", "shards": 4})).ok();
-    await_reason(&namespace, "shop", "Placed", "Placed");
-    cluster.plugin(&["shards", "split", "db", "default"]).ok();
-    let data = SampleData::create(&cluster, 5);
-    let (load, ledger) = (Load::on(&cluster), Ledger::start(&cluster, "shop", 0));
-    // The low bandwidth keeps the plan running until the first eviction.
-    cluster.change(&json!({"nodes": 5, "rebalance": {"bandwidth": "16Ki"}}));
-    cluster.await_members(5, TIMEOUT);
-    cluster.await_phase("Running");
-
-    let volumes = || {
-        namespace
-            .kubectl(&["get", "pvc", "-o", "jsonpath={.items[*].metadata.uid}"])
-            .ok()
-    };
-    let before = volumes();
-    for pod in namespace.names("pods") {
-        let evicted = namespace.evict(&pod, TIMEOUT).expect("an eviction");
-        cluster.change(&json!({"rebalance": {"bandwidth": "1Mi"}}));
-        ledger.await_writes();
-        evicted.replace_volume();
-    }
-    await_ready_pod(&namespace, "db-4");
-    namespace.await_condition("db", "Degraded", "False", "AsExpected");
-    cluster.await_balanced(5);
-    cluster.await_ready();
-    assert!(volumes().split(' ').all(|volume| !before.contains(volume)));
-    assert_eq!(cluster.status()["mode"]["forced"], 0);
-    ledger.verify(&cluster);
-    println!("{} writes without retries; {:?}", ledger.count(), load.end());
-    assert_eq!(ledger.finish(), [""; 0]);
     data.verify(&cluster);
 }

@@ -21,7 +21,6 @@ mod monitoring;
 mod namespaces;
 mod node_groups;
 mod node_outages;
-mod owner_actions;
 mod pod_additions;
 mod pod_admission;
 mod point_in_time;

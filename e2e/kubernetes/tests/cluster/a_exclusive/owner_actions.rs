@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use e2e::{Database, Ledger, Namespace, TESTBED_LOCK, wait_for};
+use e2e::{Database, Ledger, Namespace, Testbed, wait_for};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
@@ -40,7 +40,7 @@ enum Action {
 fn random_owner_actions_keep_the_invariants() {
     use Action::*;
 
-    let _shared = TESTBED_LOCK.read();
+    let _exclusive = Testbed::exclusive();
     let seeds = std::env::var("PLIANT_OWNER_SEEDS").unwrap_or_else(|_| "1 2".into());
     for seed in seeds.split_whitespace() {
         let mut rng =
