@@ -46,7 +46,7 @@ impl MemoryPlan {
 
     /// The size of the document cache, which is not part of the block cache.
     pub(crate) fn document_cache(self) -> usize {
-        (self.cache / 16).min(256 << 20)
+        self.cache / 16
     }
 
     /// The size of the filter of document ids that exists during bulk inserts. It is not part of the block cache either.

@@ -1,18 +1,20 @@
 //! Caches stored documents for snapshots. A RocksDB point read costs dozens of processor cache misses even if its block is
 //! in memory, and RocksDB's row cache does not support range deletions.
 //!
-//! A change is announced before RocksDB applies it, and counts as complete afterwards. A snapshot notes the complete changes
-//! before it is taken. If it has noted every announced change of a key, it has the same value as any other such snapshot.
-//! Otherwise it bypasses the cache.
+//! A batch is announced before RocksDB applies it, and counts as complete afterwards. A snapshot notes the complete batches
+//! before it is taken. An entry always has its key's current value, because a batch removes the entries of its keys after it is
+//! announced, and a snapshot inserts a value only if it has noted every announced batch of the key's stripe.
 
 #![cfg_attr(
     not(test),
     expect(clippy::indexing_slicing, reason = "each index is a remainder of the length")
 )]
 
+use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use hashbrown::HashTable;
 use pliantdb_core::sync::Mutex;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -20,11 +22,10 @@ use crate::layout::keys::Space;
 use crate::store::{Batch, Change};
 
 const PARTITIONS: usize = 256;
-/// A write invalidates all keys that hash to its stripe.
+/// A write keeps older snapshots from inserting any key that hashes to its stripe.
 const STRIPES: usize = 1 << 15;
-/// The capacity per bucket, and the part of it that the bucket itself and the allocator need.
-const BUCKET_BYTES: usize = 512;
-const BUCKET_OVERHEAD: usize = 128;
+/// A record's reference counts, and the allocator's typical rounding.
+const RECORD_OVERHEAD: usize = 48;
 /// Processing a larger document costs more than finding it.
 const MAX_RECORD_BYTES: usize = 4 << 10;
 /// A key starts with its database, its segment and its space.
@@ -38,25 +39,58 @@ pub(super) struct Version {
 }
 
 struct Entry {
+    /// Identifies the entry. Of two keys with the same hash, only one is cached.
     hash: u64,
-    version: Version,
+    /// The value has not changed after this batch.
+    batch: u64,
     /// The key, then the value. An encrypted store's values stay encrypted.
     record: Arc<[u8]>,
     key_length: usize,
-    /// Gives the entry a second chance against a colliding key.
+    /// Gives the entry a second chance against eviction.
     is_referenced: bool,
+}
+
+impl Entry {
+    fn bytes(&self) -> usize {
+        self.record.len() + RECORD_OVERHEAD
+    }
 }
 
 #[derive(Default)]
 struct Partition {
-    /// Allocated on first use.
-    buckets: Vec<Option<Entry>>,
-    bytes: usize,
+    entries: HashTable<Entry>,
+    record_bytes: usize,
+    /// The entries are valid only for snapshots with this number of bulk changes.
+    bulk_changes: u64,
+}
+
+impl Partition {
+    fn bytes(&self) -> usize {
+        self.record_bytes + self.entries.allocation_size()
+    }
+
+    fn remove(&mut self, hash: u64) {
+        if let Ok(entry) = self.entries.find_entry(hash, |entry| entry.hash == hash) {
+            self.record_bytes -= entry.remove().0.bytes();
+        }
+    }
+
+    /// Evicts unreferenced entries, from a random `position` on. A clock hand would leave the table unevenly loaded.
+    fn shrink_to(&mut self, capacity: usize, mut position: usize) {
+        while self.bytes() > capacity && !self.entries.is_empty() {
+            position = (position + 1) % self.entries.num_buckets();
+            if let Ok(mut entry) = self.entries.get_bucket_entry(position)
+                && !mem::take(&mut entry.get_mut().is_referenced)
+            {
+                self.record_bytes -= entry.remove().0.bytes();
+            }
+        }
+    }
 }
 
 pub(super) struct DocumentCache {
     partitions: Vec<Mutex<Partition>>,
-    buckets_per_partition: usize,
+    partition_capacity: usize,
     /// The last announced batch of each stripe.
     stripes: Vec<AtomicU64>,
     complete_batch: AtomicU64,
@@ -78,7 +112,7 @@ impl DocumentCache {
     pub(super) fn new(capacity: usize) -> Self {
         Self {
             partitions: (0..PARTITIONS).map(|_| Mutex::default()).collect(),
-            buckets_per_partition: (capacity / PARTITIONS / BUCKET_BYTES).max(1),
+            partition_capacity: capacity / PARTITIONS,
             stripes: (0..STRIPES).map(|_| AtomicU64::new(0)).collect(),
             complete_batch: AtomicU64::new(0),
             announced_bulk_changes: AtomicU64::new(0),
@@ -104,6 +138,11 @@ impl DocumentCache {
         &self.stripes[hash as usize % STRIPES]
     }
 
+    /// The tables use the lowest and the highest bits of a hash.
+    fn partition(&self, hash: u64) -> &Mutex<Partition> {
+        &self.partitions[(hash >> 48) as usize % PARTITIONS]
+    }
+
     /// Invalidates the documents of the batch that `write` applies. Calls must not overlap.
     pub(super) fn invalidate<T>(&self, batch: &Batch, write: impl FnOnce() -> T) -> T {
         let (number, mut is_bulk) = (self.complete_batch.load(Ordering::Acquire) + 1, false);
@@ -111,7 +150,9 @@ impl DocumentCache {
             match change {
                 Change::DeleteRange(start, end) => is_bulk |= may_contain_documents(start, end),
                 Change::Put(key, _) | Change::Delete(key) if is_document(key) => {
-                    self.stripe(xxh3_64(key)).store(number, Ordering::Release);
+                    let hash = xxh3_64(key);
+                    self.stripe(hash).store(number, Ordering::Release);
+                    self.partition(hash).lock().remove(hash);
                 }
                 Change::Put(..) | Change::Delete(_) => {}
             }
@@ -135,84 +176,82 @@ impl DocumentCache {
 
     /// `None` if the snapshot must bypass the cache for this key.
     pub(super) fn bucket<'a>(&'a self, key: &'a [u8], snapshot: Version) -> Option<Bucket<'a>> {
-        let hash = is_document(key).then(|| xxh3_64(key))?;
-        let version = Version {
-            batch: self.stripe(hash).load(Ordering::Acquire),
-            bulk_changes: self.announced_bulk_changes.load(Ordering::Acquire),
-        };
-        (version.batch <= snapshot.batch && version.bulk_changes == snapshot.bulk_changes).then_some(Bucket {
+        let is_current = self.announced_bulk_changes.load(Ordering::Acquire) == snapshot.bulk_changes;
+        (is_current && is_document(key)).then(|| Bucket {
             cache: self,
             key,
-            hash,
-            version,
+            hash: xxh3_64(key),
+            snapshot,
         })
     }
 }
 
-/// Where one version of a document is cached.
+/// One snapshot's access to the entry of one key.
 pub(super) struct Bucket<'a> {
     cache: &'a DocumentCache,
     key: &'a [u8],
     hash: u64,
-    version: Version,
+    snapshot: Version,
 }
 
 impl Bucket<'_> {
-    fn partition(&self) -> &Mutex<Partition> {
-        &self.cache.partitions[self.hash as usize % PARTITIONS]
-    }
-
-    fn index(&self) -> usize {
-        (self.hash >> 32) as usize % self.cache.buckets_per_partition
-    }
-
     /// Returns the key followed by the value.
     pub(super) fn get(&self) -> Option<Arc<[u8]>> {
-        let mut partition = self.partition().lock();
-        let entry = partition.buckets.get_mut(self.index())?.as_mut()?;
-        let is_hit = entry.hash == self.hash
-            && entry.version == self.version
-            && entry.record.get(..entry.key_length) == Some(self.key);
+        let mut partition = self.cache.partition(self.hash).lock();
+        if partition.bulk_changes != self.snapshot.bulk_changes {
+            return None;
+        }
+        let entry = partition
+            .entries
+            .find_mut(self.hash, |entry| entry.hash == self.hash)?;
+        let is_hit =
+            entry.batch <= self.snapshot.batch && entry.record.get(..entry.key_length) == Some(self.key);
         entry.is_referenced |= is_hit;
         is_hit.then(|| Arc::clone(&entry.record))
     }
 
     pub(super) fn insert(&self, value: &[u8]) {
-        let size = self.key.len() + value.len();
-        if size > MAX_RECORD_BYTES {
+        let Self { cache, key, hash, .. } = *self;
+        if key.len() + value.len() > MAX_RECORD_BYTES.min(cache.partition_capacity / 2) {
             return;
         }
-        let (mut partition, count) = (self.partition().lock(), self.cache.buckets_per_partition);
-        let Partition { buckets, bytes } = &mut *partition;
-        buckets.resize_with(count, || None);
-        let bucket = &mut buckets[self.index()];
-        if let Some(entry) = bucket.as_mut()
-            && entry.hash != self.hash
-            && std::mem::take(&mut entry.is_referenced)
-        {
+        let record = [key, value].concat().into();
+        // Declared first, so that it is freed after the lock is released.
+        let _outdated;
+        let mut partition = cache.partition(hash).lock();
+        // Under the lock, a batch is either announced already or has yet to remove this entry.
+        let batch = cache.stripe(hash).load(Ordering::Acquire);
+        if batch > self.snapshot.batch || partition.bulk_changes > self.snapshot.bulk_changes {
             return;
         }
-        *bytes -= bucket.take().map_or(0, |entry| entry.record.len());
-        if *bytes + size <= count * (BUCKET_BYTES - BUCKET_OVERHEAD) {
-            *bytes += size;
-            *bucket = Some(Entry {
-                hash: self.hash,
-                version: self.version,
-                record: [self.key, value].concat().into(),
-                key_length: self.key.len(),
-                is_referenced: false,
-            });
+        if partition.bulk_changes < self.snapshot.bulk_changes {
+            _outdated = mem::take(&mut *partition);
+            partition.bulk_changes = self.snapshot.bulk_changes;
         }
+        let entry = Entry {
+            hash,
+            batch,
+            record,
+            key_length: key.len(),
+            is_referenced: false,
+        };
+        partition.remove(hash);
+        partition.record_bytes += entry.bytes();
+        partition.entries.insert_unique(hash, entry, |entry| entry.hash);
+        partition.shrink_to(cache.partition_capacity, (hash >> 24) as usize);
     }
 }
 
 #[cfg(test)]
 mod tests {
     use std::collections::{BTreeMap, VecDeque};
+    use std::thread;
+
+    use pliantdb_core::Order;
 
     use super::*;
     use crate::resources::memory::MemoryPlan;
-    use crate::store::{Durability, KeyRange, OrderedStore, RocksStore, Snapshot, Tables};
+    use crate::store::{Cursor, Durability, KeyRange, OrderedStore, RocksStore, Snapshot, Tables};
 
     fn key(id: u64) -> Vec<u8> {
         [&[0, 0, 0, 1, 0, 0, Space::Documents as u8][..], &id.to_be_bytes()].concat()
@@ -267,8 +306,17 @@ mod tests {
         batch.delete(&key);
         for is_bulk in [false, true] {
             let slow_read = cache.bucket(&key, cache.version()).unwrap();
+            let misses = |snapshot| {
+                let bucket = cache.bucket(&key, snapshot);
+                bucket.is_none_or(|bucket| {
+                    bucket.insert(b"old");
+                    bucket.get().is_none()
+                })
+            };
+            slow_read.insert(b"old");
+            assert!(slow_read.get().is_some());
             let change = || {
-                assert!(cache.bucket(&key, cache.version()).is_none());
+                assert!(misses(cache.version()));
                 cache.version()
             };
             let during = if is_bulk {
@@ -277,22 +325,79 @@ mod tests {
                 cache.invalidate(&batch, change)
             };
             slow_read.insert(b"old");
-            assert!(cache.bucket(&key, during).is_none());
+            assert!(misses(during));
             assert!(cache.bucket(&key, cache.version()).unwrap().get().is_none());
         }
     }
 
+    fn insert(cache: &DocumentCache, id: u64, value: &[u8]) {
+        cache.bucket(&key(id), cache.version()).unwrap().insert(value);
+    }
+
+    fn has(cache: &DocumentCache, id: u64) -> bool {
+        cache.bucket(&key(id), cache.version()).unwrap().get().is_some()
+    }
+
     #[test]
-    fn entries_stay_within_the_capacity() {
-        let cache = DocumentCache::new(1 << 20);
-        for id in 0..10_000 {
-            cache
-                .bucket(&key(id), cache.version())
-                .unwrap()
-                .insert(&[0; 1000]);
+    fn concurrent_snapshots_read_what_their_scans_read() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = RocksStore::create_state(directory.path(), MemoryPlan::for_limit(1 << 30)).unwrap();
+        let write = || {
+            for step in 0..3000_u64 {
+                let mut batch = Batch::default();
+                match step % 500 {
+                    0 => batch.delete_range(KeyRange::prefixed(&key(0)[..PREFIX_BYTES])),
+                    _ => batch.put(key(step % 3), step.to_be_bytes()),
+                }
+                store.write(&batch, Durability::Buffered).unwrap();
+            }
+        };
+        let read = || {
+            let snapshot = store.snapshot();
+            for key in (0..3).map(key) {
+                let cursor = snapshot.scan(KeyRange::prefixed(&key), Order::Ascending).unwrap();
+                let scanned = cursor.entry().map(|(_, value)| value.to_vec());
+                assert_eq!(snapshot.get(&key, <[u8]>::to_vec).unwrap(), scanned);
+            }
+        };
+        thread::scope(|scope| {
+            scope.spawn(write);
+            scope.spawn(|| (0..2000).for_each(|_| read()));
+            (0..2000).for_each(|_| read());
+        });
+        read();
+    }
+
+    #[test]
+    fn a_write_evicts_only_its_own_keys() {
+        let (cache, mut batch) = (DocumentCache::new(16 << 20), Batch::default());
+        (0..20_000).for_each(|id| insert(&cache, id, &[0; 100]));
+        (10_000..20_000).for_each(|id| batch.delete(key(id)));
+        cache.invalidate(&batch, || ());
+        assert!((0..20_000).all(|id| has(&cache, id) == (id < 10_000)));
+    }
+
+    #[test]
+    fn an_older_snapshot_misses_a_newer_value() {
+        let (cache, key, mut batch) = (DocumentCache::new(1 << 20), key(1), Batch::default());
+        let older = cache.version();
+        batch.put(&key, b"new");
+        cache.invalidate(&batch, || ());
+        insert(&cache, 1, b"new");
+        assert!(has(&cache, 1));
+        assert!(cache.bucket(&key, older).unwrap().get().is_none());
+    }
+
+    #[test]
+    fn entries_stay_within_the_capacity_and_referenced_ones_stay_cached() {
+        let cache = DocumentCache::new(4 << 20);
+        for id in 0..20_000 {
+            insert(&cache, id, &[0; 1000]);
+            assert!(has(&cache, 0));
         }
-        let count = |partition: &Mutex<Partition>| partition.lock().buckets.iter().flatten().count();
-        let entries: usize = cache.partitions.iter().map(count).sum();
-        assert!((500..1000).contains(&entries), "{entries}");
+        let partitions = || cache.partitions.iter().map(|partition| partition.lock());
+        assert!(partitions().all(|partition| partition.bytes() <= cache.partition_capacity));
+        let entries: usize = partitions().map(|partition| partition.entries.len()).sum();
+        assert!((3000..4000).contains(&entries), "{entries}");
     }
 }
