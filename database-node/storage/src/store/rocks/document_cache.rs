@@ -2,8 +2,11 @@
 //! in memory, and RocksDB's row cache does not support range deletions.
 //!
 //! A batch is announced before RocksDB applies it, and counts as complete afterwards. A snapshot notes the complete batches
-//! before it is taken. An entry always has its key's current value, because a batch removes the entries of its keys after it is
-//! announced, and a snapshot inserts a value only if it has noted every announced batch of the key's stripe.
+//! before it is taken. No entry outlives a batch that changes its key: the batch removes it once announced, and a snapshot
+//! inserts a value only if it has noted every announced batch of the key's stripe.
+//!
+//! A bulk change, such as an ingestion, does not name its keys. Entries serve only snapshots that have noted as many bulk
+//! changes as their partition, and the first insert of a later snapshot empties it.
 
 #![cfg_attr(
     not(test),
@@ -65,8 +68,19 @@ struct Partition {
 }
 
 impl Partition {
+    /// Includes the space to double a table that is nearly full, so that its growth evicts nothing.
     fn bytes(&self) -> usize {
-        self.record_bytes + self.entries.allocation_size()
+        let is_nearly_full = self.entries.len() > self.entries.num_buckets() / 4 * 3;
+        self.record_bytes + self.entries.allocation_size() * if is_nearly_full { 2 } else { 1 }
+    }
+
+    fn insert(&mut self, entry: Entry) {
+        self.remove(entry.hash);
+        self.record_bytes += entry.bytes();
+        self.entries.insert_unique(entry.hash, entry, |entry| entry.hash);
+        // Tombstones can double the table although the number of entries is steady.
+        let length = self.entries.len();
+        self.entries.shrink_to(length + length / 8, |entry| entry.hash);
     }
 
     fn remove(&mut self, hash: u64) {
@@ -76,7 +90,7 @@ impl Partition {
     }
 
     /// Evicts unreferenced entries, from a random `position` on. A clock hand would leave the table unevenly loaded.
-    fn shrink_to(&mut self, capacity: usize, mut position: usize) {
+    fn evict(&mut self, capacity: usize, mut position: usize) {
         while self.bytes() > capacity && !self.entries.is_empty() {
             position = (position + 1) % self.entries.num_buckets();
             if let Ok(mut entry) = self.entries.get_bucket_entry(position)
@@ -228,17 +242,14 @@ impl Bucket<'_> {
             _outdated = mem::take(&mut *partition);
             partition.bulk_changes = self.snapshot.bulk_changes;
         }
-        let entry = Entry {
+        partition.insert(Entry {
             hash,
             batch,
             record,
             key_length: key.len(),
             is_referenced: false,
-        };
-        partition.remove(hash);
-        partition.record_bytes += entry.bytes();
-        partition.entries.insert_unique(hash, entry, |entry| entry.hash);
-        partition.shrink_to(cache.partition_capacity, (hash >> 24) as usize);
+        });
+        partition.evict(cache.partition_capacity, (hash >> 24) as usize);
     }
 }
 
@@ -343,7 +354,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let store = RocksStore::create_state(directory.path(), MemoryPlan::for_limit(1 << 30)).unwrap();
         let write = || {
-            for step in 0..3000_u64 {
+            for step in 0..5000_u64 {
                 let mut batch = Batch::default();
                 match step % 500 {
                     0 => batch.delete_range(KeyRange::prefixed(&key(0)[..PREFIX_BYTES])),
@@ -361,11 +372,55 @@ mod tests {
             }
         };
         thread::scope(|scope| {
-            scope.spawn(write);
-            scope.spawn(|| (0..2000).for_each(|_| read()));
-            (0..2000).for_each(|_| read());
+            let writer = scope.spawn(write);
+            let read_meanwhile = || {
+                while !writer.is_finished() {
+                    read();
+                }
+            };
+            thread::scope(|scope| {
+                scope.spawn(read_meanwhile);
+                read_meanwhile();
+            });
         });
         read();
+        assert!((0..3).all(|id| has(&store.documents, id)));
+    }
+
+    #[test]
+    fn a_read_from_before_a_bulk_change_does_not_replace_a_later_one() {
+        let (cache, key) = (DocumentCache::new(1 << 20), key(1));
+        let slow_read = cache.bucket(&key, cache.version()).unwrap();
+        cache.invalidate_all(|| ());
+        insert(&cache, 1, b"new");
+        slow_read.insert(b"old");
+        let record = cache.bucket(&key, cache.version()).unwrap().get().unwrap();
+        assert!(record.ends_with(b"new"));
+    }
+
+    #[test]
+    fn records_keep_their_share_of_a_partition_under_evictions() {
+        for capacity in [48 << 10, 64 << 10] {
+            let mut partition = Partition::default();
+            for (size, least_share) in [(32, 0.3), (52, 0.4), (1000, 0.85)] {
+                for number in 0..50_000_u64 {
+                    let hash = xxh3_64(&(number * 1024 + size).to_be_bytes());
+                    partition.insert(Entry {
+                        hash,
+                        batch: 0,
+                        record: vec![0; size as usize].into(),
+                        key_length: 0,
+                        is_referenced: false,
+                    });
+                    partition.evict(capacity, (hash >> 24) as usize);
+                    let share = partition.record_bytes as f64 / capacity as f64;
+                    assert!(
+                        number < 5000 || (least_share..1.0).contains(&share),
+                        "{size}: {share}"
+                    );
+                }
+            }
+        }
     }
 
     #[test]
