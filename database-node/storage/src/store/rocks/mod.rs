@@ -263,7 +263,8 @@ impl RocksStore {
         open: impl FnOnce(&mut Options) -> Result<DB, rocksdb::Error>,
     ) -> Result<Self, StoreError> {
         record_types::check_manifest(path)?;
-        let cache = Cache::new_lru_cache(memory.cache);
+        // An LRU cache takes a lock for each block, and its shards are too small for the whole filter of a table.
+        let cache = Cache::new_hyper_clock_cache(memory.cache, 0);
         let mut options = options(&cache, memory, kind).map_err(store_error)?;
         let db = Arc::new(open(&mut options).map_err(|error| explain_wal_corruption(store_error(error)))?);
         let mut cached_read_options = ReadOptions::default();

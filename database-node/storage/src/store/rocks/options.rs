@@ -16,8 +16,8 @@ const MAX_LOG_RANGE_DELETIONS: usize = 1000;
 /// The size of the base level in table files, and the growth per level, of a store that saves space.
 pub(super) const DENSE_BASE_FILES: usize = 4;
 pub(super) const DENSE_MULTIPLIER: u8 = 10;
-/// A table's whole filter takes megabytes, and must fit into one of the cache's 64 shards, or each lookup reads it again.
-/// Partitioned filters have no such limit, but cost a cached lookup about a tenth more.
+/// A table's whole filter takes megabytes, and each lookup reads it again if the cache cannot hold the filters of all tables.
+/// Partitioned filters are read in small pieces, but cost a cached lookup about a tenth more.
 const MIN_CACHE_FOR_WHOLE_FILTERS: usize = 2 << 30;
 /// Recorded in each table file. RocksDB uses a file's prefix filter only if this name matches.
 const ENTRY_PREFIXES: &str = "pliantdb.EntryPrefix.1";
@@ -188,7 +188,25 @@ mod tests {
     use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
 
     use super::*;
+    use crate::store::rocks::snapshot::RocksSnapshot;
     use crate::store::{Batch, OrderedStore, RocksStore, Snapshot};
+
+    #[test]
+    fn whole_filters_stay_cached_after_the_memory_limit_is_lowered() {
+        let (directory, mut puts) = (tempfile::tempdir().unwrap(), Batch::default());
+        for number in 0..400_000_u64 {
+            puts.put((2 * number).to_be_bytes(), b"0");
+        }
+        let store = RocksStore::create_state(directory.path(), MemoryPlan::for_limit(16 << 30)).unwrap();
+        store.tables().unwrap().ingest_batch(1, &puts, true).unwrap();
+        drop(store);
+
+        let store = RocksStore::open_state(directory.path(), MemoryPlan::for_limit(0)).unwrap();
+        let contains = |snapshot: RocksSnapshot<'_>, number: u64| snapshot.get(&number.to_be_bytes(), |_| ());
+        assert_eq!(contains(store.snapshot(), 2).unwrap(), Some(()));
+        assert_eq!(contains(store.snapshot_cached(), 2).unwrap(), Some(()));
+        assert_eq!(contains(store.snapshot_cached(), 500_001).unwrap(), None);
+    }
 
     #[test]
     fn lookups_read_little_when_a_filter_exceeds_the_cache() {
