@@ -59,6 +59,7 @@ impl Entry {
     }
 }
 
+/// `quick_cache` is not used because its tables never shrink, and its capacity does not include them.
 #[derive(Default)]
 struct Partition {
     entries: HashTable<Entry>,

@@ -22,10 +22,18 @@ self_cell!(
     }
 );
 
+struct Idle {
+    /// The upper bound, which cannot change.
+    end: Vec<u8>,
+    /// The sequence number and the number of bulk changes that it reflects. A bulk change may not advance the former.
+    state: (u64, Option<u64>),
+    iterator: OwnedIterator,
+}
+
 pub(super) struct IteratorPool {
     db: Arc<DB>,
-    /// Each with its upper bound, which cannot change. The last was used most recently.
-    idle: Mutex<Vec<(Vec<u8>, OwnedIterator)>>,
+    /// The last was used most recently.
+    idle: Mutex<Vec<Idle>>,
 }
 
 impl IteratorPool {
@@ -37,9 +45,10 @@ impl IteratorPool {
     }
 
     /// Runs `read` with an iterator over `snapshot` up to `end`. Every call must have the same `options`.
+    /// `bulk_changes` must be counted after the snapshot was taken, and be `None` while one runs.
     pub(super) fn read<T>(
         &self,
-        snapshot: &rocksdb::Snapshot<'_>,
+        (snapshot, bulk_changes): (&rocksdb::Snapshot<'_>, Option<u64>),
         end: Vec<u8>,
         options: impl Fn() -> ReadOptions,
         read: impl FnOnce(&mut DBRawIterator<'_>) -> Result<T, StoreError>,
@@ -52,8 +61,9 @@ impl IteratorPool {
             options
         };
         let create = || OwnedIterator::new(Arc::clone(&self.db), |db| db.raw_iterator_opt(options()));
-        let is_latest = || self.db.latest_sequence_number() == snapshot.sequence_number();
-        let latest = is_latest().then(|| self.take_refreshed(&end).unwrap_or_else(create));
+        let state = (snapshot.sequence_number(), bulk_changes);
+        let is_latest = || self.db.latest_sequence_number() == state.0;
+        let latest = is_latest().then(|| self.take_refreshed(&end, state).unwrap_or_else(create));
         // Sequence numbers only grow, so this second check proves that the iterator has the snapshot's.
         let Some(mut iterator) = latest.filter(|_| is_latest()) else {
             return read(&mut snapshot.raw_iterator_opt(options()));
@@ -61,21 +71,25 @@ impl IteratorPool {
         let result = iterator.with_dependent_mut(|_, iterator| read(iterator))?;
         let _evicted = {
             let mut idle = self.idle.lock();
-            idle.push((end, iterator));
+            idle.push(Idle { end, state, iterator });
             (idle.len() > CAPACITY).then(|| idle.remove(0))
         };
         Ok(result)
     }
 
-    fn take_refreshed(&self, end: &[u8]) -> Option<OwnedIterator> {
-        let (_, mut iterator) = {
+    fn take_refreshed(&self, end: &[u8], wanted: (u64, Option<u64>)) -> Option<OwnedIterator> {
+        let Idle {
+            state, mut iterator, ..
+        } = {
             let mut idle = self.idle.lock();
-            let position = idle.iter().rposition(|(own_end, _)| own_end == end)?;
+            let position = idle.iter().rposition(|idle| idle.end == end)?;
             idle.remove(position)
         };
-        iterator
-            .with_dependent_mut(|_, iterator| iterator.refresh())
-            .ok()?;
+        if state != wanted || state.1.is_none() {
+            iterator
+                .with_dependent_mut(|_, iterator| iterator.refresh())
+                .ok()?;
+        }
         Some(iterator)
     }
 
@@ -164,6 +178,20 @@ mod tests {
             }
             assert_eq!(store.iterators.idle.lock().len(), 2, "one per view");
         }
+    }
+
+    #[test]
+    fn lookups_see_an_ingestion_that_keeps_the_sequence_number() {
+        let (_directory, store) = open();
+        let (entry, mut batch) = ([prefix(1, 1).as_slice(), b"a"].concat(), Batch::default());
+        batch.put(&entry, b"0");
+        assert!(lookup(&store.snapshot_cached(), &prefix(1, 1)).is_empty());
+        let sequence = store.db.latest_sequence_number();
+        store.tables().unwrap().ingest_batch(1, &batch, true).unwrap();
+        assert_eq!(store.db.latest_sequence_number(), sequence);
+        // Fills the block cache.
+        lookup(&store.snapshot(), &prefix(1, 1));
+        assert_eq!(lookup(&store.snapshot_cached(), &prefix(1, 1)), [entry]);
     }
 
     #[test]

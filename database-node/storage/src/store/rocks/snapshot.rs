@@ -161,9 +161,10 @@ impl Snapshot for RocksSnapshot<'_> {
             options
         };
         if self.tier == ReadTier::BlockCache {
-            return self.iterators.read(&self.snapshot, end, options, |iterator| {
-                seek_prefixes(iterator, prefixes)
-            });
+            let state = (&self.snapshot, self.documents.settled_bulk_changes());
+            return self
+                .iterators
+                .read(state, end, options, |iterator| seek_prefixes(iterator, prefixes));
         }
         let mut options = options();
         options.set_iterate_upper_bound(end);
