@@ -1,7 +1,5 @@
 //! Turns a request's parameters into a call. Parameters are only ever values: no expression contains them as text.
 
-use std::collections::BTreeMap;
-
 use pliantdb_core::{ApiName, Body, RoleName, shorten};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
@@ -293,32 +291,29 @@ impl Endpoint {
         };
         let mut values =
             values.ok_or_else(|| Violation::new("body", "must be a JSON object with the parameters"))?;
-        let mut by_name = BTreeMap::<&str, Vec<&str>>::new();
-        for (name, value) in &parameters.text {
-            by_name.entry(name).or_default().push(value);
-        }
-        for (name, texts) in by_name.into_iter().take(MAX_ITEMS) {
+        let mut sorted = Vec::from_iter(&parameters.text);
+        sorted.sort_by_key(|(name, _)| name);
+        for pairs in sorted.chunk_by(|one, other| one.0 == other.0).take(MAX_ITEMS) {
+            let [(name, first), others @ ..] = pairs else {
+                continue;
+            };
             let field = self.parameters.get(name);
-            let json = match (
-                field.filter(|field| field.kind == FieldType::Array),
-                texts.as_slice(),
-            ) {
+            let json = match (field.filter(|field| field.kind == FieldType::Array), others) {
                 _ if values.get(name).is_some() && name != VERSION => None,
-                (Some(_), [only]) if to_json(only, field).starts_with('[') => Some(to_json(only, field)),
+                (Some(_), []) if to_json(first, field).starts_with('[') => Some(to_json(first, field)),
                 (Some(array), _) => Some(json::array(
-                    texts.iter().map(|text| to_json(text, array.items.as_deref())),
+                    pairs
+                        .iter()
+                        .map(|(_, text)| to_json(text, array.items.as_deref())),
                 )),
-                (None, [only]) => Some(to_json(only, field)),
+                (None, []) => Some(to_json(first, field)),
                 (None, _) => None,
             };
             violations.extend(
                 json.is_none()
                     .then(|| Violation::new(printable(name), "is given more than once; give it once")),
             );
-            values.set(
-                name,
-                json.unwrap_or_else(|| texts.first().map(|text| to_json(text, field)).unwrap_or_default()),
-            );
+            values.set(name, json.unwrap_or_else(|| to_json(first, field)));
         }
         Ok(values)
     }
@@ -326,7 +321,9 @@ impl Endpoint {
     /// Whether the parts of the row rule that concern only the caller hold.
     #[must_use]
     pub fn permits(&self, call: &Call) -> bool {
-        self.fault().is_none() && !Filter::bind(&self.caller_rule, &call.arguments).is_impossible
+        self.fault().is_none()
+            && (self.caller_rule.is_empty()
+                || !Filter::bind(&self.caller_rule, &call.arguments).is_impossible)
     }
 
     /// Whether its result can change with time alone.

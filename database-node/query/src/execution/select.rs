@@ -147,7 +147,7 @@ impl Query {
             examined: 0,
             cap: strategy.map_or(self.max_documents(), |strategy| strategy.cap),
             bytes: 0,
-            buffer: Vec::new(),
+            buffer: Vec::with_capacity(64),
             shard_keys: None,
             seen: None,
         };
@@ -229,7 +229,7 @@ impl Run<'_> {
             // One read serves all keys, so no page ends it.
             (Some(_), _) => {
                 pass.plan.order = None;
-                pass.constraints.remove(0);
+                pass.constraints.to_mut().remove(0);
                 self.read(pass, None)
             }
             (None, Some(keys)) => keys.0.iter().try_for_each(|(key, _)| self.read_key(pass, key, 0)),
@@ -244,7 +244,7 @@ impl Run<'_> {
             return DocumentId::decode(&mut key.as_slice())
                 .map_or(Ok(()), |id| self.scan(Scan::Id(&id), pass, Some(list)).map(drop));
         }
-        if let Some(first) = pass.constraints.first_mut() {
+        if let Some(first) = pass.constraints.to_mut().first_mut() {
             first.keys = KeySet::points(vec![key.clone()]);
         }
         self.read(pass, Some(list))

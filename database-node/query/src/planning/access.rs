@@ -1,5 +1,7 @@
 //! The sides from which a query can reach its documents: its own comparisons, the keys of a semi-join, or the branches of `||`.
 
+use std::borrow::Cow;
+
 use serde::{Deserialize, Serialize};
 
 use crate::planning::comparison::Selectivity;
@@ -22,7 +24,7 @@ pub(crate) enum Side {
 /// One read of an index, of ids or of the collection.
 pub(crate) struct Pass<'a> {
     pub(crate) plan: Plan<'a>,
-    pub(crate) constraints: Vec<Constraint<'a>>,
+    pub(crate) constraints: Cow<'a, [Constraint<'a>]>,
     /// The first constraint takes each of these in turn, so that the rest of the index can provide the order.
     pub(crate) keys: Option<&'a KeySet>,
     /// The branches of a union up to its own. It skips the documents of the earlier ones.
@@ -120,7 +122,7 @@ impl<'a> Planner<'a> {
         });
         narrows(plan.source).then_some(Pass {
             plan,
-            constraints,
+            constraints: constraints.into(),
             keys: None,
             branches: &[],
         })

@@ -123,7 +123,8 @@ fn overview(endpoint: &Endpoint) -> Vec<Detail> {
 
 fn explain(endpoint: &Endpoint, query: &Query, role: Role, shards: usize) -> QueryPlan {
     let mut plan = QueryPlan::new(query, shards);
-    let constraints = query.constraints(&Filter::outline(&mut query.conditions.iter()));
+    let filter = Filter::outline(&mut query.conditions.iter());
+    let constraints = query.constraints(&filter);
     plan.fan_out = endpoint.fan_out(query, Constraints(&constraints));
     plan.shards_touched = match plan.fan_out {
         FanOut::One => 1,

@@ -1,6 +1,7 @@
 //! Chooses how to find a query's documents. An apply plans every combination of optional conditions; a call repeats the
 //! choice among the indexes that are built.
 
+use std::borrow::Cow;
 use std::cmp::Reverse;
 
 use pliantdb_core::{DocumentId, Key as _, Order};
@@ -52,19 +53,19 @@ impl<'c, 'a> Constraints<'c, 'a> {
     }
 
     /// The keys that a field may have. Different members of an array can satisfy different constraints.
-    pub(crate) fn keys(self, path: &FieldPath) -> KeySet {
+    pub(crate) fn keys(self, path: &FieldPath) -> Cow<'c, KeySet> {
         let sets = self
             .on(path)
             .take(if path.is_multiple() { 1 } else { usize::MAX });
-        sets.map(|constraint| constraint.keys.clone())
-            .reduce(|all, keys| all.intersection(&keys))
+        sets.map(|constraint| Cow::Borrowed(&constraint.keys))
+            .reduce(|all, keys| Cow::Owned(all.intersection(&keys)))
             .unwrap_or_default()
     }
 
     /// The only values that a field may have, if they are listed.
     fn points(self, path: &FieldPath) -> Option<impl Iterator<Item = Key> + use<>> {
         let keys = (self.selectivity(path) <= Selectivity::Points).then(|| self.keys(path))?;
-        Some(keys.0.into_iter().map(|(key, _)| key))
+        Some(keys.into_owned().0.into_iter().map(|(key, _)| key))
     }
 
     pub(crate) fn ids(self) -> Option<Vec<DocumentId>> {
@@ -185,18 +186,14 @@ impl<'c, 'a> Constraints<'c, 'a> {
 
     /// The ranges of index entries to read, in ascending order.
     pub(crate) fn ranges(self, index: &Index, used: usize) -> Vec<KeyRange> {
-        let mut ranges = vec![(vec![TUPLE_START], vec![TUPLE_START + 1])];
-        for path in index.paths.iter().take(used) {
-            let keys = self.keys(path);
-            // Every field but the last has single keys, so the start of a range is a prefix for the next field.
-            let mut narrowed = Vec::with_capacity(ranges.len() * keys.0.len());
-            for (prefix, _) in &ranges {
-                let within = |key: &[u8]| [prefix.as_slice(), key].concat();
-                narrowed.extend(keys.0.iter().map(|(start, end)| (within(start), within(end))));
-            }
-            ranges = narrowed;
-        }
-        ranges
+        let mut sets = index.paths.iter().take(used).map(|path| self.keys(path));
+        let Some(first) = sets.next() else {
+            return vec![(vec![TUPLE_START], vec![TUPLE_START + 1])];
+        };
+        // Every field but the last has single keys, so the start of a range is a prefix for the next field.
+        sets.fold(first.within(&[TUPLE_START]).collect(), |ranges, keys| {
+            ranges.iter().flat_map(|(start, _)| keys.within(start)).collect()
+        })
     }
 
     /// The key, if the constraints select at most one document of a unique index.
@@ -216,8 +213,7 @@ impl<'c, 'a> Constraints<'c, 'a> {
 
     fn fixed_key(self, path: &FieldPath) -> Option<Key> {
         self.is_fixed(path)
-            .then(|| self.keys(path).0.pop())?
-            .map(|(key, _)| key)
+            .then(|| self.keys(path).0.last().map(|(key, _)| key.clone()))?
     }
 
     /// The entry at a cursor, in an index that has the order `sort`.

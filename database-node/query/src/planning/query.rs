@@ -1,5 +1,6 @@
 //! A query of one collection: what a shard executes for an endpoint, an include, a write step or a reference.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use pliantdb_core::Error;
@@ -120,19 +121,16 @@ impl Query {
     }
 
     /// Those of the filter, after that of the join.
-    pub(crate) fn constraints<'a>(&'a self, filter: &Filter<'a>) -> Vec<Constraint<'a>> {
-        self.join_constraint(KeySet::default())
-            .into_iter()
-            .chain(filter.constraints.iter().cloned())
-            .collect()
+    pub(crate) fn constraints<'a>(&'a self, filter: &'a Filter<'a>) -> Cow<'a, [Constraint<'a>]> {
+        match self.join_constraint(KeySet::default()) {
+            Some(join) => [&[join], filter.constraints.as_slice()].concat().into(),
+            None => Cow::Borrowed(&filter.constraints),
+        }
     }
 
     /// The order of the rows. An aggregate or a subquery needs none.
     pub(crate) fn sort_for(&self, filter: &Filter<'_>) -> Option<Sort> {
-        let natural = || match self.join {
-            Some(_) => Constraints(&self.constraints(filter)).natural_sort(&self.collection),
-            None => Constraints(&filter.constraints).natural_sort(&self.collection),
-        };
+        let natural = || Constraints(&self.constraints(filter)).natural_sort(&self.collection);
         (self.aggregation.is_none() && !self.is_subquery).then(|| self.sort.clone().unwrap_or_else(natural))
     }
 
@@ -175,7 +173,7 @@ impl Query {
 
     /// Names an index that would serve the query, which can be one of a related collection.
     pub(crate) fn advice(&self, filter: &Filter<'_>) -> Option<String> {
-        let constraints = [self.constraints(filter), filter.restrictions.clone()].concat();
+        let constraints = [&*self.constraints(filter), &filter.restrictions].concat();
         let related = filter.unresolved.iter().flat_map(|join| {
             [&join.source]
                 .into_iter()

@@ -101,6 +101,12 @@ impl KeySet {
         Self(vec![text_prefix(prefix)])
     }
 
+    /// The ranges, with `prefix` before each key.
+    pub(crate) fn within(&self, prefix: &[u8]) -> impl Iterator<Item = KeyRange> {
+        let ranges = self.0.iter();
+        ranges.map(move |(start, end)| ([prefix, start].concat(), [prefix, end].concat()))
+    }
+
     pub(crate) fn contains(&self, key: &[u8]) -> bool {
         let position = self.0.partition_point(|(_, end)| end.as_slice() <= key);
         self.0
