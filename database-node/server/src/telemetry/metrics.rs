@@ -1,5 +1,6 @@
 //! Metrics, in the OpenMetrics text format.
 
+use std::borrow::Cow;
 use std::fmt;
 use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
@@ -26,14 +27,14 @@ pub(crate) const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct RequestLabels {
-    route: String,
+    route: Cow<'static, str>,
     method: &'static str,
     status: u16,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct RouteLabels {
-    route: String,
+    route: Cow<'static, str>,
     method: &'static str,
 }
 
@@ -272,11 +273,14 @@ impl Metrics {
     }
 
     /// Records a completed HTTP request.
-    pub(crate) fn request(&self, route: &str, method: &'static str, status: u16, duration: Duration) {
-        let labels = RouteLabels {
-            route: route.to_owned(),
-            method,
-        };
+    pub(crate) fn request(
+        &self,
+        route: Cow<'static, str>,
+        method: &'static str,
+        status: u16,
+        duration: Duration,
+    ) {
+        let labels = RouteLabels { route, method };
         self.request_seconds
             .get_or_create(&labels)
             .observe(duration.as_secs_f64());

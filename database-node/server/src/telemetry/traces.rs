@@ -7,7 +7,7 @@ use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::{HeaderMap, HeaderName, StatusCode};
 use opentelemetry::propagation::TextMapPropagator;
 use opentelemetry::trace::{SpanKind, Status, TracerProvider};
 use opentelemetry::{Context, Key};
@@ -94,7 +94,7 @@ pub(crate) fn is_exported(metadata: &Metadata<'_>) -> bool {
 
 /// Sets the span's parent from the W3C `traceparent` header, if present.
 pub(crate) fn continue_trace(span: &Span, headers: &HeaderMap) {
-    if headers.contains_key("traceparent") {
+    if headers.contains_key(const { HeaderName::from_static("traceparent") }) {
         let propagator = TraceContextPropagator::new();
         let parent = propagator.extract_with_context(&Context::new(), &HeaderExtractor(headers));
         // Fails if span export is disabled.

@@ -161,8 +161,13 @@ impl Exchange {
         } else {
             DatabaseName::default_database()
         };
+        Ok(self.pin(name))
+    }
+
+    /// The incarnation of a database that the request asks for.
+    pub(crate) fn pin(&self, name: DatabaseName) -> DatabaseHandle {
         let number = self.number;
-        Ok(DatabaseHandle { name, number })
+        DatabaseHandle { name, number }
     }
 
     /// Whether the database has a declared schema with a property.

@@ -1,5 +1,6 @@
 //! Request ids, metrics, spans and debug logs for every request.
 
+use std::borrow::Cow;
 use std::time::Instant;
 
 use axum::extract::{MatchedPath, Request};
@@ -37,10 +38,11 @@ pub(crate) async fn observe<F: Future<Output = Response>>(
     let is_traced = supplied_id.is_some() || matches!(route, Route::Matched(_));
     let id = supplied_id.unwrap_or_else(new_id);
     let method = name(request.method());
-    let route = match &route {
-        Route::Matched(path) => path.as_ref().map_or("unmatched", MatchedPath::as_str),
-        Route::Point(path) => path,
+    let label = match route {
+        Route::Matched(path) => path.map_or("unmatched".into(), |path| path.as_str().to_owned().into()),
+        Route::Point(path) => Cow::Borrowed(path),
     };
+    let route = label.as_ref();
     let span = if is_traced {
         tracing::info_span!("request", id = id.to_str().unwrap_or_default(), method, route)
     } else {
@@ -52,7 +54,6 @@ pub(crate) async fn observe<F: Future<Output = Response>>(
         next(request).instrument(span.clone()).await
     };
     let (status, duration) = (response.status().as_u16(), start.elapsed());
-    metrics.request(route, method, status, duration);
     tracing::debug!(parent: &span, status, seconds = duration.as_secs_f64(), "Request completed");
     traces::record_status(&span, status);
     if response.status().is_server_error() {
@@ -66,6 +67,7 @@ pub(crate) async fn observe<F: Future<Output = Response>>(
             "Request failed"
         );
     }
+    metrics.request(label, method, status, duration);
     response.headers_mut().insert(REQUEST_ID, id);
     response
 }

@@ -1,5 +1,6 @@
 //! Parses query parameters, with errors that name the parameter.
 
+use std::borrow::Cow;
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -54,7 +55,7 @@ impl Parameters {
                 };
                 return Err(Problem::invalid("query", &name, detail));
             };
-            found.push((*name, decode(name, &value)?));
+            found.push((*name, decode(name, value)?));
         }
         Ok(Self(found))
     }
@@ -135,33 +136,31 @@ pub(crate) fn duration(field: &str, value: &str, max: Duration) -> Result<Durati
 }
 
 /// Splits a query into decoded names and still encoded values.
-fn pairs(query: &str) -> impl Iterator<Item = Result<(String, String), Problem>> {
+fn pairs(query: &str) -> impl Iterator<Item = Result<(String, &str), Problem>> {
     let pairs = query.split('&').filter(|pair| !pair.is_empty());
     pairs.map(|pair| {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-        Ok((decode("query", name)?, value.to_owned()))
+        Ok((decode("query", name)?, value))
     })
 }
 
 /// Decodes all parameters of a query, without checking their names.
-pub(crate) fn decode_all(RawQuery(query): RawQuery) -> Result<Vec<(String, String)>, Problem> {
-    let decoded = |pair: Result<(String, String), Problem>| {
+pub(crate) fn decode_all(query: Option<&str>) -> Result<Vec<(String, String)>, Problem> {
+    let mut decoded = Vec::new();
+    for pair in pairs(query.unwrap_or_default()) {
         let (name, value) = pair?;
-        let value = decode(&name, &value)?;
-        Ok((name, value))
-    };
-    pairs(&query.unwrap_or_default()).map(decoded).collect()
+        let value = decode(&name, value)?;
+        decoded.push((name, value));
+    }
+    Ok(decoded)
 }
 
 /// Form decoding, in which `+` is a space.
 fn decode(field: &str, text: &str) -> Result<String, Problem> {
-    let text = text.replace('+', " ");
-    match percent_decode_str(&text).decode_utf8() {
-        Ok(decoded) => Ok(decoded.into_owned()),
-        Err(_) => Err(Problem::invalid(
-            field,
-            &text,
-            format!("{field} must be percent-encoded UTF-8"),
-        )),
+    if !text.bytes().any(|byte| matches!(byte, b'+' | b'%')) {
+        return Ok(text.to_owned());
     }
+    let text = text.replace('+', " ");
+    let decoded = percent_decode_str(&text).decode_utf8().map(Cow::into_owned);
+    decoded.map_err(|_| Problem::invalid(field, &text, format!("{field} must be percent-encoded UTF-8")))
 }

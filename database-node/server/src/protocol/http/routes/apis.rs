@@ -45,7 +45,7 @@ pub(crate) async fn call(exchange: Exchange, request: Request) -> Result<Respons
 /// `GET /api/{db}/{name}?field=value`: the query parameters are the fields of the request.
 pub(crate) async fn call_by_query(exchange: Exchange, query: RawQuery) -> Result<Response, Problem> {
     let mut request = Map::new();
-    for (name, value) in parameters::decode_all(query)? {
+    for (name, value) in parameters::decode_all(query.0.as_deref())? {
         if request.contains_key(&name) {
             let detail = format!("the parameter {name} is given twice");
             return Err(Problem::invalid("query", &name, detail));

@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use axum::extract::{MatchedPath, RawQuery, Request, State};
+use axum::extract::{MatchedPath, Request, State};
 use axum::http::header::{ALLOW, CONTENT_TYPE, RETRY_AFTER};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Uri};
 use axum::middleware::Next;
@@ -40,16 +40,18 @@ impl Target {
         {
             return None;
         }
-        let segments = under_api
-            .or(path.strip_prefix('/'))?
-            .split('/')
-            .map(|segment| percent_decode_str(segment).decode_utf8().ok().map(String::from));
-        let mut path = segments.collect::<Option<Vec<_>>>()?;
-        let database = if under_api.is_some() && path.len() > 1 {
-            path.remove(0).parse().ok()?
-        } else {
-            DatabaseName::default_database()
+        let decode = |segment| percent_decode_str(segment).decode_utf8().ok();
+        let (database, rest) = match under_api.and_then(|rest| rest.split_once('/')) {
+            Some((database, rest)) => (decode(database)?.parse().ok()?, rest),
+            None => (
+                DatabaseName::default_database(),
+                under_api.or(path.strip_prefix('/'))?,
+            ),
         };
+        let mut path = Vec::new();
+        for segment in rest.split('/') {
+            path.push(decode(segment)?.into_owned());
+        }
         let is_custom = matches!(path.as_slice(), [name] if app.dispatcher().has_custom_api(name));
         (!is_custom).then_some(Self { database, path })
     }
@@ -128,10 +130,9 @@ pub(crate) async fn serve(
 ) -> Result<Response, Problem> {
     let (parts, content) = request.into_parts();
     let caller = auth::caller_or_anonymous(app.access(), &parts, peer).await?;
-    let segments = vec![("db".into(), target.database.as_str().to_owned())];
-    let exchange = Exchange::new(app, caller, segments, &parts, position)?;
+    let exchange = Exchange::new(app, caller, Vec::new(), &parts, position)?;
     let (method, uri) = (parts.method.clone(), parts.uri.clone());
-    let mut text = parameters::decode_all(RawQuery(uri.query().map(str::to_owned)))?;
+    let mut text = parameters::decode_all(uri.query())?;
     let version: Option<u32> = header(&parts, "Schema-Version", "a version such as 1")?;
     text.extend(version.map(|version| ("schemaVersion".to_owned(), version.to_string())));
     let accepted = live::Accepted::of(&method, &parts.headers);
@@ -160,7 +161,7 @@ pub(crate) async fn serve(
         bypasses_cache,
         wait,
         ..EndpointRequest::new(
-            exchange.database()?,
+            exchange.pin(target.database.clone()),
             target.path.clone(),
             Parameters { text, json },
         )
@@ -217,11 +218,12 @@ fn response(called: Called, conditions: Option<&HeaderMap>) -> Result<Response, 
         Some((report, headers)) if conditions::is_unmodified(headers, &report.etag)? => {
             StatusCode::NOT_MODIFIED.into_response()
         }
-        _ => (
-            [(CONTENT_TYPE, "application/json")],
-            Bytes::from_owner(SharedBody(called.body)),
-        )
-            .into_response(),
+        _ => {
+            let mut response = Response::new(Bytes::from_owner(SharedBody(called.body)).into());
+            let json = const { HeaderValue::from_static("application/json") };
+            response.headers_mut().insert(CONTENT_TYPE, json);
+            response
+        }
     };
     if let Some(report) = &called.cache {
         caching::add_headers(report, response.headers_mut());

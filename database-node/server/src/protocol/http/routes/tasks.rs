@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use axum::extract::{RawQuery, Request};
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, LOCATION};
-use axum::http::{HeaderMap, HeaderValue, StatusCode};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::{Json, Router, routing};
 use pliantdb_core::access::{Action, Need, Resource};
@@ -82,7 +82,7 @@ pub(crate) fn database_of(path: &str) -> Option<DatabaseName> {
 /// How long to wait before responding with 202, if the request prefers that. Unknown preferences are ignored.
 pub(crate) fn preferred_wait(headers: &HeaderMap) -> Option<Duration> {
     let values = headers
-        .get_all("prefer")
+        .get_all(const { HeaderName::from_static("prefer") })
         .into_iter()
         .filter_map(|value| value.to_str().ok());
     let preferences: Vec<_> = values
