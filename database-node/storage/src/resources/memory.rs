@@ -44,6 +44,13 @@ impl MemoryPlan {
         (self.cache / 8).clamp(self.write_buffer, self.write_buffer.saturating_mul(4))
     }
 
+    /// The block cache's capacity, at most the memory that exists. RocksDB maps a fifth of it up front, and aborts if
+    /// that fails.
+    pub(crate) fn block_cache(self) -> usize {
+        let available = limit_under(Path::new("/")).unwrap_or(1 << 40);
+        self.cache.min(usize::try_from(available).unwrap_or(usize::MAX))
+    }
+
     /// The size of the document cache, which is not part of the block cache.
     pub(crate) fn document_cache(self) -> usize {
         self.cache / 16

@@ -57,6 +57,19 @@ fn writes_reads_and_deletes() {
 }
 
 #[test]
+fn opens_with_a_memory_limit_above_the_hosts_memory() {
+    let directory = tempfile::tempdir().unwrap();
+    let options = Options {
+        memory_limit: Some(u64::MAX),
+        ..Options::default()
+    };
+    let storage = Storage::open_with(directory.path(), options).unwrap();
+    let (database, users, ada) = default(&storage);
+    database.put(&users, &ada, body("1"), Precondition::None).unwrap();
+    assert_eq!(database.get(&users, &ada).unwrap().unwrap().body, body("1"));
+}
+
+#[test]
 fn databases_are_isolated_and_survive_restart() {
     let directory = tempfile::tempdir().unwrap();
     let storage = Storage::open(directory.path()).unwrap();

@@ -264,7 +264,7 @@ impl RocksStore {
     ) -> Result<Self, StoreError> {
         record_types::check_manifest(path)?;
         // An LRU cache takes a lock for each block, and its shards are too small for the whole filter of a table.
-        let cache = Cache::new_hyper_clock_cache(memory.cache, 0);
+        let cache = Cache::new_hyper_clock_cache(memory.block_cache(), 0);
         let mut options = options(&cache, memory, kind).map_err(store_error)?;
         let db = Arc::new(open(&mut options).map_err(|error| explain_wal_corruption(store_error(error)))?);
         let mut cached_read_options = ReadOptions::default();
