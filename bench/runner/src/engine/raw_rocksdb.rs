@@ -81,7 +81,7 @@ fn open(directory: &Path) -> Result<DB, Failure> {
     std::fs::create_dir_all(directory)?;
     drop(RocksStore::create(directory, plan)?);
     remove_insert_hint(directory)?;
-    let cache = Cache::new_lru_cache(plan.cache);
+    let cache = Cache::new_hyper_clock_cache(plan.cache, 0);
     let (mut options, families) = Options::load_latest(directory, Env::new()?, false, cache)?;
     options.set_error_if_exists(false);
     Ok(DB::open_cf_descriptors(&options, directory, families)?)
