@@ -164,7 +164,7 @@ impl Exchange {
         Ok(self.pin(name))
     }
 
-    /// The incarnation of a database that the request asks for.
+    /// The database, pinned to the incarnation in `Database-Number`.
     pub(crate) fn pin(&self, name: DatabaseName) -> DatabaseHandle {
         let number = self.number;
         DatabaseHandle { name, number }

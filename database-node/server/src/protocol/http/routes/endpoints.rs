@@ -130,6 +130,7 @@ pub(crate) async fn serve(
 ) -> Result<Response, Problem> {
     let (parts, content) = request.into_parts();
     let caller = auth::caller_or_anonymous(app.access(), &parts, peer).await?;
+    // Without path parameters, `exchange.database()` would be the default database. Use `target` instead.
     let exchange = Exchange::new(app, caller, Vec::new(), &parts, position)?;
     let (method, uri) = (parts.method.clone(), parts.uri.clone());
     let mut text = parameters::decode_all(uri.query())?;
