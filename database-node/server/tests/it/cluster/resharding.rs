@@ -164,12 +164,12 @@ impl Cluster {
     }
 
     /// Retries an admin request until it succeeds.
-    async fn admin(&self, method: &'static str, path: &str, body: &'static str) -> Value {
+    async fn admin(&self, method: &'static str, path: &str, body: &str) -> Value {
         let (address, began) = (self.nodes[0].admin_address().unwrap(), Instant::now());
         loop {
-            let path = format!("{ADMIN}{path}");
+            let (path, body) = (format!("{ADMIN}{path}"), body.to_owned());
             let response = tokio::task::spawn_blocking(move || {
-                http_request(&agent(), address, method, &path, &[], body).unwrap()
+                http_request(&agent(), address, method, &path, &[], &body).unwrap()
             })
             .await
             .unwrap();
@@ -198,42 +198,27 @@ impl Cluster {
         self.nodes[0].member().unwrap().meta().unwrap()
     }
 
-    async fn switch(&self, mode: &'static str) {
+    async fn switch(&self, mode: &str) {
         self.admin("PUT", "/mode", mode).await;
         self.until(|status| is_settled(status) && mode.contains(status["mode"].as_str().unwrap()))
             .await;
     }
 
-    async fn reshard(&self, command: ReshardCommand, shards: usize) {
-        self.nodes[0]
-            .member()
-            .unwrap()
-            .change(MetaCommand::Reshard(command))
-            .await
-            .unwrap();
+    /// The admin API waits until the shard is idle, because the planner may be moving its leadership.
+    async fn split(&self, at: u16, shards: usize) {
+        let body = format!(r#"{{"at": {at}}}"#);
+        self.admin("POST", "/databases/bank/shards/split?wait=false", &body)
+            .await;
         self.wait_for_shards(shards).await;
     }
 
-    async fn split(&self, at: u16, shards: usize) {
-        self.reshard(
-            ReshardCommand::Split {
-                database: "bank".parse().unwrap(),
-                at: at.into(),
-            },
-            shards,
-        )
-        .await;
-    }
-
     async fn set_minimum(&self, shards: u16) {
-        self.reshard(
-            ReshardCommand::SetMinimum {
-                database: "bank".parse().unwrap(),
-                shards,
-            },
-            shards.into(),
-        )
-        .await;
+        let command = MetaCommand::Reshard(ReshardCommand::SetMinimum {
+            database: "bank".parse().unwrap(),
+            shards,
+        });
+        self.nodes[0].member().unwrap().change(command).await.unwrap();
+        self.wait_for_shards(shards.into()).await;
     }
 
     async fn wait_for_shards(&self, shards: usize) {
