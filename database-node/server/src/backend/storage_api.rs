@@ -69,23 +69,14 @@ pub(crate) struct Heartbeat {
 }
 
 impl StorageRequest {
-    /// Whether it may be sent again after an attempt with an unknown outcome.
-    pub(super) fn is_repeatable(&self) -> bool {
+    pub(super) fn access(&self) -> Access {
         match self {
-            Self::Execute(_, work, options) => !matches!(
-                work.access(options.id),
-                Access::NonIdempotent | Access::Write(None)
-            ),
-            Self::Create(..) | Self::Delete(_) | Self::ChangeAccounts(_) | Self::BackUp(_) => false,
-            _ => true,
-        }
-    }
-
-    pub(super) fn is_read(&self) -> bool {
-        match self {
-            Self::Execute(_, work, options) => work.access(options.id) == Access::Read,
-            Self::Names | Self::Find(_) | Self::ShardCount(_) | Self::FindSession(_) => true,
-            _ => false,
+            Self::Execute(_, work, options) => work.access(options.id),
+            Self::Names | Self::Find(_) | Self::ShardCount(_) | Self::FindSession(_) => Access::Read,
+            Self::Create(..) | Self::Delete(_) | Self::ChangeAccounts(_) | Self::BackUp(_) => {
+                Access::NonIdempotent
+            }
+            _ => Access::Idempotent,
         }
     }
 }

@@ -14,7 +14,7 @@ mod tests;
 use std::time::Duration;
 
 use pliantdb_core::backoff::Backoff;
-use pliantdb_core::{Error, GroupId, Rejection, RequestId};
+use pliantdb_core::{Error, GroupId, Precondition, Rejection, RequestId};
 
 use crate::ids::NodeId;
 use crate::meta::Meta;
@@ -40,6 +40,28 @@ pub enum Access {
     Idempotent,
     /// A change that must not be repeated.
     NonIdempotent,
+}
+
+impl Access {
+    /// Whether a retry's `error` proves that no attempt at the request has taken effect, or ever will.
+    ///
+    /// The log does not remember rejections, so an earlier attempt that is still in transit may succeed afterwards, and one
+    /// without a request id may itself have caused the rejection. Neither is possible if a write requires a superseded
+    /// revision: revisions only grow, and a retried write has a request id.
+    #[must_use]
+    pub fn rules_out_all_attempts(self, error: &Error) -> bool {
+        matches!(
+            (self, error),
+            (
+                Self::Write(_),
+                Error::Rejected(Rejection::PreconditionFailed {
+                    wanted: Precondition::Revision(wanted),
+                    current: Some(current),
+                    ..
+                }),
+            ) if current > wanted
+        )
+    }
 }
 
 /// What a node knows about a group's leader.
@@ -273,9 +295,7 @@ impl Route {
     }
 
     fn backoff_after_rejection(&mut self, error: Error) -> Result<Duration, Failure> {
-        // The log does not remember rejections. An earlier attempt that is still in transit may succeed afterwards, and
-        // one without a request id may itself have caused the rejection.
-        if self.may_have_written {
+        if self.may_have_written && !self.access.rules_out_all_attempts(&error) {
             return Err(Failure::Ambiguous(error.to_string()));
         }
         let is_expired = matches!(error, Error::Rejected(Rejection::RequestExpired { .. }));

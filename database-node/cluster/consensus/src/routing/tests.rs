@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use pliantdb_core::SlotCount;
+use pliantdb_core::{Precondition, Revision, SlotCount, Timestamp};
 
 use super::*;
 use crate::meta::{MetaCommand, NodeRecord, NodeState};
@@ -35,6 +35,15 @@ fn redirect(leader: u32) -> Failure {
 fn expired() -> Error {
     let (id, now) = (client_id(), 1_000_000);
     Rejection::RequestExpired { id, now }.into()
+}
+
+fn revision(millis: u64) -> Revision {
+    Revision::at(Timestamp::at_millis(millis))
+}
+
+fn conflict(wanted: Precondition, current: Option<Revision>) -> Error {
+    let id = "a".parse().unwrap();
+    Rejection::PreconditionFailed { id, wanted, current }.into()
 }
 
 fn disk_full() -> Error {
@@ -262,6 +271,10 @@ fn possible_write_always_ends_as_ambiguous() {
             expired(),
             Error::Closed,
             Rejection::NotOfShard.into(),
+            conflict(Precondition::Absent, Some(revision(1))),
+            conflict(Precondition::Exists, None),
+            conflict(Precondition::Revision(revision(2)), Some(revision(1))),
+            conflict(Precondition::Revision(revision(2)), None),
         ] {
             let mut request = after_ambiguous_attempt();
             request.attempt();
@@ -274,6 +287,28 @@ fn possible_write_always_ends_as_ambiguous() {
         let failure = after_ambiguous_attempt().time_out(retryable());
         assert!(
             matches!(Error::from(failure), Error::UnknownOutcome(_)),
+            "{access:?}"
+        );
+    }
+}
+
+#[test]
+fn superseded_revision_settles_an_ambiguous_write_that_has_an_id() {
+    let superseded = conflict(Precondition::Revision(revision(1)), Some(revision(2)));
+    for (access, expected) in [
+        (
+            Access::Write(Some(client_id())),
+            Failure::Rejected(superseded.clone()),
+        ),
+        (Access::Write(None), Failure::Rejected(superseded.clone())),
+        (Access::Idempotent, Failure::Ambiguous(superseded.to_string())),
+    ] {
+        let mut request = Request::on_follower(access);
+        request.retry(ambiguous());
+        request.attempt();
+        assert_eq!(
+            request.fail(superseded.clone().into()),
+            Err(expected),
             "{access:?}"
         );
     }

@@ -107,21 +107,23 @@ impl Remote {
 
     async fn call_with_retries(&self, request: StorageRequest) -> Result<StorageResponse, Error> {
         let (body, started, mut may_have_written) = (storage_api::encode(&request)?, Instant::now(), false);
+        let access = request.access();
         loop {
             let error = match self.link()?.call(&body).await {
                 Ok(Ok(response)) => return Ok(response),
                 // The node is shutting down.
                 Ok(Err(error @ Error::Closed)) => error,
-                // The log does not remember rejections, so this one may be an effect of the earlier attempt.
-                Ok(Err(error)) if may_have_written => {
+                Ok(Err(error)) if may_have_written && !access.rules_out_all_attempts(&error) => {
                     return Err(Failure::Ambiguous(error.to_string()).into());
                 }
                 Ok(Err(error)) | Err(error @ Error::Invalid(_)) => return Err(error),
-                Err(error @ Error::Disconnected(_)) if !request.is_repeatable() => {
+                Err(error @ Error::Disconnected(_))
+                    if matches!(access, Access::NonIdempotent | Access::Write(None)) =>
+                {
                     return Err(Failure::Ambiguous(error.to_string()).into());
                 }
                 Err(error) => {
-                    may_have_written |= matches!(error, Error::Disconnected(_)) && !request.is_read();
+                    may_have_written |= matches!(error, Error::Disconnected(_)) && access != Access::Read;
                     error
                 }
             };
