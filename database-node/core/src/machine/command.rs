@@ -410,6 +410,19 @@ pub enum Precondition {
     Revision(Revision),
 }
 
+impl Precondition {
+    /// Whether it holds for a document at the revision `current`, which is `None` if the document does not exist.
+    #[must_use]
+    pub fn holds(self, current: Option<Revision>) -> bool {
+        match self {
+            Self::None => true,
+            Self::Absent => current.is_none(),
+            Self::Exists => current.is_some(),
+            Self::Revision(revision) => current == Some(revision),
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -27,10 +27,9 @@ pub(crate) type Address = (CollectionName, DocumentId);
 pub struct Additions {
     /// The number of the client's changes, or `None` if nothing was added.
     own_count: Option<usize>,
-    /// A rejection names no collection, so both lists can match it.
-    own: Vec<(DocumentId, Precondition)>,
     added: Vec<(DocumentId, Precondition)>,
-    is_verified: bool,
+    /// The client's preconditions that equal an added one and fail. A rejection names no collection, so it matches both.
+    failing: Vec<(DocumentId, Precondition)>,
     is_preliminary: bool,
 }
 
@@ -61,7 +60,7 @@ impl Additions {
             }
             Err(Error::Rejected(Rejection::PreconditionFailed { ref id, wanted, .. }))
                 if self.added.contains(&(id.clone(), wanted))
-                    && !(self.is_verified && self.own.contains(&(id.clone(), wanted))) =>
+                    && !self.failing.contains(&(id.clone(), wanted)) =>
             {
                 return Conclusion::Conflict;
             }
@@ -87,6 +86,36 @@ fn precondition_of(action: &ChangeAction) -> Option<(DocumentId, Precondition)> 
         | ChangeAction::Delete { id, precondition }
         | ChangeAction::Check { id, precondition } => Some((id.clone(), *precondition)),
     }
+}
+
+/// A precondition as the client sent it.
+struct OwnPrecondition {
+    address: Address,
+    wanted: Precondition,
+    /// Whether an earlier change writes the document, so that the stored one says nothing about the precondition.
+    follows_write: bool,
+}
+
+fn own_preconditions(changes: &[Change]) -> Vec<OwnPrecondition> {
+    let (mut written, mut own) = (BTreeSet::new(), Vec::new());
+    for change in changes {
+        let Some((id, wanted)) = precondition_of(&change.action) else {
+            continue;
+        };
+        let address = (change.collection.clone(), id);
+        let follows_write = written.contains(&address);
+        if !matches!(change.action, ChangeAction::Check { .. }) {
+            written.insert(address.clone());
+        }
+        if wanted != Precondition::None {
+            own.push(OwnPrecondition {
+                address,
+                wanted,
+                follows_write,
+            });
+        }
+    }
+    own
 }
 
 impl Schema {
@@ -157,13 +186,9 @@ impl Schema {
         new_id: &dyn Fn(u32) -> DocumentId,
         reader: Option<&dyn Reader>,
     ) -> Result<(Vec<Change>, Additions), Error> {
-        let (own_count, own) = (
-            Some(changes.len()),
-            changes
-                .iter()
-                .filter_map(|change| precondition_of(&change.action))
-                .collect(),
-        );
+        let own_count = Some(changes.len());
+        // Without a reader, an ambiguous rejection counts as a conflict, and the next attempt has one.
+        let own = reader.map_or_else(Vec::new, |_| own_preconditions(&changes));
         let mut rewrite = Rewrite {
             schema: self,
             reader,
@@ -202,13 +227,13 @@ impl Schema {
             rewrite.changes.push(change);
         }
         rewrite.follow_deletes_and_check_references()?;
+        let failing = rewrite.failing_among_added(own)?;
         Ok((
             rewrite.changes,
             Additions {
                 own_count,
-                own,
                 added: rewrite.added,
-                is_verified: reader.is_some(),
+                failing,
                 is_preliminary: false,
             },
         ))
@@ -315,6 +340,33 @@ impl<'a> Rewrite<'a> {
             found.extend(documents.map(|document| ((collection.clone(), document.id.clone()), document)));
         }
         Ok(found)
+    }
+
+    /// Reads only the documents whose precondition equals an added one.
+    fn failing_among_added(
+        &self,
+        mut own: Vec<OwnPrecondition>,
+    ) -> Result<Vec<(DocumentId, Precondition)>, Error> {
+        if own.is_empty() {
+            return Ok(Vec::new());
+        }
+        let mut added = BTreeMap::<_, Vec<_>>::new();
+        for (id, wanted) in &self.added {
+            added.entry(id).or_default().push(*wanted);
+        }
+        own.retain(|own| {
+            added
+                .get(&own.address.1)
+                .is_some_and(|added| added.contains(&own.wanted))
+        });
+        let stored = self.stored(own.iter().map(|own| own.address.clone()).collect())?;
+        own.retain(|own| {
+            own.follows_write
+                || !own
+                    .wanted
+                    .holds(stored.get(&own.address).map(|document| document.revision))
+        });
+        Ok(own.into_iter().map(|own| (own.address.1, own.wanted)).collect())
     }
 
     /// Appends a change that the client did not ask for.

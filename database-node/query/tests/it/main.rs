@@ -12,4 +12,5 @@ mod memory;
 mod oracle;
 mod random;
 mod relations;
+mod rewrite;
 mod writes;

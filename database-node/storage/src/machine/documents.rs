@@ -168,13 +168,7 @@ fn stored_size(change: &DocumentChange) -> usize {
 }
 
 fn check(id: &DocumentId, wanted: Precondition, current: Option<Revision>) -> Result<(), Rejection> {
-    let holds = match wanted {
-        Precondition::None => true,
-        Precondition::Absent => current.is_none(),
-        Precondition::Exists => current.is_some(),
-        Precondition::Revision(revision) => current == Some(revision),
-    };
-    if holds {
+    if wanted.holds(current) {
         Ok(())
     } else {
         Err(Rejection::PreconditionFailed {
