@@ -6,7 +6,7 @@
 //! - It refuses the entry unless it has them, or has the release in its log. Otherwise it is sent a snapshot later.
 //! - It holds the committed entry back until the release is applied.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,6 +38,8 @@ pub(super) struct Handovers {
     held: BTreeMap<GroupId, VecDeque<Task>>,
     /// The last handover that this node proposed for each group.
     proposed: BTreeMap<GroupId, EntryId>,
+    /// The donors that have released their last slots in this process. No later entry of theirs has an effect.
+    emptied: BTreeSet<GroupId>,
 }
 
 /// The applied slots of a local replica.
@@ -92,6 +94,11 @@ impl Handovers {
         self.released.remove(&id);
         self.held.remove(&id);
         self.proposed.remove(&id);
+        self.emptied.remove(&id);
+    }
+
+    pub(super) fn is_emptied(&self, id: GroupId) -> bool {
+        self.emptied.contains(&id)
     }
 
     fn has_slots(&self, id: GroupId, slots: &Range<Subslot>) -> bool {
@@ -298,6 +305,9 @@ impl<L: OrderedStore> Node<L> {
         let Some(group) = self.groups.get_mut(&id) else {
             return;
         };
+        if !is_adoption && shard.range().is_empty() {
+            self.handovers.emptied.insert(id);
+        }
         self.handovers.set_shard(id, shard, position.index, now.monotonic);
         // Raft sends nothing to a replica that waits for the snapshot that is withdrawn below.
         for replica in group.waiting_for_snapshot() {

@@ -477,7 +477,12 @@ impl<L: OrderedStore> Node<L> {
                 });
             }
         }
-        self.refuse_all(id, &super::Refusal::OutcomeUnknown);
+        let refusal = if self.handovers.is_emptied(id) {
+            super::Refusal::NotLeader { leader: None }
+        } else {
+            super::Refusal::OutcomeUnknown
+        };
+        self.refuse_all(id, &refusal);
         self.apply.inactive.removed.insert(id, (incarnation, replica));
         let removed = Tombstone { incarnation, replica };
         if let Err(error) = GroupLog::<L>::destroy(id, self.batch(), removed) {

@@ -79,3 +79,32 @@ fn a_size_reported_right_after_a_split_is_not_counted_twice() {
         .sizes;
     assert_eq!(sizes[&GROUP] + sizes[&recipient], 1_000);
 }
+
+#[test]
+fn write_that_follows_a_merge_in_the_donors_log_can_be_retried() {
+    let mut cluster = Cluster::quiescent(3, 1, true);
+    split(&mut cluster);
+    let donor = transfer(&cluster).unwrap().recipient;
+    cluster.until(200, |cluster| transfer(cluster).is_none());
+    cluster.change(MetaCommand::Switch {
+        to: Mode::OneLeader { leader: node(0) },
+    });
+    cluster.until(300, |cluster| {
+        transfer(cluster).is_some_and(|transfer| transfer.phase == TransferPhase::Settling)
+    });
+
+    // Simulate a write that is still uncommitted when the meta group deletes the donor.
+    let leader = cluster.leader(donor).unwrap();
+    let last = cluster.node(leader).groups[&donor].last();
+    let pending = EntryId {
+        index: last.index + 100,
+        ..last
+    };
+    cluster.node_mut(leader).register_write(donor, pending, u64::MAX);
+    cluster.until(300, |cluster| !cluster.node(leader).groups.contains_key(&donor));
+    let response = &cluster.responses[&u64::MAX];
+    assert!(
+        matches!(response, NodeResponse::Refused(Refusal::NotLeader { .. })),
+        "{response:?}"
+    );
+}
