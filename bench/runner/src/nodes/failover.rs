@@ -16,6 +16,7 @@ use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::time::{sleep, timeout};
 
 use super::cluster::{Cluster, Mode};
+use super::metrics::{LEADERSHIPS, Metrics};
 
 const CLIENTS: usize = 8;
 /// The delay between a client's writes. Together, the clients write about 400 times per second.
@@ -29,13 +30,14 @@ pub fn run(runtime: &Runtime, node: &Path, directory: &Path) -> Result<Vec<Strin
     let trials = env_number("NODES_FAILOVERS", 50)?.max(1);
     let mut cluster = Cluster::bootstrap(node, &directory.join("pliantdb"), Mode::Quorum)?;
     let mut seconds = Vec::new();
+    let leader = cluster.leader()?;
     for trial in 0..trials {
-        let leader = cluster.leader()?;
         let took = runtime.block_on(run_trial(&mut cluster, leader))?;
         eprintln!("failover {trial}: {:.0} ms", took.as_secs_f64() * 1000.0);
         seconds.push(took.as_secs_f64());
         cluster.start(leader)?;
         cluster.wait_until_settled()?;
+        runtime.block_on(wait_until_leading(&cluster, leader))?;
     }
     let mut sorted = seconds.clone();
     sorted.sort_by(f64::total_cmp);
@@ -53,6 +55,24 @@ pub fn run(runtime: &Runtime, node: &Path, directory: &Path) -> Result<Vec<Strin
         line("failover_p50_s", median(&seconds).unwrap_or(f64::NAN), None),
         line("failover_p99_s", p99, Some(GOAL)),
     ])
+}
+
+/// Waits until the leadership has returned to the restarted node, so that the next trial does not kill a follower.
+///
+/// The cluster's status names the desired leader, not the current one. The node's own counter starts at zero, and the
+/// meta group has another desired leader.
+async fn wait_until_leading(cluster: &Cluster, leader: usize) -> Result<(), Failure> {
+    let node = cluster.nodes().find(|(index, _)| *index == leader);
+    let (_, node) = node.ok_or("the leader is not running")?;
+    let leading = async {
+        while Metrics::scrape(node).await?.value(LEADERSHIPS).unwrap_or(0.0) < 1.0 {
+            sleep(WRITE_INTERVAL).await;
+        }
+        Ok(())
+    };
+    timeout(TIMEOUT, leading)
+        .await
+        .map_err(|_| format!("the restarted node did not lead within {TIMEOUT:?}"))?
 }
 
 async fn run_trial(cluster: &mut Cluster, leader: usize) -> Result<Duration, Failure> {

@@ -92,6 +92,12 @@ pub fn quorum(
         // An election that the last run caused counts only when it has a winner.
         cluster.wait_until_settled()?;
         let count = runtime.block_on(elections(&cluster))? - elections_before;
+        if count > 0.0 {
+            // The logs say when the elections happened, and in which groups.
+            for (index, node) in cluster.nodes() {
+                eprintln!("the log of db-{}:\n{}", index + 1, node.log());
+            }
+        }
         lines.extend(json_line(
             "nodes",
             "elections_under_load",
