@@ -345,6 +345,11 @@ impl<S: OrderedStore> Engine<S> {
 }
 
 /// Converts a store error into a database error.
+#[cold]
+fn store_error(error: StoreError) -> Error {
+    StorageError::from(error).into()
+}
+
 fn store_result<T>(result: Result<T, StoreError>) -> Result<T, Error> {
-    Ok(result.map_err(StorageError::from)?)
+    result.map_err(store_error)
 }

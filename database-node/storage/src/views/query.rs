@@ -9,7 +9,7 @@ use pliantdb_core::{
 
 use super::entries::Entries;
 use super::partials::{MarkedFrom, Reducer, SegmentPartials};
-use super::{EntryLocation, ResolvedView, parse_id, store_result};
+use super::{EntryLocation, ResolvedView, parse_id, store_error, store_result};
 use crate::engine::Engine;
 use crate::layout::keys;
 use crate::layout::records::{self, corrupt};
@@ -272,7 +272,8 @@ pub(super) fn rows(
     }
     let location = store_result(entry_location(snapshot, view, query))?;
     let mut bytes = 0;
-    let mut last = Vec::new();
+    // The entry that filled the page. It becomes the cursor only if another entry follows.
+    let mut last = None;
     let mut ranges = ranges(query);
     if query.order == Order::Descending {
         ranges.reverse();
@@ -300,13 +301,20 @@ pub(super) fn rows(
             Some(segment) => scan(&mut segment.into_iter()),
             None => scan(&mut location.active(&view.state.segments)),
         })?;
-        while let Some((entry, value)) = store_result(entries.entry())? {
-            if bytes >= max_bytes || query.limit.is_some_and(|limit| rows.len() >= limit) {
-                rows.next = Some(RowCursor(last));
+        loop {
+            // A conversion of the whole result would copy each row through the stack, which stalls the processor.
+            let (entry, value) = match entries.entry() {
+                Ok(Some(entry)) => entry,
+                Ok(None) => break,
+                Err(error) => return Err(store_error(error)),
+            };
+            if last.is_some() {
+                rows.next = last;
                 return Ok(rows);
             }
-            let (key, id) =
-                store_result(keys::split_entry(entry).ok_or_else(|| corrupt("entry", "it is truncated")))?;
+            let Some((key, id)) = keys::split_entry(entry) else {
+                return Err(store_error(corrupt("entry", "it is truncated")));
+            };
             let document = if with_documents {
                 match store_result(parse_id(id).and_then(|id| document(snapshot, view, &id)))? {
                     // A lazy view was updated before this snapshot, so the document may have changed since.
@@ -322,10 +330,12 @@ pub(super) fn rows(
                     .as_ref()
                     .map_or(0, |document| document.body.as_str().len());
                 bytes += entry.len() + value.len() + size;
-                entry.clone_into(&mut last);
                 on_row(entry);
                 rows.push(key, id, value);
                 rows.documents.extend(document);
+                if bytes >= max_bytes || query.limit.is_some_and(|limit| rows.len() >= limit) {
+                    last = Some(RowCursor(entry.to_vec()));
+                }
             }
             store_result(entries.advance())?;
         }

@@ -266,11 +266,10 @@ impl Cursor for RocksCursor<'_> {
     }
 
     fn advance(&mut self) -> Result<(), StoreError> {
-        if self.iterator.valid() {
-            match self.order {
-                Order::Ascending => self.iterator.next(),
-                Order::Descending => self.iterator.prev(),
-            }
+        // Both do nothing past the end.
+        match self.order {
+            Order::Ascending => self.iterator.next(),
+            Order::Descending => self.iterator.prev(),
         }
         // A failed iterator is also invalid, so check its status.
         if self.iterator.valid() {
