@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt, stream};
+use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Api, Client, ResourceExt};
@@ -18,6 +19,9 @@ use super::operator::Operator;
 
 /// How long to wait for a StatefulSet update.
 const TIMEOUT: Duration = Duration::from_secs(300);
+
+/// How many of a round's slowest changes are logged.
+const SLOWEST: usize = 10;
 
 /// Repeatedly changes the spec of every cluster.
 pub struct Changes<'a> {
@@ -89,9 +93,9 @@ impl<'a> Changes<'a> {
         let (fleet, version) = (self.fleet, &self.version.to_string());
         let changes = (0..fleet.size).zip(0..).map(|(number, position)| async move {
             sleep(spacing * position).await;
-            let began = Instant::now();
+            let (began, timestamp) = (Instant::now(), Timestamp::now());
             fleet.apply(number, version).await?;
-            Ok::<_, Failure>((Fleet::name(number), began))
+            Ok::<_, Failure>((Fleet::name(number), began, timestamp))
         });
         let began: Vec<_> = stream::iter(changes)
             .buffer_unordered(fleet.size)
@@ -107,12 +111,19 @@ impl<'a> Changes<'a> {
                 seen.entry(observation.name).or_insert(observation.at);
             }
         }
-        let took = began
+        let mut delays: Vec<_> = began
             .iter()
-            .filter_map(|(name, began)| Some(seen.get(name)?.duration_since(*began)));
-        let mut milliseconds: Vec<f64> = took.map(|took| took.as_secs_f64() * 1000.0).collect();
-        milliseconds.sort_by(f64::total_cmp);
-        Ok(milliseconds)
+            .filter_map(|(name, began, at)| Some((seen.get(name)?.duration_since(*began), name, at)))
+            .collect();
+        delays.sort();
+        // The timestamps locate these changes in the audit log.
+        for (delay, name, at) in delays.iter().rev().take(SLOWEST) {
+            eprintln!("the change of {name} at {at:.3} took {}ms", delay.as_millis());
+        }
+        Ok(delays
+            .iter()
+            .map(|(delay, ..)| delay.as_secs_f64() * 1000.0)
+            .collect())
     }
 }
 
