@@ -124,26 +124,20 @@ pub async fn fetch(context: &Context, cluster: &PliantCluster) -> Result<Observe
         .status
         .as_ref()
         .is_some_and(|status| status.cluster.is_some());
-    // Two batches, because each concurrent request opens a connection that keeps its buffers.
-    let (stateful_sets, pods, mut pvcs) = tokio::try_join!(
+    let pvc_selectors = if is_bootstrapped {
+        &own_selector[..]
+    } else {
+        &candidates
+    };
+    // All at once: a consistent list waits up to 100 ms for the API server's cache to reach etcd's revision.
+    let (stateful_sets, pods, mut pvcs, config_maps, services, accounts, budgets) = tokio::try_join!(
         list::<StatefulSet>(context, &namespace, &own),
         list::<Pod>(context, &namespace, &own),
-        list_pvcs(
-            context,
-            &namespace,
-            &name,
-            if is_bootstrapped {
-                &own_selector[..]
-            } else {
-                &candidates
-            }
-        ),
-    )?;
-    let (config_maps, services, accounts, budgets) = tokio::try_join!(
+        list_pvcs(context, &namespace, &name, pvc_selectors),
         list::<ConfigMap>(context, &namespace, &own),
         list::<Service>(context, &namespace, &own),
         list_metadata::<ServiceAccount>(context, &namespace, &own),
-        list::<PodDisruptionBudget>(context, &namespace, &own)
+        list::<PodDisruptionBudget>(context, &namespace, &own),
     )?;
     if is_bootstrapped && !pods.iter().all(|pod| has_pvc(pod, &pvcs)) {
         pvcs = list_pvcs(context, &namespace, &name, &candidates).await?;
