@@ -2,14 +2,15 @@
 //! leader. The poller never calls the API server. It triggers a reconciliation only when the nodes disagree with the
 //! last status.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::channel::mpsc;
-use futures::{StreamExt, stream};
+use futures::{Stream, StreamExt, stream};
 use kube::runtime::reflector::ObjectRef;
 use pliant_crds::{Mode, PliantCluster};
 use pliantdb_core::sync::{Mutex, MutexGuard};
+use tokio::time::{Instant, sleep_until};
 
 use crate::controllers::cluster::rebalance::Digest;
 use crate::controllers::cluster::status::members::MembershipStatus;
@@ -18,9 +19,12 @@ use crate::runtime::intervals;
 
 const CONCURRENCY: usize = 16;
 
+/// A cluster's namespace and name.
+type Key = (String, String);
+
 /// The clusters to poll, and the channel that triggers reconciliations.
 pub struct StatusPoller {
-    clusters: Mutex<HashMap<(String, String), Arc<PollTarget>>>,
+    clusters: Mutex<BTreeMap<Key, Arc<PollTarget>>>,
     trigger: mpsc::UnboundedSender<ObjectRef<PliantCluster>>,
 }
 
@@ -55,34 +59,49 @@ impl StatusPoller {
 
     /// Polls forever.
     pub async fn run(&self) {
-        let mut ticks = tokio::time::interval(intervals::POLL_NODES);
-        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        loop {
-            ticks.tick().await;
-            let clusters: Vec<_> = self
-                .lock()
-                .iter()
-                .map(|(key, target)| (key.clone(), Arc::clone(target)))
-                .collect();
-            let polls = stream::iter(clusters)
-                .map(|(key, target)| async move { (!target.is_unchanged().await).then_some(key) });
-            let changed = polls.buffer_unordered(CONCURRENCY).filter_map(std::future::ready);
-            changed
-                .for_each(|(namespace, name)| {
-                    // The receiver is dropped only at shutdown.
-                    let _ = self
-                        .trigger
-                        .unbounded_send(ObjectRef::new(&name).within(&namespace));
-                    std::future::ready(())
-                })
-                .await;
+        schedule(|| self.lock().keys().cloned().collect())
+            .for_each_concurrent(CONCURRENCY, |key| self.poll(key))
+            .await;
+    }
+
+    async fn poll(&self, key: Key) {
+        // A reconciliation may have replaced or removed the target since the round began.
+        let target = self.lock().get(&key).cloned();
+        if let Some(target) = target
+            && !target.is_unchanged().await
+        {
+            let (namespace, name) = key;
+            // The receiver is dropped only at shutdown.
+            let _ = self
+                .trigger
+                .unbounded_send(ObjectRef::new(&name).within(&namespace));
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, HashMap<(String, String), Arc<PollTarget>>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Key, Arc<PollTarget>>> {
         // Poisoning is harmless: every update leaves the map consistent.
         self.clusters.lock()
     }
+}
+
+/// Yields every key once per polling interval, in evenly spaced batches. Each poll makes a TLS handshake on the
+/// operator's only thread, so polling hundreds of clusters at once would stall the reconciliations.
+fn schedule<K: Clone>(keys: impl FnMut() -> Vec<K>) -> impl Stream<Item = K> {
+    let rounds = stream::repeat_with(keys).flat_map(|keys| {
+        let mut batches: Vec<_> = keys.chunks(CONCURRENCY).map(<[K]>::to_vec).collect();
+        if batches.is_empty() {
+            batches.push(Vec::new());
+        }
+        let (began, spacing) = (
+            Instant::now(),
+            intervals::POLL_NODES.div_f64(batches.len() as f64),
+        );
+        stream::iter(batches.into_iter().zip(1..)).then(move |(batch, position)| async move {
+            sleep_until(began + spacing * position).await;
+            batch
+        })
+    });
+    rounds.flat_map(stream::iter)
 }
 
 impl PollTarget {
@@ -103,5 +122,41 @@ impl PollTarget {
             }
         }
         false
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    /// The first `count` keys of the schedule, each with the time at which it is due.
+    async fn due(keys: impl FnMut() -> Vec<usize>, count: usize) -> Vec<(usize, Duration)> {
+        let began = Instant::now();
+        let due = schedule(keys).map(|key| (key, began.elapsed()));
+        due.take(count).collect().await
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn every_cluster_is_polled_once_per_interval_in_spaced_batches() {
+        for clusters in [1, CONCURRENCY, CONCURRENCY + 1, 500] {
+            let due = due(|| (0..clusters).collect(), 2 * clusters).await;
+            let (first, second) = due.split_at(clusters);
+            assert!(first.iter().map(|(key, _)| *key).eq(0..clusters));
+            for (first, second) in first.iter().zip(second) {
+                assert_eq!(*second, (first.0, first.1 + intervals::POLL_NODES));
+            }
+            for window in due.windows(CONCURRENCY + 1) {
+                assert!(window[CONCURRENCY].1 >= window[0].1 + intervals::POLL_NODES / 33);
+            }
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn round_without_clusters_lasts_a_whole_interval() {
+        let mut rounds = [vec![], vec![7]].into_iter();
+        let due = due(|| rounds.next().unwrap(), 1).await;
+        assert_eq!(due, [(7, 2 * intervals::POLL_NODES)]);
     }
 }
