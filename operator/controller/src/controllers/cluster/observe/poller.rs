@@ -84,20 +84,20 @@ impl StatusPoller {
     }
 }
 
-/// Yields every key once per polling interval, in evenly spaced batches. Each poll makes a TLS handshake on the
+/// Yields every key once per polling interval, in spaced batches. Each poll makes a TLS handshake on the
 /// operator's only thread, so polling hundreds of clusters at once would stall the reconciliations.
 fn schedule<K: Clone>(keys: impl FnMut() -> Vec<K>) -> impl Stream<Item = K> {
     let rounds = stream::repeat_with(keys).flat_map(|keys| {
-        let mut batches: Vec<_> = keys.chunks(CONCURRENCY).map(<[K]>::to_vec).collect();
-        if batches.is_empty() {
-            batches.push(Vec::new());
-        }
-        let (began, spacing) = (
-            Instant::now(),
-            intervals::POLL_NODES.div_f64(batches.len() as f64),
-        );
-        stream::iter(batches.into_iter().zip(1..)).then(move |(batch, position)| async move {
-            sleep_until(began + spacing * position).await;
+        let due = |index: usize| intervals::POLL_NODES.mul_f64(index as f64 / keys.len() as f64);
+        let batches = (0..).step_by(CONCURRENCY).zip(keys.chunks(CONCURRENCY));
+        let mut batches: Vec<_> = batches
+            .map(|(index, batch)| (due(index), batch.to_vec()))
+            .collect();
+        // The empty batch makes the round last a whole interval.
+        batches.push((intervals::POLL_NODES, Vec::new()));
+        let began = Instant::now();
+        stream::iter(batches).then(move |(due, batch)| async move {
+            sleep_until(began + due).await;
             batch
         })
     });
@@ -147,16 +147,16 @@ mod tests {
             for (first, second) in first.iter().zip(second) {
                 assert_eq!(*second, (first.0, first.1 + intervals::POLL_NODES));
             }
-            for window in due.windows(CONCURRENCY + 1) {
-                assert!(window[CONCURRENCY].1 >= window[0].1 + intervals::POLL_NODES / 33);
+            for window in first.windows(CONCURRENCY + 1) {
+                assert!(window[CONCURRENCY].1 >= window[0].1 + intervals::POLL_NODES / 32);
             }
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn round_without_clusters_lasts_a_whole_interval() {
+    async fn first_cluster_is_polled_after_one_interval() {
         let mut rounds = [vec![], vec![7]].into_iter();
         let due = due(|| rounds.next().unwrap(), 1).await;
-        assert_eq!(due, [(7, 2 * intervals::POLL_NODES)]);
+        assert_eq!(due, [(7, intervals::POLL_NODES)]);
     }
 }
