@@ -26,7 +26,8 @@ const CACHE_LIFETIME: Duration = Duration::from_secs(300);
 
 type Attributes = BTreeMap<String, String>;
 
-/// The zone and region of Kubernetes nodes, by name.
+/// The zone and region of each pod's Kubernetes node, by the pod's UID. A new pod reads the labels again, because its
+/// Kubernetes node may have been labelled since the last read, or replaced by one of the same name.
 #[derive(Default)]
 pub struct ZoneCache(Mutex<HashMap<String, (Instant, Attributes)>>);
 
@@ -61,7 +62,7 @@ pub async fn reconcile(
         if managed.is_empty() {
             continue;
         }
-        let attributes = read(context, &scheduled.kubernetes_node).await?;
+        let attributes = read(context, pod, &scheduled.kubernetes_node).await?;
         let differs = |name: &&str| {
             attributes
                 .get(*name)
@@ -107,8 +108,9 @@ fn managed_attributes(cluster: &PliantCluster, pod: &Pod, member: &NodeStatus) -
     managed.map(|(name, _)| name).collect()
 }
 
-async fn read(context: &Context, kubernetes_node: &str) -> Result<Attributes, Error> {
-    if let Some((_, attributes)) = context.zones.entries().get(kubernetes_node) {
+async fn read(context: &Context, pod: &Pod, kubernetes_node: &str) -> Result<Attributes, Error> {
+    let uid = pod.uid().unwrap_or_default();
+    if let Some((_, attributes)) = context.zones.entries().get(&uid) {
         return Ok(attributes.clone());
     }
     let labels = match Api::<Node>::all(context.client.clone())
@@ -128,7 +130,7 @@ async fn read(context: &Context, kubernetes_node: &str) -> Result<Attributes, Er
     context
         .zones
         .entries()
-        .insert(kubernetes_node.to_owned(), (Instant::now(), attributes.clone()));
+        .insert(uid, (Instant::now(), attributes.clone()));
     Ok(attributes)
 }
 
@@ -155,15 +157,19 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_kubernetes_node_is_read_once() {
+    async fn each_pod_reads_the_current_labels_of_its_kubernetes_node_once() {
         let api = Api::default();
-        let node = json!({"metadata": {"name": "m1", "labels": {names::ZONE_LABEL: "z2", "other": "x"}}});
-        api.objects().by_path.insert("/api/v1/nodes/m1".into(), node);
         let context = samples::context(&api);
-        for _ in 0..2 {
-            let attributes = read(&context, "m1").await.expect("read");
-            assert_eq!(attributes, [("zone".to_owned(), "z2".to_owned())].into());
+        for (uid, zone) in [("first", None), ("second", Some("z1")), ("third", Some("z2"))] {
+            let labels = json!({names::ZONE_LABEL: zone.unwrap_or_default(), "other": "x"});
+            let node = json!({"metadata": {"name": "m1", "labels": labels}});
+            api.objects().by_path.insert("/api/v1/nodes/m1".into(), node);
+            let pod = serde_json::from_value(json!({"metadata": {"uid": uid}})).expect("a Pod");
+            let expected = Attributes::from_iter(zone.map(|zone| ("zone".to_owned(), zone.to_owned())));
+            for _ in 0..2 {
+                assert_eq!(read(&context, &pod, "m1").await.expect("read"), expected);
+            }
         }
-        assert_eq!(api.objects().reads.len(), 1);
+        assert_eq!(api.objects().reads.len(), 3);
     }
 }
