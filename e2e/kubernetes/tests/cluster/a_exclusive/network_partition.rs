@@ -79,7 +79,7 @@ fn partition_spares_the_quorum_and_triggers_automatic_failover() {
     one_leader.put("ada", &document);
     drop(shared);
 
-    let exclusive = Testbed::exclusive();
+    let _exclusive = Testbed::exclusive();
     // Partition the Kubernetes node of the quorum's leader, after moving the other cluster's leader there.
     let leader = quorum.leader().expect("a leader");
     let isolated = kubernetes_node(&namespace, &leader);
@@ -127,7 +127,6 @@ fn partition_spares_the_quorum_and_triggers_automatic_failover() {
     assert!(fenced.failed_with(404), "{fenced:?}");
     quorum.await_ready();
     quorum.await_members(3, Duration::from_secs(60));
-    drop(exclusive);
     let summary = load.end();
     println!("the quorum's leader was partitioned for 25 s: {summary:?}");
     summary.assert_no_stall();

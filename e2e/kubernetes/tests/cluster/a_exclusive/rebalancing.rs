@@ -1,6 +1,7 @@
 //! Faults during a move, and the loss of a zone.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
 use std::time::Duration;
 
 use e2e::{
@@ -55,6 +56,18 @@ fn close_window_in(cluster: &Database<'_>, admin: &AdminApi, seconds: i64) -> Ti
         },
     );
     closes
+}
+
+/// Kills a node, and waits until it has restarted and is ready.
+fn crash(cluster: &Database<'_>, pod: &str) {
+    let restarts = cluster.restarts(pod);
+    cluster.kill(pod);
+    wait_for(
+        &format!("the restart of {pod}"),
+        TIMEOUT,
+        || cluster.namespace.get("pod", pod)["status"]["containerStatuses"][0].clone(),
+        |container| container["ready"] == true && container["restartCount"].as_i64() > Some(restarts),
+    );
 }
 
 #[test]
@@ -116,15 +129,7 @@ fn move_pauses_at_window_close_and_survives_crashes_of_every_party() {
             Some(pod) => pod.to_owned(),
             None => admin.meta_leader(),
         };
-        let restarts = cluster.restarts(&pod);
-        cluster.kill(&pod);
-        let container = || namespace.get("pod", &pod)["status"]["containerStatuses"][0].clone();
-        wait_for(
-            &format!("the restart of {pod}"),
-            TIMEOUT,
-            container,
-            |container| container["ready"] == true && container["restartCount"].as_i64() > Some(restarts),
-        );
+        crash(&cluster, &pod);
     }
     await_copying(&admin);
     cluster.change(&json!({"rebalance": {"bandwidth": null}}));
@@ -151,15 +156,27 @@ fn every_database_survives_the_loss_of_a_zone_after_spreading() {
         "topology.kubernetes.io/region-",
     ];
     namespace.kubectl(&unlabel).ok();
-    namespace.await_condition("db", "Ready", "True", "NodesReady");
-    cluster.kill("db-4");
+    // A pod sync that the kubelet began before this change restarts the container with the old labels.
+    let restarts_without_zone = || {
+        crash(&cluster, "db-4");
+        let environment =
+            fs::read_to_string(cluster.path("db-4", "/proc/1/environ")).expect("an environment");
+        environment.split('\0').any(|entry| entry == "PLIANT_ZONE=")
+    };
+    wait_for(
+        "a restart without a zone",
+        TIMEOUT,
+        restarts_without_zone,
+        |done| *done,
+    );
     namespace.await_event("SettingTopology");
     cluster.change(&json!({"rebalance": {"approval": "Automatic"}}));
     cluster.await_phase("Completed");
     cluster.await_balanced(5);
     drop(shared);
 
-    let exclusive = Testbed::exclusive();
+    let _exclusive = Testbed::exclusive();
+    cluster.await_members(5, TIMEOUT);
     // Each Kubernetes node of the testbed is a zone.
     let zone_of = |pod: &String| {
         namespace.get("pod", pod)["spec"]["nodeName"]
@@ -206,7 +223,6 @@ fn every_database_survives_the_loss_of_a_zone_after_spreading() {
     drop(partition);
     cluster.await_ready();
     cluster.await_members(5, TIMEOUT);
-    drop(exclusive);
     println!("a zone was lost: {:?}", load.end());
     data.verify(&cluster);
 }
