@@ -8,7 +8,7 @@ spec:
   mode: Quorum
   nodes: 3
   # Pin the version. To upgrade, change this line.
-  version: 0.1.1
+  version: 0.1.2
   storage:
     size: 50Gi
     # Keep the volumes when this resource is deleted. A new PliantCluster with the same name reuses them.

@@ -2,8 +2,8 @@ apiVersion: v2
 name: pliant-operator
 description: Runs PliantDB databases on Kubernetes from PliantCluster resources
 type: application
-version: 0.1.1
-appVersion: 0.1.1
+version: 0.1.2
+appVersion: 0.1.2
 kubeVersion: ">=1.31.0-0"
 home: https://github.com/pliantdb/pliantdb
 sources:

@@ -11,7 +11,7 @@ resources:
   - ../../crds
 images:
   - name: docker.io/pliantdb/pliant-operator
-    newTag: 0.1.1
+    newTag: 0.1.2
 patches:
   - patch: |
       apiVersion: apps/v1
@@ -28,4 +28,4 @@ patches:
                   - name: PLIANT_OPERATOR_NODE_IMAGE
                     value: docker.io/pliantdb/pliant-node
                   - name: PLIANT_OPERATOR_NODE_VERSION
-                    value: 0.1.1
+                    value: 0.1.2

@@ -10,9 +10,9 @@ metadata:
     app.kubernetes.io/name: pliant-operator
     app.kubernetes.io/instance: pliant-operator
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.1"
+    app.kubernetes.io/version: "0.1.2"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pliant-operator-0.1.1
+    helm.sh/chart: pliant-operator-0.1.2
 automountServiceAccountToken: false
 
 ---
@@ -28,9 +28,9 @@ metadata:
     app.kubernetes.io/name: pliant-operator
     app.kubernetes.io/instance: pliant-operator
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.1"
+    app.kubernetes.io/version: "0.1.2"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pliant-operator-0.1.1
+    helm.sh/chart: pliant-operator-0.1.2
 rules:
   - apiGroups: [pliantdb.dev]
     resources: [pliantclusters]
@@ -131,9 +131,9 @@ metadata:
     app.kubernetes.io/name: pliant-operator
     app.kubernetes.io/instance: pliant-operator
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.1"
+    app.kubernetes.io/version: "0.1.2"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pliant-operator-0.1.1
+    helm.sh/chart: pliant-operator-0.1.2
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -154,9 +154,9 @@ metadata:
     app.kubernetes.io/name: pliant-operator
     app.kubernetes.io/instance: pliant-operator
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.1"
+    app.kubernetes.io/version: "0.1.2"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pliant-operator-0.1.1
+    helm.sh/chart: pliant-operator-0.1.2
 rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
@@ -176,9 +176,9 @@ metadata:
     app.kubernetes.io/name: pliant-operator
     app.kubernetes.io/instance: pliant-operator
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.1"
+    app.kubernetes.io/version: "0.1.2"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pliant-operator-0.1.1
+    helm.sh/chart: pliant-operator-0.1.2
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -199,9 +199,9 @@ metadata:
     app.kubernetes.io/name: pliant-operator
     app.kubernetes.io/instance: pliant-operator
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.1"
+    app.kubernetes.io/version: "0.1.2"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pliant-operator-0.1.1
+    helm.sh/chart: pliant-operator-0.1.2
 spec:
   replicas: 1
   selector:
@@ -215,9 +215,9 @@ spec:
         app.kubernetes.io/name: pliant-operator
         app.kubernetes.io/instance: pliant-operator
         app.kubernetes.io/component: operator
-        app.kubernetes.io/version: "0.1.1"
+        app.kubernetes.io/version: "0.1.2"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: pliant-operator-0.1.1
+        helm.sh/chart: pliant-operator-0.1.2
     spec:
       serviceAccountName: pliant-operator
       automountServiceAccountToken: true
@@ -228,7 +228,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: operator
-          image: "docker.io/pliantdb/pliant-operator:0.1.1"
+          image: "docker.io/pliantdb/pliant-operator:0.1.2"
           imagePullPolicy: IfNotPresent
           env:
             - name: PLIANT_OPERATOR_IDENTITY
@@ -240,7 +240,7 @@ spec:
             - name: PLIANT_OPERATOR_NODE_IMAGE
               value: "docker.io/pliantdb/pliant-node"
             - name: PLIANT_OPERATOR_NODE_VERSION
-              value: "0.1.1"
+              value: "0.1.2"
             - name: PLIANT_OPERATOR_CLUSTER_DOMAIN
               value: "cluster.local"
             - name: PLIANT_OPERATOR_LOG_FORMAT
