@@ -24,8 +24,8 @@ use crate::{
 /// promise timestamps to readers. Version 7 adds `shardBy` and `maxShards`. Version 8 ingests snapshots, and suspends a move
 /// when its permit closes. Version 9 extends declared schemas, as by relations in expressions and indexes on expressions.
 /// Version 10 adds backups and restores by shard, and the archive of writes. Version 11 adds packed segments, repacks, and
-/// shard boundaries within a slot, and a request record names its subslot.
-pub const APPLY_VERSION: u16 = 11;
+/// shard boundaries within a slot, and a request record names its subslot. Version 12 makes write endpoints serializable.
+pub const APPLY_VERSION: u16 = 12;
 
 /// One state change. Applying it is deterministic: it reads no clock and generates nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
