@@ -2,7 +2,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -254,7 +254,9 @@ fn generate(folder: &Path, files: &CertificateFiles) -> Result<(), CertificateEr
     name.push(rcgen::DnType::CommonName, "PliantDB node");
     parameters.distinguished_name = name;
     let certificate = parameters.self_signed(&key).map_err(generation_error)?;
-    fs::create_dir_all(folder).map_err(|error| file_error("create", folder, error))?;
+    // A cluster node gets here first, so this also creates its data directory.
+    let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(folder);
+    created.map_err(|error| file_error("create", folder, error))?;
     // Write the certificate last: its presence implies that the key exists.
     write(&files.key, key.serialize_pem().as_bytes(), 0o600)?;
     write(&files.certificate, certificate.pem().as_bytes(), 0o644)?;

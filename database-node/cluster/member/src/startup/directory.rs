@@ -1,7 +1,8 @@
 //! The member's files in the data directory, next to those of [`pliantdb_storage::node::NodeDirectory`].
 
-use std::fs::{File, OpenOptions};
+use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::{self, Read, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 #[derive(Debug, Clone)]
@@ -17,7 +18,7 @@ impl Directory {
     pub(crate) fn open(path: &Path) -> io::Result<Self> {
         let directory = Self(path.to_owned());
         for folder in [directory.certificates(), directory.authority()] {
-            std::fs::create_dir_all(folder)?;
+            DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
         }
         Ok(directory)
     }
@@ -61,6 +62,7 @@ impl Directory {
                     .write(true)
                     .create(true)
                     .truncate(true)
+                    .mode(0o600)
                     .open(&new)?;
                 writeln!(file, "{nonce:032x}")?;
                 file.sync_all()?;
