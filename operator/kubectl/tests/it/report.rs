@@ -1,6 +1,7 @@
 //! The contents of a report, and its redaction.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 
 use serde_json::{Value, json};
 
@@ -46,6 +47,7 @@ fn a_report_has_everything_but_secrets() {
     let report = ["report", "shop", "--to", folder.to_str().unwrap()];
     let output = api.run(&report);
     assert_eq!(output.code, Some(0), "{output:?}");
+    assert_eq!(fs::metadata(&folder).unwrap().permissions().mode() & 0o777, 0o700);
     let read = |file: &str| fs::read_to_string(folder.join(file)).unwrap();
     for file in fs::read_dir(&folder).unwrap() {
         let name = file.unwrap().file_name().into_string().unwrap();

@@ -4,6 +4,7 @@ mod bundle;
 mod redaction;
 
 use std::fs;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 
 use jiff::Timestamp;
@@ -42,11 +43,14 @@ pub(crate) async fn run(args: &ReportArgs, access: &Access, out: Output) -> Resu
     });
     let folder_name = folder.display();
     // Refuse an existing directory, which could contain unrelated files.
-    fs::create_dir(&folder).map_err(|error| {
-        Failure::usage(format!(
-            "cannot create the directory {folder_name} (--to): {error}"
-        ))
-    })?;
+    fs::DirBuilder::new()
+        .mode(0o700)
+        .create(&folder)
+        .map_err(|error| {
+            Failure::usage(format!(
+                "cannot create the directory {folder_name} (--to): {error}"
+            ))
+        })?;
 
     let Bundle {
         mut objects,
