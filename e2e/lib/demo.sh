@@ -45,7 +45,8 @@ await_status() { # FIELD VALUE
 }
 
 import_csv() { # COLLECTION
-    kubectl_ exec -i quickstart-0 -- pliant-node import "$1" --database shop --format csv --id-column id --from - >/dev/null
+    kubectl_ exec -i quickstart-0 -- pliant-node import "$1" --database shop --format csv --id-column id \
+        --on-conflict overwrite --from - >/dev/null
 }
 
 load_shop() {

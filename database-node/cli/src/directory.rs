@@ -62,7 +62,7 @@ pub(crate) fn dump(args: &DumpArgs) -> anyhow::Result<()> {
         return Ok(());
     };
     let create_error = || format!("cannot create {}", path.display());
-    let file = File::create_new(path).with_context(create_error)?;
+    let file = crate::output_file::create_new(path).with_context(create_error)?;
     dump::dump(&storage, BufWriter::new(&file))?;
     file.sync_all()
         .with_context(|| format!("cannot write {}", path.display()))

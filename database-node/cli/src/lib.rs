@@ -17,6 +17,7 @@ mod function;
 mod import;
 pub mod manual;
 mod output;
+mod output_file;
 mod parse_error;
 mod password;
 mod repack;

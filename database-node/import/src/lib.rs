@@ -17,6 +17,7 @@ mod decoding;
 mod detected;
 pub mod escaping;
 mod format;
+mod header_marks;
 mod ids;
 mod json;
 mod matching;
@@ -28,11 +29,15 @@ mod table;
 mod values;
 
 pub use detected::Detected;
+pub use header_marks::HeaderMarks;
 pub use json::{BODY_FIELD, Fields};
-pub use options::{ColumnType, ColumnTypes, DateOrder, Decimal, Delimiter, Encoding, Format, Options, Zone};
+pub use options::{
+    ColumnType, ColumnTypes, DateOrder, Decimal, Delimiter, Encoding, ExtraRows, Format, Options, Zone,
+};
 pub use reader::{Document, Reader};
 pub use records::Record;
 pub use schema::{FieldType, SchemaFields};
+pub use table::extra_rows::is_total_label;
 
 /// Why a file cannot be read any further. A single bad record is no such error: see [`Reader::document`].
 #[derive(Debug, thiserror::Error)]

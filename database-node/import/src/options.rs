@@ -17,6 +17,8 @@ pub struct Options {
     pub skip_rows: Option<u64>,
     /// The columns or fields that form the id. Each entry may be a comma-separated list.
     pub id_columns: Vec<String>,
+    /// The name that generated ids depend on, instead of the file's.
+    pub source_name: Option<String>,
     /// The character between cells.
     pub delimiter: Option<Delimiter>,
     /// Whether double quotes are ordinary characters.
@@ -25,6 +27,8 @@ pub struct Options {
     pub trim: Option<bool>,
     /// The column names of a file without a header.
     pub columns: Vec<String>,
+    /// What to do with rows of totals and repeated headers.
+    pub extra_rows: Option<ExtraRows>,
     /// The declared column types.
     pub types: Vec<(String, ColumnType)>,
     /// Whether to infer the types of the other columns.
@@ -120,6 +124,16 @@ named! {
         Date = "date",
         /// Any JSON value.
         Json = "json",
+    }
+}
+
+named! {
+    /// What to do with rows of totals and repeated headers, instead of rejecting them.
+    ExtraRows {
+        /// Ignore them.
+        Skip = "skip",
+        /// Read them as records.
+        Keep = "keep",
     }
 }
 

@@ -11,13 +11,15 @@ use crate::table::Table;
 use crate::table::column::Column;
 use crate::table::dialect::{self, Candidate};
 use crate::table::header;
-use crate::{ColumnType, Detected, Error, Format, Options, Record, SchemaFields, escaping, format, ids};
+use crate::{ColumnType, Detected, Error, Format, HeaderMarks, Options, Record, SchemaFields, format, ids};
 
 /// A document to import.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Document {
     /// From the record, or generated.
     pub id: DocumentId,
+    /// Whether the record has no id of its own.
+    pub has_generated_id: bool,
     /// The content.
     pub body: Body,
 }
@@ -99,7 +101,7 @@ impl Reader {
         Ok(Self {
             records,
             converter,
-            file_name: file_name.to_owned(),
+            file_name: options.source_name.as_deref().unwrap_or(file_name).to_owned(),
             detected,
             warnings,
             documents: 0,
@@ -131,7 +133,7 @@ impl Reader {
         // The import itself reports an error when it gets there.
         while second.advance().unwrap_or(false) {
             if let Ok(record) = str::from_utf8(&second.record().bytes) {
-                table.observe(record);
+                table.observe(record, second.record().is_last);
             }
         }
         table.settle();
@@ -161,10 +163,11 @@ impl Reader {
         let converted = match &mut self.converter {
             Converter::Json(_) if text.trim_ascii_start().is_empty() => None,
             Converter::Json(documents) => Some(documents.read(text, record.line)?),
-            Converter::Table(table) => table.read(text, record.line)?,
+            Converter::Table(table) => table.read(text, record.line, record.is_last)?,
         };
         self.documents += u64::from(converted.is_some());
         Ok(converted.map(|(id, body)| Document {
+            has_generated_id: id.is_none(),
             id: id.unwrap_or_else(|| ids::generate(&self.file_name, record)),
             body,
         }))
@@ -255,7 +258,8 @@ fn detect_dialect(
 ) -> Result<Candidate, Error> {
     let announced = dialect::take_sep_line(text)?;
     let first_line = text.sample.split(|byte| matches!(byte, b'\n' | b'\r')).next();
-    let is_exported = str::from_utf8(first_line.unwrap_or_default()).is_ok_and(escaping::is_marked);
+    let is_exported =
+        str::from_utf8(first_line.unwrap_or_default()).is_ok_and(|line| HeaderMarks::of(line).is_some());
     let announced = announced.or(is_exported.then_some(b','));
     let options = &Options {
         trim: options.trim.or(is_exported.then_some(false)),
@@ -315,7 +319,7 @@ fn open_table(
         if ahead.record.line > records.record.line
             && let Ok(record) = str::from_utf8(&ahead.record.bytes)
         {
-            table.sample.push(record.to_owned());
+            table.sample.push((record.to_owned(), ahead.record.is_last));
         }
     }
     table.observe_sample();

@@ -34,6 +34,8 @@ pub struct Record {
     pub bytes: Vec<u8>,
     /// Whether `bytes` holds only the start of an overlong record.
     pub(crate) is_truncated: bool,
+    /// Whether it is a row of a table, and only blank rows follow.
+    pub(crate) is_last: bool,
 }
 
 /// The position in a CSV record.
@@ -201,6 +203,8 @@ impl<R: BufRead> Records<R> {
             returns = 1;
         }
         self.line = line + returns as u64;
+        let is_blank = |byte: &u8| byte.is_ascii_whitespace() || *byte == dialect.delimiter;
+        self.record.is_last = self.input.fill_buf()?.iter().all(is_blank);
         Ok(())
     }
 

@@ -5,7 +5,9 @@ use std::path::PathBuf;
 use clap::ValueEnum;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use pliantdb_core::{CollectionName, DatabaseName};
-use pliantdb_import::{ColumnTypes, DateOrder, Decimal, Delimiter, Encoding, Format, Options, Zone};
+use pliantdb_import::{
+    ColumnTypes, DateOrder, Decimal, Delimiter, Encoding, ExtraRows, Format, Options, Zone,
+};
 
 use crate::target::TargetArgs;
 
@@ -56,9 +58,14 @@ pub struct ImportArgs {
     #[arg(long, value_name = "NAME,…")]
     pub(super) id_column: Vec<String>,
 
-    /// What to do with a record whose id already exists
-    #[arg(long, value_name = "ACTION", default_value = "overwrite")]
-    pub(super) on_conflict: OnConflict,
+    /// The name that generated ids derive from; give each of several files with the same name its own [default: the
+    /// file's name]
+    #[arg(long, value_name = "NAME")]
+    source_name: Option<String>,
+
+    /// What to do with a record whose id already exists [default: reject, and refuse a generated id that exists]
+    #[arg(long, value_name = "ACTION")]
+    pub(super) on_conflict: Option<OnConflict>,
 
     /// Check the whole file and print its first N documents, without connecting or writing
     #[arg(long, value_name = "N", num_args = 0..=1, require_equals = true, default_missing_value = "10")]
@@ -102,6 +109,15 @@ pub struct ImportArgs {
     /// The column names, for a file without a header
     #[arg(long, value_name = "NAME,…", value_delimiter = ',', help_heading = TABLES)]
     columns: Vec<String>,
+
+    /// What to do with rows of totals and repeated headers [default: reject them]
+    #[arg(
+        long,
+        value_name = "ACTION",
+        value_parser = PossibleValuesParser::new(ExtraRows::NAMES).try_map(|name| name.parse::<ExtraRows>()),
+        help_heading = TABLES
+    )]
+    extra_rows: Option<ExtraRows>,
 
     /// Column types: number, bool, date, json or string [default: from the declared schema, otherwise string]
     #[arg(long, value_name = "COLUMN:TYPE,…", help_heading = TABLES)]
@@ -159,10 +175,12 @@ impl ImportArgs {
             encoding: self.encoding,
             skip_rows: self.skip_rows,
             id_columns: self.id_column.clone(),
+            source_name: self.source_name.clone(),
             delimiter: self.delimiter,
             no_quotes: self.no_quotes,
             trim: self.trim,
             columns: self.columns.clone(),
+            extra_rows: self.extra_rows,
             types: self.types.iter().flat_map(|types| types.0.clone()).collect(),
             infer_types: self.infer_types,
             nulls: self.null.clone(),

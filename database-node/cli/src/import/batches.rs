@@ -14,7 +14,7 @@ const MAX_BATCH_BYTES: usize = 2 << 20;
 
 /// Where a record is in the file, and in [`Batch::text`].
 pub(super) struct Origin {
-    line: u64,
+    pub(super) line: u64,
     offset: u64,
     text: Range<usize>,
 }

@@ -2,6 +2,7 @@
 
 mod args;
 mod batches;
+mod comparison;
 mod schema;
 mod state;
 mod summary;
@@ -21,11 +22,14 @@ use super::failure::{Failure, Kind};
 use super::output::{Output, printable};
 use crate::builtin;
 pub(crate) use args::ImportArgs;
+use args::OnConflict;
 use batches::{Batch, Origin, Stop};
 use state::{Rejects, State, StateFile};
 pub(crate) use summary::counted;
 use summary::{Counts, Summary};
 use writer::{Outcome, Writer};
+
+const IMPORTED_BEFORE: &str = "has no id, and was imported before from a source with the same name";
 
 /// Imports a file.
 ///
@@ -54,26 +58,27 @@ pub(crate) fn run(args: &ImportArgs, out: Output) -> Result<(), Failure> {
         counts: Counts::default(),
         schema: None,
         has_prefixed_ids: false,
+        has_written: false,
         progress,
     };
     if !writes {
         return import.run(reader, None);
     }
     let target = args.target.open()?;
-    let writer = Writer {
-        database: target.open_database(args.database.as_str())?,
-        collection: args.collection.clone(),
-        on_conflict: args.on_conflict,
-    };
-    let result = builtin::schema_if_any(&writer.database).and_then(|declared| {
-        let fields = schema::fields(declared.as_ref(), &args.collection);
-        import.schema = declared;
+    let database = target.open_database(args.database.as_str())?;
+    let result = builtin::schema_if_any(&database).and_then(|schema| {
+        let writer = Writer {
+            database,
+            collection: args.collection.clone(),
+            on_conflict: args.on_conflict.unwrap_or(OnConflict::Reject),
+            declared: schema::document(schema.as_ref(), &args.collection),
+        };
+        import.schema = schema;
         reader
-            .apply_schema(&fields)
+            .apply_schema(&schema::column_types(&writer.declared))
             .map_err(|error| Failure::usage(format!("cannot import {}: {error}", args.source())))?;
         import.run(reader, Some(&writer))
     });
-    drop(writer);
     result.and(target.close())
 }
 
@@ -110,6 +115,7 @@ struct Import<'a> {
     counts: Counts,
     schema: Option<Schema>,
     has_prefixed_ids: bool,
+    has_written: bool,
     progress: ProgressBar,
 }
 
@@ -142,6 +148,11 @@ impl Import<'_> {
     /// Writes a batch, then records that the file is imported up to its end.
     fn commit(&mut self, mut batch: Batch, writer: Option<&Writer>) -> Result<(), Failure> {
         self.prefix_ids(&mut batch);
+        if let Some(writer) = writer.filter(|_| !self.has_written && !self.state_file.existed) {
+            self.check_generated_ids(&batch, writer)?;
+            // The next run then knows that it may repeat this batch.
+            self.state_file.save(&self.state)?;
+        }
         for (origin, reason) in &batch.rejected {
             self.reject(&batch, origin, reason)?;
         }
@@ -169,7 +180,7 @@ impl Import<'_> {
         else {
             return;
         };
-        for (_, Document { id, body }) in &mut batch.documents {
+        for (_, Document { id, body, .. }) in &mut batch.documents {
             if !self.args.id_column.is_empty() || id.as_str().contains(':') {
                 continue;
             }
@@ -184,11 +195,45 @@ impl Import<'_> {
         }
     }
 
+    /// Refuses the file before its first write if a generated id exists. Either the file was imported before, or another
+    /// one with its name has the same record at the same offset. Only the user knows which.
+    fn check_generated_ids(&self, batch: &Batch, writer: &Writer) -> Result<(), Failure> {
+        let generated = || {
+            batch
+                .documents
+                .iter()
+                .filter(|(_, document)| document.has_generated_id)
+        };
+        let documents = Vec::from_iter(generated().map(|(_, document)| document));
+        if documents.is_empty() || self.args.on_conflict.is_some() {
+            return Ok(());
+        }
+        let stored = writer.stored(&documents)?;
+        match generated().find(|(_, document)| stored.contains_key(&document.id)) {
+            None => Ok(()),
+            Some((origin, _)) => Err(Failure::usage(format!(
+                "cannot import {}: the record on line {} {IMPORTED_BEFORE}; if this is the same data, pass \
+                 --on-conflict skip; if it is other data, name it with --source-name NAME",
+                self.args.source(),
+                origin.line
+            ))),
+        }
+    }
+
     fn write(&mut self, batch: &Batch, writer: &Writer) -> Result<(), Failure> {
-        let mut outcomes = Vec::with_capacity(batch.documents.len());
-        let written = writer.write(&batch.documents, &mut outcomes);
-        written.map_err(|error| self.stopped(error.into()))?;
-        for ((origin, _), outcome) in batch.documents.iter().zip(outcomes) {
+        let documents = Vec::from_iter(batch.documents.iter().map(|(_, document)| document));
+        let outcomes = writer
+            .write(&documents)
+            .map_err(|error| self.stopped(error.into()))?;
+        // An interrupted run may have written one batch more than its resume file says.
+        let may_repeat = self.args.on_conflict.is_some() || (self.state_file.existed && !self.has_written);
+        self.has_written = true;
+        for ((origin, document), mut outcome) in batch.documents.iter().zip(outcomes) {
+            if matches!(outcome, Outcome::Unchanged) && document.has_generated_id && !may_repeat {
+                outcome = Outcome::Rejected(format!(
+                    "it {IMPORTED_BEFORE}; if it is other data, import the rejected records with --source-name NAME"
+                ));
+            }
             self.state.imported += u64::from(!matches!(outcome, Outcome::Skipped | Outcome::Rejected(_)));
             match outcome {
                 Outcome::Created => self.counts.created += 1,
@@ -201,7 +246,7 @@ impl Import<'_> {
         Ok(())
     }
 
-    fn preview(&mut self, Document { id, body }: &Document) -> Result<(), Failure> {
+    fn preview(&mut self, Document { id, body, .. }: &Document) -> Result<(), Failure> {
         self.state.imported += 1;
         if Some(self.state.imported) > self.args.dry_run {
             return Ok(());

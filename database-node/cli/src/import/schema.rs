@@ -3,14 +3,23 @@
 use pliantdb_core::CollectionName;
 use pliantdb_import::{FieldType as Type, SchemaFields};
 use pliantdb_query::Schema;
-use pliantdb_query::definition::FieldType;
+use pliantdb_query::definition::{Field, FieldType};
 
-/// Empty if the collection is not declared.
-pub(super) fn fields(schema: Option<&Schema>, collection: &CollectionName) -> SchemaFields {
+/// The declaration of the collection's documents. It has no fields if the collection is not declared.
+pub(super) fn document(schema: Option<&Schema>, collection: &CollectionName) -> Field {
     // Writes use the current version, unless only the next one has the collection.
     let mut models = schema.iter().flat_map(|schema| schema.models());
     let declared = models.find_map(|model| model.definition().collections.get(collection));
-    let fields = declared.into_iter().flat_map(|collection| &collection.fields);
+    Field {
+        fields: declared
+            .map(|collection| collection.fields.clone())
+            .unwrap_or_default(),
+        ..Field::of(FieldType::Object)
+    }
+}
+
+pub(super) fn column_types(document: &Field) -> SchemaFields {
+    let fields = document.fields.iter();
     fields
         .map(|(name, field)| (name.clone(), cell_type(field.kind)))
         .collect()

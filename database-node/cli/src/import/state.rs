@@ -1,7 +1,7 @@
 //! The resume file and the rejects file.
 
 use std::borrow::Cow;
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io::{self, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
@@ -9,6 +9,7 @@ use anyhow::Context;
 use serde::{Deserialize, Serialize};
 
 use crate::failure::Failure;
+use crate::output_file;
 
 /// The content of the resume file. Older versions refuse unknown fields, so none can be added.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,14 +29,24 @@ pub(super) struct State {
     pub(super) rejects_length: u64,
 }
 
-/// The path of the resume file, if `--resume` was given.
-pub(super) struct StateFile(Option<PathBuf>);
+/// The resume file.
+pub(super) struct StateFile {
+    /// `None` without `--resume`.
+    path: Option<PathBuf>,
+    /// Whether an earlier run wrote it.
+    pub(super) existed: bool,
+}
 
 impl StateFile {
     /// Loads the resume file into `state` if it exists. Fails if it belongs to a different import.
     pub(super) fn open(path: Option<PathBuf>, state: &mut State) -> Result<Self, Failure> {
-        let Some(path) = path else { return Ok(Self(None)) };
-        match fs::read(&path) {
+        let Some(path) = path else {
+            return Ok(Self {
+                path: None,
+                existed: false,
+            });
+        };
+        let existed = match fs::read(&path) {
             Ok(bytes) => {
                 let saved: State = serde_json::from_slice(&bytes).map_err(|error| {
                     Failure::usage(format!("{} is not a valid resume file: {error}", path.display()))
@@ -53,20 +64,27 @@ impl StateFile {
                     )));
                 }
                 *state = saved;
+                true
             }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) if error.kind() == io::ErrorKind::NotFound => false,
             Err(error) => return Err(Failure::usage(format!("cannot read {}: {error}", path.display()))),
-        }
-        Ok(Self(Some(path)))
+        };
+        Ok(Self {
+            path: Some(path),
+            existed,
+        })
     }
 
     /// Replaces the resume file atomically.
     pub(super) fn save(&self, state: &State) -> anyhow::Result<()> {
-        let Some(path) = &self.0 else { return Ok(()) };
+        let Some(path) = &self.path else { return Ok(()) };
         let mut temporary = path.clone().into_os_string();
         temporary.push(".new");
         let write = || {
-            let mut file = File::create(&temporary)?;
+            let mut file = output_file::options()
+                .create(true)
+                .truncate(true)
+                .open(&temporary)?;
             serde_json::to_writer(&mut file, state)?;
             file.sync_all()?;
             fs::rename(&temporary, path)
@@ -100,11 +118,7 @@ impl Rejects {
             });
         };
         let open = || {
-            let mut file = OpenOptions::new()
-                .write(true)
-                .create(true)
-                .truncate(false)
-                .open(path)?;
+            let mut file = output_file::options().create(true).truncate(false).open(path)?;
             let length = length.min(file.metadata()?.len());
             file.set_len(length)?;
             file.seek(SeekFrom::End(0))?;

@@ -21,6 +21,7 @@ pub(crate) struct Cell<'r> {
     pub(crate) text: Cow<'r, str>,
     /// Whether a space precedes it.
     pub(crate) is_padded: bool,
+    pub(crate) is_quoted: bool,
 }
 
 impl Cell<'_> {
@@ -39,7 +40,8 @@ impl Dialect {
             if self.trim {
                 rest = rest.trim_start_matches(is_padding);
             }
-            let text = match rest.strip_prefix('"').filter(|_| self.quotes) {
+            let quoted = rest.strip_prefix('"').filter(|_| self.quotes);
+            let text = match quoted {
                 Some(quoted) => {
                     let (text, after) = unquote(quoted).ok_or_else(|| bad_quotes(cells.len()))?;
                     rest = after.trim_start_matches(is_padding);
@@ -52,7 +54,11 @@ impl Dialect {
                     Cow::Borrowed(if self.trim { text.trim() } else { text })
                 }
             };
-            cells.push(Cell { text, is_padded });
+            cells.push(Cell {
+                text,
+                is_padded,
+                is_quoted: quoted.is_some(),
+            });
             match rest.bytes().next() {
                 None => return Ok(cells),
                 Some(byte) if byte == self.delimiter => rest = &rest[1..],

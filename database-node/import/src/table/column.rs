@@ -31,7 +31,7 @@ pub(crate) struct Column {
     pub(crate) kind: ColumnType,
     /// `None` unless the type is inferred.
     seen: Option<Seen>,
-    /// Whether `--types` names the column.
+    /// Whether `--types` or a mark in the header gives its type.
     is_explicit: bool,
     /// The schema's type, if it determines `kind`.
     field_type: Option<FieldType>,
@@ -68,7 +68,7 @@ impl Column {
         }
     }
 
-    /// Takes the name of the schema's field, and its type unless `--types` names the column.
+    /// Takes the name of the schema's field, and its type unless the column has an explicit one.
     pub(crate) fn apply_schema(&mut self, field: &str, kind: FieldType) {
         self.key = key_of(field);
         self.renamed_to = (field != self.name).then(|| field.to_owned());
@@ -137,6 +137,11 @@ impl Column {
             } else if self.is_inferred() {
                 format!(
                     "; the type was inferred from earlier rows, so pass --types '{}:string'",
+                    shorten(&self.name)
+                )
+            } else if self.kind == ColumnType::Json && self.is_explicit {
+                format!(
+                    "; if the column is text, pass --types '{}:string'",
                     shorten(&self.name)
                 )
             } else if self.field_type.is_some() {

@@ -21,7 +21,7 @@ pub(crate) fn find(table: &Candidate, warnings: &mut Vec<String>) -> Result<u64,
         return Ok(0);
     };
     if table.width == 1 || rows[first].cells.is_empty() || is_header(table, first) {
-        warnings.extend(title_warning(table, first));
+        refuse_wide_title(table, first)?;
         return Ok(rows[first].line);
     }
     let mut below = first + 1..rows.len().min(MAX_TITLE_ROWS);
@@ -31,7 +31,7 @@ pub(crate) fn find(table: &Candidate, warnings: &mut Vec<String>) -> Result<u64,
         && (rows[at - 1].is_blank() || rows[first..at].iter().all(Row::is_comment))
     {
         warnings.push(check_skipped(table, first, at)?);
-        warnings.extend(title_warning(table, at));
+        refuse_wide_title(table, at)?;
         return Ok(rows[at].line);
     }
     let fix = match header {
@@ -95,9 +95,8 @@ fn check_skipped(table: &Candidate, first: usize, header: usize) -> Result<Strin
     }
 }
 
-/// Warns if the row at `header` may be a title that happens to be as wide as the table. The row stays the header,
-/// because a clean file can look the same.
-fn title_warning(table: &Candidate, header: usize) -> Option<String> {
+/// Refuses the row at `header` if it may be a title that happens to be as wide as the table.
+fn refuse_wide_title(table: &Candidate, header: usize) -> Result<(), Error> {
     let rows = &table.rows;
     let is_likelier = |at: &usize| {
         let (row, above) = (&rows[*at], &rows[header..*at]);
@@ -117,17 +116,20 @@ fn title_warning(table: &Candidate, header: usize) -> Option<String> {
                 || (is_next && follows_blank)
                 || ((is_next || follows_blank) && values_below(table, *at) > usize::from(!follows_blank)))
     };
-    let other = &rows[(header + 1..rows.len().min(MAX_TITLE_ROWS)).find(is_likelier)?];
-    Some(format!(
-        "line {} ({:?}) is used as the header; pass --skip-rows {} if the header is on line {} ({:?}), or --skip-rows \
-         {} to confirm",
+    let Some(other) = (header + 1..rows.len().min(MAX_TITLE_ROWS)).find(is_likelier) else {
+        return Ok(());
+    };
+    let other = &rows[other];
+    Err(Error::Content(format!(
+        "line {} ({:?}) may be a title; pass --skip-rows {} if the header is on line {} ({:?}), or --skip-rows {} if \
+         it is the header itself",
         rows[header].line,
         text(table, &rows[header]),
         other.line - 1,
         other.line,
         text(table, other),
         rows[header].line - 1
-    ))
+    )))
 }
 
 /// The length of the longest column that has a name in the row `at`, and only numbers or dates below it.

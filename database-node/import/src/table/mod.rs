@@ -3,7 +3,9 @@
 pub(crate) mod cells;
 pub(crate) mod column;
 pub(crate) mod dialect;
+pub(crate) mod extra_rows;
 pub(crate) mod header;
+mod json_columns;
 pub(crate) mod one_column;
 
 use std::collections::HashSet;
@@ -11,20 +13,17 @@ use std::collections::HashSet;
 use pliantdb_core::{Body, DocumentId, shorten};
 
 use crate::options::{find_id_names, find_name};
-use crate::{ColumnType, Error, Options, SchemaFields, escaping, ids, matching};
+use crate::{ColumnType, Error, ExtraRows, HeaderMarks, Options, SchemaFields, escaping, ids, matching};
 use cells::{Cell, Dialect};
 use column::Column;
 use dialect::Candidate;
-
-/// First cells that suggest a summary row, in lower case.
-const TOTALS: [&str; 6] = ["total", "totals", "total:", "grand total", "sum", "summe"];
 
 pub(crate) struct Table {
     pub(crate) dialect: Dialect,
     pub(crate) columns: Vec<Column>,
     options: Options,
-    /// The first rows, which resolve ambiguous values.
-    pub(crate) sample: Vec<String>,
+    /// The first rows, which resolve ambiguous values, and whether each is the last.
+    pub(crate) sample: Vec<(String, bool)>,
     /// The text of the header, to recognise concatenated files.
     header: String,
     id_columns: Vec<usize>,
@@ -35,10 +34,10 @@ pub(crate) struct Table {
     /// A width besides the header's that rows may have, because they differ from it by trailing delimiters.
     other_width: Option<usize>,
     pub(crate) unescapes: bool,
-    /// Lines that were imported as data although they look like something else.
+    /// `None` rejects them.
+    extra_rows: Option<ExtraRows>,
+    /// The first line whose apostrophe before a formula was kept.
     escaped_line: Option<u64>,
-    repeated_header_line: Option<u64>,
-    total_line: Option<u64>,
 }
 
 impl Table {
@@ -54,8 +53,9 @@ impl Table {
             Some(_) => Error::Content(format!("the header on line {line}: {reason}")),
             None => Error::Content(format!("--columns: {reason}")),
         };
-        let unescapes = options.unescape_formulas;
-        let unescapes = unescapes.unwrap_or_else(|| header.is_some_and(escaping::is_marked));
+        let marks = header.filter(|_| sample.dialect.quotes).and_then(HeaderMarks::of);
+        let is_escaped = marks.as_ref().is_some_and(|marks| marks.escapes);
+        let unescapes = options.unescape_formulas.unwrap_or(is_escaped);
         let name = |cell: &Cell<'_>| {
             if unescapes {
                 escaping::unescape(&cell.text).to_owned()
@@ -83,11 +83,15 @@ impl Table {
                 shorten(name)
             )));
         }
-        if header.is_some() && options.skip_rows.is_none() && header::has_data_values(&names) {
-            warnings.push(format!(
-                "line {line} is used as the header, but contains numbers or dates; if the file has no header, name \
-                 the columns with --columns"
-            ));
+        let known = options.column_names();
+        let is_known = |name: &String| name == ids::DEFAULT_COLUMN || known.contains(&name.to_lowercase());
+        let is_confirmed = header.is_none() || options.skip_rows.is_some() || names.iter().any(is_known);
+        if !is_confirmed && header::has_data_values(&names) {
+            return Err(Error::Content(format!(
+                "line {line} has numbers or dates, so it may be a record; if the file has no header, name the columns \
+                 with --columns; if it is the header, pass --skip-rows {}",
+                line - 1
+            )));
         }
 
         let listed = || names.iter().map(String::as_str);
@@ -117,6 +121,8 @@ impl Table {
                 .iter()
                 .filter(|row| row.line > line && !row.is_blank())
         };
+        json_columns::declare(&names, marks.as_ref(), &Vec::from_iter(data()), &mut declared)
+            .map_err(Error::Content)?;
         let has_values =
             |at: &usize| data().any(|row| row.cells.get(*at).is_some_and(|cell| !cell.is_empty()));
         let unnamed = || (0..names.len()).filter(|at| names[*at].is_empty());
@@ -154,9 +160,9 @@ impl Table {
             unnamed_column,
             other_width,
             unescapes,
+            // Every row of an export is a document.
+            extra_rows: options.extra_rows.or(marks.map(|_| ExtraRows::Keep)),
             escaped_line: None,
-            repeated_header_line: None,
-            total_line: None,
         })
     }
 
@@ -184,8 +190,8 @@ impl Table {
     pub(crate) fn observe_sample(&mut self) {
         if self.needs_observations() {
             let sample = std::mem::take(&mut self.sample);
-            for record in &sample {
-                self.observe(record);
+            for (record, is_last) in &sample {
+                self.observe(record, *is_last);
             }
             self.sample = sample;
         }
@@ -193,8 +199,8 @@ impl Table {
     }
 
     /// Records what a row shows about types, decimal marks and date orders. [`Table::settle`] applies it.
-    pub(crate) fn observe(&mut self, record: &str) {
-        let Ok(Some(cells)) = self.cells(record) else {
+    pub(crate) fn observe(&mut self, record: &str, is_last: bool) {
+        let Ok(Some(cells)) = self.cells(record, is_last) else {
             return;
         };
         for (column, cell) in self.columns.iter_mut().zip(&cells) {
@@ -206,19 +212,29 @@ impl Table {
 
     pub(crate) fn settle(&mut self) {
         let has_comma = |column: &Column| column.holds_numbers() && column.marks.has_decimal_comma();
-        let file_has_comma = self.columns.iter().any(has_comma);
+        // Spreadsheets choose the semicolon where the comma is the decimal mark.
+        let file_has_comma = self.dialect.delimiter == b';' || self.columns.iter().any(has_comma);
         for column in &mut self.columns {
             column.marks.file_has_comma = file_has_comma;
             column.infer(&self.options);
         }
     }
 
-    /// The cells of a row of the right width; `None` for a blank row.
-    fn cells<'r>(&self, record: &'r str) -> Result<Option<Vec<Cell<'r>>>, String> {
+    /// The cells of a row of the right width; `None` for a blank or skipped row.
+    fn cells<'r>(&self, record: &'r str, is_last: bool) -> Result<Option<Vec<Cell<'r>>>, String> {
         let cells = self.dialect.split(record)?;
         let is_blank = |cell: &Cell<'_>| cell.text.is_empty() || (!self.unescapes && cell.is_blank());
         if cells.iter().all(is_blank) {
             return Ok(None);
+        }
+        match (self.extra_rows, self.describe_extra(record, &cells, is_last)) {
+            (Some(ExtraRows::Keep), _) | (_, None) => {}
+            (Some(ExtraRows::Skip), _) => return Ok(None),
+            (None, Some(what)) => {
+                return Err(format!(
+                    "it {what}; pass --extra-rows skip to ignore such rows, or --extra-rows keep to import them"
+                ));
+            }
         }
         let (found, expected) = (cells.len(), self.columns.len());
         if found == expected || (Some(found) == self.other_width && cells.iter().skip(expected).all(is_blank))
@@ -238,13 +254,22 @@ impl Table {
         ))
     }
 
-    /// Reads a row; `None` for a blank one.
+    fn describe_extra(&self, record: &str, cells: &[Cell<'_>], is_last: bool) -> Option<&'static str> {
+        if record.trim_start_matches('\u{feff}') == self.header {
+            Some("repeats the header")
+        } else {
+            extra_rows::is_total(cells, is_last).then_some("looks like a row of totals")
+        }
+    }
+
+    /// Reads a row; `None` for a blank or skipped one.
     pub(crate) fn read(
         &mut self,
         record: &str,
         line: u64,
+        is_last: bool,
     ) -> Result<Option<(Option<DocumentId>, Body)>, String> {
-        let Some(cells) = self.cells(record)? else {
+        let Some(cells) = self.cells(record, is_last)? else {
             return Ok(None);
         };
         let id = self.id(&cells)?;
@@ -278,7 +303,7 @@ impl Table {
         } else {
             Body::from_checked(object)
         };
-        self.note_suspicious(record, &cells, line);
+        self.note_escapes(&cells, line);
         Ok(Some((id, body)))
     }
 
@@ -301,52 +326,26 @@ impl Table {
         }
     }
 
-    fn note_suspicious(&mut self, record: &str, cells: &[Cell<'_>], line: u64) {
+    fn note_escapes(&mut self, cells: &[Cell<'_>], line: u64) {
         let is_escaped = |cell: &Cell<'_>| escaping::unescape(&cell.text).len() < cell.text.len();
         if !self.unescapes && self.options.unescape_formulas.is_none() && cells.iter().any(is_escaped) {
             self.escaped_line.get_or_insert(line);
         }
-        if record.trim_start_matches('\u{feff}') == self.header {
-            self.repeated_header_line.get_or_insert(line);
-        }
-        let is_total = |cell: &Cell<'_>| {
-            TOTALS
-                .iter()
-                .any(|word| word.eq_ignore_ascii_case(cell.text.trim()))
-        };
-        self.total_line = cells.first().is_some_and(is_total).then_some(line);
     }
 
     /// Warnings about the rows read so far.
     pub(crate) fn warnings(&self) -> Vec<String> {
-        let lines = [
-            (
-                self.escaped_line,
-                "has an apostrophe before a formula character, which was kept; pass --unescape-formulas to remove it",
-            ),
-            (
-                self.repeated_header_line,
-                "repeats the header, and was read as a document",
-            ),
-            (
-                self.total_line,
-                "looks like a row of totals, and was read as a document",
-            ),
-        ];
-        let lines = lines
-            .into_iter()
-            .filter_map(|(line, text)| Some(format!("line {} {text}", line?)));
-        let mut warnings: Vec<String> = lines.collect();
+        let mut warnings = Vec::from_iter(self.escaped_line.map(|line| {
+            format!(
+                "line {line} has an apostrophe before a formula character, which was kept; pass --unescape-formulas \
+                 to remove it"
+            )
+        }));
         for column in &self.columns {
             let findings = [
                 (
                     column.holds_numbers() && column.kind == ColumnType::String,
                     "has ambiguous numbers, and was left as strings; pass --decimal point or --decimal comma",
-                ),
-                (
-                    column.marks.was_contradicted(),
-                    "mixes decimal points and commas, so earlier values such as 1,234 may have been misread; import \
-                     again with --decimal",
                 ),
                 (
                     column.marks.assumed_point,

@@ -120,7 +120,7 @@ struct Usage {
 pub(crate) struct Marks {
     point: Usage,
     comma: Usage,
-    /// Whether any column of the file has a decimal comma.
+    /// Whether the delimiter or any column of the file suggests a decimal comma.
     pub(crate) file_has_comma: bool,
     /// Whether a value such as 1.234 was read as JSON reads it, for lack of evidence.
     pub(crate) assumed_point: bool,
@@ -139,11 +139,6 @@ impl Marks {
     fn is_contradictory(&self) -> bool {
         (self.point.as_decimal || self.comma.as_separator)
             && (self.comma.as_decimal || self.point.as_separator)
-    }
-
-    /// Whether later values contradict the evidence by which an ambiguous value was read.
-    pub(crate) fn was_contradicted(&self) -> bool {
-        self.has_resolved && self.is_contradictory()
     }
 
     /// Whether all observed values can be read without a guess. Points alone prove no grouping: 192.168.100.200.
@@ -213,10 +208,15 @@ impl Marks {
                 None => Err("not a number"),
             };
         }
+        let was_consistent = !self.is_contradictory();
         match self.readings(text) {
             (None, None) => Err("not a number"),
             (None, Some(_)) if self.assumed_point => Err(
                 "written with a decimal comma, but earlier values such as 1.234 were read with a decimal point; \
+                 import again with --decimal",
+            ),
+            _ if self.has_resolved && was_consistent && self.is_contradictory() => Err(
+                "written with another decimal mark than earlier values, so those such as 1,234 may have been misread; \
                  import again with --decimal",
             ),
             (Some(reading), None) | (None, Some(reading)) => reading.write(json),

@@ -70,7 +70,7 @@ fn skipped_titles_are_quoted_in_a_warning() {
 }
 
 #[test]
-fn title_as_wide_as_the_table_causes_a_warning() {
+fn title_as_wide_as_the_table_is_refused() {
     for (title, table) in [
         ("Stock report, January\n\n", "_id,name\nk1,Tea\nk2,Milk\n"),
         ("Stock report, January\n\n", "item,name\nk1,Tea\nk2,Milk\n"),
@@ -87,10 +87,7 @@ fn title_as_wide_as_the_table_causes_a_warning() {
         ("Stock report\n\n", "name\nTea\nMilk\n"),
     ] {
         let (content, lines) = (format!("{title}{table}"), title.lines().count() as u64);
-        assert_mentions(
-            &csv(&content).warnings,
-            &["line 1", &format!("--skip-rows {lines}")],
-        );
+        assert_mentions(&refusal(&content), &["line 1", &format!("--skip-rows {lines}")]);
         assert_eq!(
             read("t.csv", &content, &flags(Some(lines), ""))
                 .unwrap()
@@ -107,8 +104,8 @@ fn title_as_wide_as_the_table_causes_a_warning() {
         );
     }
     let by_item = with(|options| options.id_columns = vec!["item".to_owned()]);
-    let found = read("t.csv", "Item, January\n\nitem,name\nk1,Tea\n", &by_item).unwrap();
-    assert_mentions(&found.warnings, &["--skip-rows 2"]);
+    let error = read("t.csv", "Item, January\n\nitem,name\nk1,Tea\n", &by_item).unwrap_err();
+    assert_mentions(&[error], &["--skip-rows 2"]);
     for clean in [
         "#,name\n1,Tea\n2,Milk\n",
         "name,qty\n\nTea,1\nMilk,2\n",
@@ -199,11 +196,16 @@ fn commas_in_amounts_and_prose_do_not_win_a_tie() {
 }
 
 #[test]
-fn assumed_decimal_point_causes_a_warning_with_every_delimiter() {
+fn assumed_decimal_point_causes_a_warning_and_is_rejected_with_semicolons() {
     for delimiter in [",", ";", "\t", "|"] {
         let content = "item,count\nTea,1.234\nMilk,12\n".replace(',', delimiter);
         let found = read("t.csv", content, &typed("count:number")).unwrap();
-        assert_mentions(&found.warnings, &["\"count\"", "--decimal"]);
+        let messages = if delimiter == ";" {
+            found.rejected
+        } else {
+            found.warnings
+        };
+        assert_mentions(&messages, &["\"count\"", "--decimal"]);
     }
 }
 
@@ -215,11 +217,11 @@ fn contradicting_decimal_marks_are_reported_within_and_beyond_the_sample() {
     let filler = format!("{};1\n", "x".repeat(3000)).repeat(100);
     let content = format!("text;n\na;12,5\nb;1,234\n{filler}c;1234.5\n");
     let found = read("t.csv", content, &typed("n:number")).unwrap();
-    assert_mentions(&found.warnings, &["mixes", "--decimal"]);
+    assert_mentions(&found.rejected, &["104: ", "misread", "--decimal"]);
 }
 
 #[test]
-fn header_with_a_date_in_any_notation_causes_a_warning() {
+fn header_with_a_date_in_any_notation_is_refused() {
     for date in [
         "31.01.2024",
         "1/2/2024",
@@ -227,8 +229,10 @@ fn header_with_a_date_in_any_notation_causes_a_warning() {
         "31 Jan 2024",
         "2024-01-31 09:30",
     ] {
-        let found = csv(&format!("Tea;{date}\nMilk;{date}\n"));
-        assert_mentions(&found.warnings, &["line 1", "--columns"]);
+        assert_mentions(
+            &refusal(&format!("Tea;{date}\nMilk;{date}\n")),
+            &["line 1", "--columns"],
+        );
     }
 }
 

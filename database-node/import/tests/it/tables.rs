@@ -2,7 +2,7 @@
 
 use std::io::Cursor;
 
-use pliantdb_import::{Options, Reader};
+use pliantdb_import::{ExtraRows, Options, Reader};
 
 use crate::{Read, assert_mentions, gzip, read, typed, utf16, with};
 
@@ -83,17 +83,53 @@ fn irregular_table_is_not_silently_one_column() {
 #[test]
 fn missing_header_is_reported_and_can_be_supplied() {
     let content = "p1;Nut;4\np2;Öse, big;12\n";
-    assert_mentions(&csv(content).warnings, &["line 1", "--columns"]);
+    assert_refused(content, &["line 1", "--columns", "--skip-rows 0"]);
+    let confirmed = with(|options| options.skip_rows = Some(0));
+    assert_eq!(read("t.csv", content, &confirmed).unwrap().clean().len(), 1);
     let options = with(|options| options.columns = ["_id", "part", "bin"].map(String::from).to_vec());
     assert_eq!(read("t.csv", content, &options).unwrap().clean(), PARTS);
 }
 
 #[test]
-fn rows_that_are_not_data_are_reported() {
-    assert_mentions(&csv("a,b\nx,1\nTotal,1\n").warnings, &["line 3", "totals"]);
-    assert_mentions(
-        &csv("a,b\nx,1\na,b\ny,2\n").warnings,
-        &["line 3", "repeats the header"],
+fn totals_and_repeated_headers_are_rejected_unless_skipped_or_kept() {
+    for (content, reason) in [
+        ("_id,n\nx,1\nTotal,1\n", "totals"),
+        ("_id,n\nx,1\nSUMME:,1 EUR\n,\n\n", "totals"),
+        ("_id,n\nx,1\nSubtotal,1\ny,2\n", "totals"),
+        ("_id,n\nx,1\n_id,n\ny,2\n", "repeats the header"),
+    ] {
+        let found = csv(content);
+        assert_mentions(&found.rejected, &["3: ", reason, "--extra-rows"]);
+        let with_action = |action| {
+            let options = with(|options| (options.extra_rows, options.infer_types) = (Some(action), true));
+            read("t.csv", content, &options).unwrap().clean()
+        };
+        let skipped = with_action(ExtraRows::Skip);
+        assert_eq!(
+            (skipped.len(), &*skipped[0]),
+            (found.documents.len(), r#"x {"n":1}"#)
+        );
+        assert_eq!(with_action(ExtraRows::Keep).len(), found.documents.len() + 1);
+    }
+    assert_mentions(&csv("a,b,n\nx,y,1\n,Total,1\n").rejected, &["3: ", "totals"]);
+    let companies = "name,country,staff\nTotal,France,100\nShell,UK,90\nSum,UK,\n";
+    assert_eq!(csv(companies).clean().len(), 3);
+}
+
+#[test]
+fn marked_columns_are_json_and_unmarked_json_strings_are_refused() {
+    let rows = "a,7,\"\"\"Ada\"\"\"\nb,8,null\n";
+    let expected = [r#"a {"zip":"7","name":"Ada"}"#, r#"b {"zip":"8","name":null}"#];
+    assert_eq!(csv(&format!("_id,zip,\"name\"\n{rows}")).clean(), expected);
+    let saved_again = format!("_id,zip,name\n{rows}");
+    assert_refused(&saved_again, &["'name:json'", "'name:string'"]);
+    assert_eq!(
+        read("t.csv", &saved_again, &typed("name:json")).unwrap().clean(),
+        expected
+    );
+    assert_eq!(
+        csv("_id,\"full name\"\na,Ada\n").clean(),
+        [r#"a {"full name":"Ada"}"#]
     );
 }
 
@@ -159,10 +195,8 @@ fn null_markers_are_empty_cells() {
 
 #[test]
 fn decimal_comma_in_one_column_makes_points_in_another_ambiguous() {
-    let found = read("t.csv", "_id;a;b\n1;3,5;1.234\n", &typed("a:number,b:number")).unwrap();
+    let found = read("t.csv", "_id|a|b\n1|3,5|1.234\n", &typed("a:number,b:number")).unwrap();
     assert_mentions(&found.rejected, &["\"b\" is \"1.234\"", "--decimal"]);
-    let found = read("t.csv", "_id;b\n1;1.234\n", &typed("b:number")).unwrap();
-    assert_mentions(&found.warnings, &["\"b\"", "--decimal"]);
 }
 
 #[test]

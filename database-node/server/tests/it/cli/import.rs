@@ -12,21 +12,21 @@ use super::{failed, json as lines, ok};
 use crate::node::{Node, command};
 
 /// A working directory with an empty database in `data`.
-fn directory() -> TempDir {
+pub(super) fn directory() -> TempDir {
     let directory = tempfile::tempdir().unwrap();
     Node::start(&directory.path().join("data")).stop();
     directory
 }
 
 /// Runs a command line in `directory`, on its database, with JSON output.
-fn run(directory: &Path, line: &str) -> Output {
+pub(super) fn run(directory: &Path, line: &str) -> Output {
     let mut command = command();
     command.current_dir(directory).args(["--output", "json"]);
     command.args(line.split(' ')).args(["--data", "data"]);
     command.output().unwrap()
 }
 
-fn exported(directory: &Path, collection: &str) -> String {
+pub(super) fn exported(directory: &Path, collection: &str) -> String {
     let output = run(directory, &format!("export {collection} --to - --format jsonl"));
     ok(&output);
     String::from_utf8(output.stdout).unwrap()
@@ -80,7 +80,10 @@ fn summary_counts_replaced_records_and_several_id_columns_keep_them_apart() {
         assert_eq!(summary["detected"]["delimiter"], ";");
         ["imported", "created", "replaced", "rejected"].map(|name| summary[name].as_u64().unwrap())
     };
-    let by_order = run(directory, "import one --from t.csv --id-column order");
+    let by_order = run(
+        directory,
+        "import one --from t.csv --id-column order --on-conflict overwrite",
+    );
     assert_eq!(counts(&by_order), [3, 2, 1, 1]);
     assert!(String::from_utf8_lossy(&by_order.stderr).contains("--id-column a,b"));
     let last_wins = "{\"_id\":\"A\",\"part\":\"bolt\"}\n{\"_id\":\"B\",\"part\":\"nut\"}\n";
@@ -173,6 +176,9 @@ fn export_prints_the_shell_arguments_that_import_the_same_documents() {
         (r#"{"_id":"k","-a":1}"#, "", "csv"),
         (r#"{"_id":"k","a;b;c":"x;y;z"}"#, "", "csv"),
         (r#"{"_id":"k","":"v"}"#, "", "csv"),
+        (r#"{"_id":"-1","n":1}"#, "", "csv"),
+        (r#"{"_id":"k","a,b":null,"n":1}"#, "", "csv"),
+        (r#"{"_id":"total","n":1}"#, "--id-column key", "csv"),
         ("{\"_id\":\"a;b\"}\n{\"_id\":\"c;d\"}", "--format csv", "txt"),
     ];
     let program = command().get_program().to_owned();

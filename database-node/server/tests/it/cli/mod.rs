@@ -4,6 +4,7 @@ mod accounts;
 mod administration;
 mod failures;
 mod import;
+mod import_safety;
 mod repack;
 mod schema;
 mod shell;

@@ -22,17 +22,18 @@ fn json_lines_round_trip() {
     let content = "{\"_id\":\"a\",\"n\":1.50,\"big\":12345678901234567890123}\n{\"_id\":\"b\"}\n{\"_id\":\"c\",\"_body\":[1]}\n";
     fs::write(&from, content).unwrap();
     let import = ["import", "users", "--from", text(&from)];
-    let counts = || {
-        let summary = &ok(&run_at(&node, &import))[0];
+    let counts = |flags: &[&str]| {
+        let summary = &ok(&run_at(&node, &[&import, flags].concat()))[0];
         assert_eq!(summary["bytes"], content.len());
-        ["imported", "created", "replaced", "skipped", "rejected"].map(|name| summary[name].clone())
+        ["imported", "created", "replaced", "unchanged", "rejected"].map(|name| summary[name].clone())
     };
-    assert_eq!(counts(), [3, 3, 0, 0, 0]);
+    assert_eq!(counts(&[]), [3, 3, 0, 0, 0]);
     let exported = ok(&run_at(&node, &["export", "users", "--to", text(&to)]));
     assert_eq!(exported, [json!({"exported": 3, "types": null})]);
     assert_eq!(fs::read_to_string(&to).unwrap(), content);
-    // A repeated import replaces existing documents by default, or skips or rejects them.
-    assert_eq!(counts(), [3, 0, 3, 0, 0]);
+    // A repeated import leaves identical documents alone, unless it is told to replace them.
+    assert_eq!(counts(&[]), [3, 0, 0, 3, 0]);
+    assert_eq!(counts(&["--on-conflict", "overwrite"]), [3, 0, 3, 0, 0]);
     let skipped = ok(&run_at(
         &node,
         &[&import[..], &["--on-conflict", "skip"]].concat(),
@@ -60,7 +61,10 @@ fn json_lines_round_trip() {
     // Generated ids derive from a line's content and position, so a repeated import adds nothing.
     fs::write(&from, "{\"x\":1}\n\n7\n{\"x\":1}\n").unwrap();
     for _ in 0..2 {
-        ok(&run_at(&node, &["import", "other", "--from", text(&from)]));
+        ok(&run_at(
+            &node,
+            &["import", "other", "--from", text(&from), "--on-conflict", "skip"],
+        ));
         assert_eq!(ok(&run_at(&node, &["shell", "-c", "count other"]))[0]["count"], 3);
     }
 }
@@ -165,8 +169,6 @@ fn killed_import_resumes_without_loss_or_duplicates() {
         text(&resume),
         "--rejects",
         text(&rejects),
-        "--on-conflict",
-        "reject",
     ];
     let mut kills = 0;
     let start = Instant::now();

@@ -1,7 +1,8 @@
 //! Exporting a collection as JSON lines or CSV.
 
+mod table;
+
 use std::borrow::Cow;
-use std::collections::HashMap;
 use std::fs::File;
 use std::io::{BufWriter, Write, stdout};
 use std::path::PathBuf;
@@ -12,14 +13,16 @@ use pliantdb_core::{
     CollectionName, Connection, DatabaseName, Document, DocumentId, Error, Listing, Request, Response,
     TakeSnapshot,
 };
-use pliantdb_import::{BODY_FIELD, ColumnType, Fields, Format, escaping};
+use pliantdb_import::{BODY_FIELD, Fields, Format};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use super::failure::{Failure, Kind};
 use super::import::counted;
 use super::output::Output;
+use super::output_file;
 use super::target::{TargetArgs, execute};
+use table::Table;
 
 /// Documents per list request.
 const PAGE_SIZE: usize = 1000;
@@ -96,7 +99,7 @@ pub(crate) fn run(args: &ExportArgs, out: Output) -> Result<(), Failure> {
         None
     } else {
         let create = || format!("cannot create {}", args.to.display());
-        Some(File::create_new(&args.to).with_context(create)?)
+        Some(output_file::create_new(&args.to).with_context(create)?)
     };
     let mut to: Box<dyn Write> = match &file {
         Some(file) => Box::new(BufWriter::with_capacity(1 << 20, file)),
@@ -129,52 +132,26 @@ pub(crate) fn run(args: &ExportArgs, out: Output) -> Result<(), Failure> {
             None
         }
         FileFormat::Csv => {
-            let Table { columns, escapes } = export.table()?;
-            let names = columns.iter().map(|(name, _)| name.as_str());
-            let names: Vec<&str> = std::iter::once(args.id_column.as_str()).chain(names).collect();
+            let table = Table::scan(args, |visit| export.for_each_document(visit))?;
+            let header = table.header(&args.id_column);
             // A single column cannot be recognised as CSV by its content.
-            if by_name.map_or(columns.is_empty(), |format| format != Format::Csv) {
+            if by_name.map_or(table.columns.is_empty(), |format| format != Format::Csv) {
                 flags.push(flag("--format", "csv"));
             }
-            if escapes {
-                let header = escaping::marked_header(&names);
-                writeln!(to, "{header}").with_context(write_error)?;
-                let is_marked = escaping::is_marked(&header);
-                if !is_marked {
-                    flags.push("--unescape-formulas".to_owned());
-                    if names.iter().any(|name| name.starts_with(' ')) {
-                        flags.push("--trim=false".to_owned());
-                    }
-                }
-                let undo = if is_marked {
-                    "import removes it"
-                } else {
-                    "import with --unescape-formulas to remove it"
-                };
-                let note = format!(
-                    "strings that a spreadsheet would run as formulas start with an apostrophe; {undo}"
-                );
-                progress.suspend(|| out.note(&note));
+            flags.extend(table.import_flags(&args.id_column));
+            if table.escapes {
+                let note = "strings that a spreadsheet would run as formulas start with an apostrophe";
+                progress.suspend(|| out.note(note));
             }
+            writeln!(to, "{header}").with_context(write_error)?;
             let mut csv = csv::Writer::from_writer(&mut to);
-            if !escapes {
-                csv.write_record(&names).with_context(write_error)?;
-            }
             export.for_each_document(|document| {
                 count(document);
-                let cells = cells(document, &columns, escapes)?;
+                let cells = table.cells(document)?;
                 Ok(csv.write_record(cells).with_context(write_error)?)
             })?;
             csv.flush().with_context(write_error)?;
-            let typed = columns
-                .iter()
-                .filter(|(_, column_type)| *column_type != ColumnType::String);
-            Some(
-                typed
-                    .map(|(name, column_type)| format!("{name}:{}", column_type.name()))
-                    .collect::<Vec<_>>()
-                    .join(","),
-            )
+            Some(table.types())
         }
     };
     to.flush().with_context(write_error)?;
@@ -186,9 +163,6 @@ pub(crate) fn run(args: &ExportArgs, out: Output) -> Result<(), Failure> {
     drop((export, snapshot, database));
     target.close()?;
     let mut text = format!("exported {}", counted(exported, "document"));
-    if let Some(types) = types.as_ref().filter(|types| !types.is_empty()) {
-        flags.push(flag("--types", types));
-    }
     let flags = flags.join(" ");
     if !flags.is_empty() {
         text.push_str(&format!("; to import them unchanged, use: {flags}"));
@@ -211,13 +185,6 @@ fn flag(name: &str, value: &str) -> String {
     } else {
         format!("{name}{separator}'{}'", value.replace('\'', "'\\''"))
     }
-}
-
-/// The layout of a CSV export.
-struct Table {
-    columns: Vec<(String, ColumnType)>,
-    /// Whether the header is marked, which tells import to unescape cells and to take names and ids literally.
-    escapes: bool,
 }
 
 struct Export<'a, C> {
@@ -263,74 +230,6 @@ where
             }
         }
     }
-
-    /// Reads all documents to find the columns and their types.
-    fn table(&self) -> Result<Table, Failure> {
-        // Per column: its name, its type so far, and whether one of its strings needs escaping.
-        let mut found: Vec<(String, Option<ColumnType>, bool)> = Vec::new();
-        let mut positions: HashMap<String, usize> = HashMap::new();
-        for name in self.args.columns.iter().flatten() {
-            positions.insert(name.clone(), found.len());
-            found.push((name.clone(), None, false));
-        }
-        let needs_mark = |text: &str| escaping::needs_escape(text) || text.trim() != text;
-        let mut escapes = needs_mark(&self.args.id_column);
-        self.for_each_document(|document| {
-            escapes |= needs_mark(document.id.as_str());
-            for (name, value) in fields(document)? {
-                let position = match positions.get(&*name) {
-                    Some(position) => *position,
-                    None if self.args.columns.is_some() => continue,
-                    None => {
-                        positions.insert(name.to_string(), found.len());
-                        found.push((name.into_owned(), None, false));
-                        found.len() - 1
-                    }
-                };
-                if let Some((_, before, has_formula)) = found.get_mut(position) {
-                    let now = type_of(value);
-                    *before =
-                        Some(before.map_or(now, |before| if before == now { now } else { ColumnType::Json }));
-                    *has_formula |= now == ColumnType::String && escaping::needs_escape(&string(value));
-                }
-            }
-            Ok(())
-        })?;
-        // In a JSON column a string starts with its quote, so it is no formula.
-        escapes |= found.iter().any(|(name, column_type, has_formula)| {
-            needs_mark(name) || (*has_formula && *column_type == Some(ColumnType::String))
-        });
-        let columns: Vec<_> = found
-            .into_iter()
-            .map(|(name, column_type, _)| (name, column_type.unwrap_or(ColumnType::String)))
-            .collect();
-        if columns.iter().any(|(name, _)| *name == self.args.id_column) {
-            Err(Failure::usage(format!(
-                "documents already have a field {:?}: choose a different --id-column",
-                self.args.id_column
-            )))
-        } else {
-            Ok(Table {
-                columns,
-                escapes: escapes && self.args.escape_formulas,
-            })
-        }
-    }
-}
-
-/// The narrowest column type that round-trips this value.
-fn type_of(value: &RawValue) -> ColumnType {
-    match value.get().as_bytes() {
-        [b'-' | b'0'..=b'9', ..] => ColumnType::Number,
-        b"true" | b"false" => ColumnType::Bool,
-        // An empty cell would be imported as a missing field.
-        [b'"', _, _, ..] => ColumnType::String,
-        _ => ColumnType::Json,
-    }
-}
-
-fn string(value: &RawValue) -> String {
-    serde_json::from_str(value.get()).unwrap_or_default()
 }
 
 fn fields(document: &Document) -> Result<Vec<(Cow<'_, str>, &RawValue)>, Failure> {
@@ -344,34 +243,6 @@ fn fields(document: &Document) -> Result<Vec<(Cow<'_, str>, &RawValue)>, Failure
             ),
         )
     })
-}
-
-/// A document as a row, starting with its id.
-fn cells(
-    document: &Document,
-    columns: &[(String, ColumnType)],
-    escapes: bool,
-) -> Result<Vec<String>, Failure> {
-    let fields = fields(document)?;
-    let text = |text: String| {
-        if escapes && escaping::needs_escape(&text) {
-            escaping::escape(&text).into_owned()
-        } else {
-            text
-        }
-    };
-    let cell = |(name, column_type): &(String, ColumnType)| {
-        let Some((_, value)) = fields.iter().rev().find(|(field, _)| field == name) else {
-            return String::new();
-        };
-        match column_type {
-            ColumnType::String => text(string(value)),
-            _ => value.get().to_owned(),
-        }
-    };
-    Ok(std::iter::once(text(document.id.to_string()))
-        .chain(columns.iter().map(cell))
-        .collect())
 }
 
 /// A document as a line of JSON, with its id as a field.
