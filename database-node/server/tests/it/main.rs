@@ -19,6 +19,7 @@ mod dual_stack;
 mod durability;
 mod feed;
 mod file_limit;
+mod file_modes;
 mod getting_started;
 mod gzip;
 mod idempotency;

@@ -248,7 +248,7 @@ impl<'a> Checkpoint<'a> {
     /// Copies everything except the state, which the caller puts into [`Checkpoint::state`].
     fn create(directory: &'a DataDirectory) -> Result<Self, BackupError> {
         let path = directory.backup();
-        match fs::create_dir(&path) {
+        match crate::directory::permissions::create_folder(&path) {
             Ok(()) => {}
             Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {
                 let path = directory.path().to_owned();

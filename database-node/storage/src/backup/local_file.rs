@@ -11,7 +11,7 @@ use std::thread;
 
 use pliantdb_core::sync::Mutex;
 
-use crate::directory::sync_directory;
+use crate::directory::{permissions, sync_directory};
 
 const SYNC_BYTES: usize = 512 << 10;
 const WRITE_BEHIND_BYTES: usize = 2 << 20;
@@ -56,7 +56,11 @@ impl LocalDirectory {
         let mut unfinished = path.as_os_str().to_owned();
         unfinished.push(format!("#{}", rand::random::<u64>()));
         create_folder(folder)?;
-        let file = File::create_new(&unfinished)?;
+        // New backups share objects with earlier ones.
+        if let Some((top, _)) = relative.split_once('/') {
+            permissions::restrict(&self.path.join(top));
+        }
+        let file = permissions::create_file(Path::new(&unfinished))?;
         let written = parts
             .into_iter()
             .try_fold(file, |file, part| self.append(file, part?));
@@ -99,7 +103,7 @@ fn create_folder(folder: &Path) -> io::Result<()> {
         .ancestors()
         .take_while(|ancestor| !ancestor.is_dir())
         .count();
-    fs::create_dir_all(&folder)?;
+    permissions::create_folders(&folder)?;
     folder
         .ancestors()
         .skip(1)

@@ -18,6 +18,7 @@
 //! over.
 
 mod format;
+pub(crate) mod permissions;
 mod restored;
 
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
@@ -95,6 +96,9 @@ impl DataDirectory {
             Some(text) => {
                 let format = check(path, &text)?;
                 remove_backup(path)?;
+                for folder in folders(format.kind) {
+                    permissions::restrict(&path.join(folder));
+                }
                 (false, format)
             }
             None => {

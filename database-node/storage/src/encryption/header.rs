@@ -9,6 +9,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use pliantdb_core::shorten;
@@ -193,7 +194,12 @@ fn write(path: &Path, vault: &dyn KeyVault, key: &SecretKey) -> Result<(), Stora
     };
     let (new, file) = (path.join(NEW_FILE), path.join(FILE));
     let replace = || {
-        let mut output = File::create(&new)?;
+        let mut output = File::options()
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(0o600)
+            .open(&new)?;
         output.write_all(header.text().as_bytes())?;
         output.sync_all()?;
         fs::rename(&new, &file)?;

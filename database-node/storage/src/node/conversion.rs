@@ -299,7 +299,7 @@ fn assign_groups(catalog: &Catalog, bootstrap: &BootstrapData) -> Result<Batch, 
 
 fn make_log_folder(directory: &DataDirectory) -> Result<(), StorageError> {
     let path = directory.log();
-    match fs::create_dir(&path) {
+    match crate::directory::permissions::create_folder(&path) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
             Err(StorageError::io("create", &path, error))
         }

@@ -12,7 +12,7 @@ use super::reader::{Reader, Source, check_complete, fetch_each};
 use crate::backup::{BackupError, BackupTarget};
 use crate::directory::{
     DataDirectory, PLAN_FILE, RestoredDirectory, SEED_FILE, STATE_DIRECTORY, UNPACKING_DIRECTORY,
-    awaits_unpacking, create_synced, sync_directory,
+    awaits_unpacking, create_synced, permissions, sync_directory,
 };
 use crate::embedded::storage::{Options, Storage};
 use crate::encryption::{EncryptionError, KeyVault, create_directory_key};
@@ -160,6 +160,7 @@ fn unpack(
     // A checkpoint is flushed and synced, and leaves out the files of the open store.
     store.inner().checkpoint(&built)?;
     drop(store);
+    permissions::restrict(&built);
     let state = path.join(STATE_DIRECTORY);
     Ok(fs::rename(&built, &state).map_err(|error| StorageError::io("create", &state, error))?)
 }
