@@ -1,8 +1,11 @@
 # shellcheck shell=bash
 # Builds other commits of this repository, for compatibility tests.
 
-# The releases whose programs and data every later commit must support, oldest first.
-RELEASES=(d71e3fe 5c9f81c1)
+# The releases whose programs and data every later commit must support, oldest first: 0.1.0, 0.1.1 and 0.1.2.
+RELEASES=(d71e3fe 5c9f81c1 9eda57e2)
+# The only release whose nodes upgrade one at a time.
+# shellcheck disable=SC2034
+PREVIOUS_RELEASE=${RELEASES[-1]}
 
 full_commit() {
     git -C "$ROOT" rev-parse --quiet --verify --short=12 "$1^{commit}" ||

@@ -5,7 +5,7 @@ use std::time::Duration;
 use e2e::{Database, Ledger, Namespace, SampleData, TESTBED_LOCK, wait_for};
 use serde_json::{Value, json};
 
-use crate::a_exclusive::rolling_updates::released_image;
+use crate::a_exclusive::rolling_updates::previous_image;
 use crate::rebalancing::{apply, await_reason};
 
 const TIMEOUT: Duration = Duration::from_secs(300);
@@ -33,7 +33,7 @@ fn evictions_restarts_and_scale_in_wait_for_a_repair() {
 
 #[test]
 fn evictions_wait_for_a_repair_by_released_nodes() {
-    check_disruptions_wait("repair-released", &released_image("5c9f81c1").into());
+    check_disruptions_wait("repair-released", &previous_image().into());
 }
 
 fn check_disruptions_wait(name: &str, image: &Value) {
@@ -53,23 +53,21 @@ fn check_disruptions_wait(name: &str, image: &Value) {
     wait_for("five healthy pods", TIMEOUT, healthy, |healthy| *healthy == 5);
     assert!(!namespace.may_evict(&voters[1]));
 
-    if image.is_null() {
-        let message = namespace.await_condition("db", "Degraded", "True", "ShardsUnderReplicated");
-        assert!(
-            message.contains("sample0 (slots 0-15, 2 of 3 voters)"),
-            "{message}"
-        );
-        namespace.await_event("ShardsUnderReplicated");
-        for change in [
-            json!({"podTemplate": {"labels": {"restart": "1"}}}),
-            json!({"nodes": 4}),
-        ] {
-            cluster.change(&change);
-            namespace.await_condition("db", "Progressing", "True", "ChangingCluster");
-            ledger.await_writes();
-        }
-        assert!(namespace.events("RestartingNode").is_empty() && namespace.events("RemovingNode").is_empty());
+    let message = namespace.await_condition("db", "Degraded", "True", "ShardsUnderReplicated");
+    assert!(
+        message.contains("sample0 (slots 0-15, 2 of 3 voters)"),
+        "{message}"
+    );
+    namespace.await_event("ShardsUnderReplicated");
+    for change in [
+        json!({"podTemplate": {"labels": {"restart": "1"}}}),
+        json!({"nodes": 4}),
+    ] {
+        cluster.change(&change);
+        namespace.await_condition("db", "Progressing", "True", "ChangingCluster");
+        ledger.await_writes();
     }
+    assert!(namespace.events("RestartingNode").is_empty() && namespace.events("RemovingNode").is_empty());
     cluster.change(&json!({"nodes": 5, "podTemplate": null, "rebalance": {"bandwidth": "8Mi"}}));
     let _evicted = namespace.evict(&voters[1], TIMEOUT).expect("an eviction");
     ledger.await_writes();

@@ -35,26 +35,17 @@ fn nodes_restart_one_at_a_time_with_the_leader_last() {
     summary.assert_no_stall();
 }
 
-#[test]
-fn previous_version_0_1_0_upgrades_under_load() {
-    check_upgrade_from("d71e3fe");
+/// The node image of the previous release.
+pub fn previous_image() -> String {
+    std::env::var("PLIANT_E2E_PREVIOUS_IMAGE")
+        .expect("the previous release's image is not loaded: run this test with e2e/test cluster")
 }
 
 #[test]
-fn previous_version_0_1_1_upgrades_under_load() {
-    check_upgrade_from("5c9f81c1");
-}
-
-/// The node image of a released commit.
-pub fn released_image(commit: &str) -> String {
-    std::env::var(format!("PLIANT_E2E_IMAGE_{commit}"))
-        .expect("the released images are not loaded: run this test with e2e/test cluster")
-}
-
-fn check_upgrade_from(commit: &str) {
-    let previous = released_image(commit);
+fn previous_version_upgrades_under_load() {
+    let previous = previous_image();
     let shared = TESTBED_LOCK.read();
-    let namespace = Namespace::new(&format!("upgrading-{commit}"));
+    let namespace = Namespace::new("upgrading");
     let spec = json!({"nodes": 3, "mode": "Quorum", "image": previous});
     let database = Database::create(&namespace, "db", &spec);
     namespace.await_condition("db", "ModeReached", "True", "AsWanted");

@@ -1,5 +1,8 @@
 //! Data written by earlier releases opens intact. `e2e/write-fixture` writes the archives in `tests/fixtures`.
 
+mod formats;
+mod killed;
+
 use std::io::ErrorKind;
 use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
@@ -72,6 +75,27 @@ impl Fixture {
     fn serve(&self, directory: &str, arguments: &[&str]) -> Node {
         let token = format!("--token-file={}", self.path("token").display());
         Node::start_with(&self.path(directory), &[arguments, &[&token]].concat())
+    }
+
+    /// The meta group has the nodes' addresses, so every test must use the same. The socket locks them against other tests.
+    fn start_cluster(&self) -> (UdpSocket, [Node; 3]) {
+        let lock = loop {
+            match UdpSocket::bind("127.83.0.1:6489") {
+                Err(error) if error.kind() == ErrorKind::AddrInUse => sleep(Duration::from_millis(100)),
+                bound => break bound.unwrap(),
+            }
+        };
+        let start = |number| {
+            let name = format!("--node-name=node-{number}");
+            let address = format!("--nodes-listen=127.83.0.{number}:6482");
+            self.serve(&format!("cluster/node-{number}"), &[&name, &address])
+        };
+        let nodes = std::thread::scope(|scope| {
+            let starting = [1, 2, 3].map(|number| scope.spawn(move || start(number)));
+            starting.map(|node| node.join().unwrap())
+        });
+        nodes.iter().for_each(Node::wait_until_ready);
+        (lock, nodes)
     }
 
     /// The paths that the release read, and its responses.
@@ -237,23 +261,7 @@ fn dump_loads(fixture: &Fixture) {
 }
 
 fn cluster_restarts(fixture: &Fixture) {
-    // The meta group has the nodes' addresses, so the test must use the same. The socket locks them against other tests.
-    let _lock = loop {
-        match UdpSocket::bind("127.83.0.1:6489") {
-            Err(error) if error.kind() == ErrorKind::AddrInUse => sleep(Duration::from_millis(100)),
-            bound => break bound.unwrap(),
-        }
-    };
-    let start = |number| {
-        let name = format!("--node-name=node-{number}");
-        let address = format!("--nodes-listen=127.83.0.{number}:6482");
-        fixture.serve(&format!("cluster/node-{number}"), &[&name, &address])
-    };
-    let nodes = std::thread::scope(|scope| {
-        let starting = [1, 2, 3].map(|number| scope.spawn(move || start(number)));
-        starting.map(|node| node.join().unwrap())
-    });
-    nodes.iter().for_each(Node::wait_until_ready);
+    let (_addresses, nodes) = fixture.start_cluster();
     for node in &nodes {
         fixture.assert_served_by("cluster", node);
         let local = [BEARER, ("Consistency", "local")];
@@ -342,4 +350,4 @@ macro_rules! fixtures {
     )+};
 }
 
-fixtures!(written_by_d71e3fe: "d71e3fe", written_by_d55a1ed: "d55a1ed", written_by_5b9d723: "5b9d723", written_by_d98ee7a: "d98ee7a", written_by_1c1d643: "1c1d643", written_by_5c9f81c1: "5c9f81c1", written_by_bbdbfcb2: "bbdbfcb2", written_by_e707ae2e: "e707ae2e", written_by_3428ad35: "3428ad35", written_by_93b297d3: "93b297d3", written_by_c1fa101a: "c1fa101a", written_by_01371ccb: "01371ccb");
+fixtures!(written_by_d71e3fe: "d71e3fe", written_by_d55a1ed: "d55a1ed", written_by_5b9d723: "5b9d723", written_by_d98ee7a: "d98ee7a", written_by_1c1d643: "1c1d643", written_by_5c9f81c1: "5c9f81c1", written_by_bbdbfcb2: "bbdbfcb2", written_by_e707ae2e: "e707ae2e", written_by_3428ad35: "3428ad35", written_by_93b297d3: "93b297d3", written_by_c1fa101a: "c1fa101a", written_by_01371ccb: "01371ccb", written_by_9eda57e2: "9eda57e2");
