@@ -102,7 +102,7 @@ pub use definition::view::{Emit, Map, Reduce, ReduceFn, View, ViewDefinition, Vi
 pub use error::Error;
 pub use machine::command::{
     APPLY_VERSION, Command, DocumentAction, DocumentChange, Emitted, IndexedDocument, Operation,
-    Precondition, ViewEntry, WriteAction,
+    Precondition, SCAN_CHECKS, ViewEntry, WriteAction,
 };
 pub use machine::group_id::GroupId;
 pub use machine::outcome::{ChangeOutcome, Outcome, Rejection};

@@ -103,6 +103,24 @@ impl Violations {
         violations.collect::<Option<_>>().map(Self)
     }
 
+    /// Removes the values that the messages quote. An endpoint can compute those from documents that its caller cannot read.
+    #[must_use]
+    pub fn without_values(mut self) -> Self {
+        for Violation { message, .. } in &mut self.0 {
+            let expectation = message.split(", but ").next().unwrap_or_default();
+            *message = match message.as_str() {
+                text if text.starts_with("must ") => expectation,
+                text if text.starts_with("is required;") || text.starts_with("is not declared;") => text,
+                text if text.starts_with("references ") => {
+                    "references a document that does not exist; create that one first"
+                }
+                _ => "does not fit the schema",
+            }
+            .to_owned();
+        }
+        self
+    }
+
     pub(crate) fn into_error(self, collection: &CollectionName, id: &DocumentId) -> Error {
         Error::OtherType {
             collection: collection.clone(),

@@ -1,4 +1,4 @@
-//! The optimistic transaction of a function. It buffers the writes, and commits only if no document that was read has changed.
+//! The optimistic transaction of a function. It buffers the writes, and commits only if nothing that it has read has changed.
 
 use std::collections::BTreeMap;
 
@@ -15,6 +15,8 @@ pub type Address = (CollectionName, DocumentId);
 pub struct Transaction {
     entries: BTreeMap<Address, Entry>,
     written_bytes: usize,
+    /// For each query, what must hold for its response to be current.
+    queries: Vec<Vec<Change>>,
 }
 
 #[derive(Debug)]
@@ -44,6 +46,13 @@ impl Transaction {
             });
         }
         Ok(())
+    }
+
+    /// Records the checks of a query.
+    pub fn query(&mut self, checks: Vec<Change>) {
+        if !self.queries.contains(&checks) {
+            self.queries.push(checks);
+        }
     }
 
     /// Writes a document, or deletes it with `None`. A delete must follow a [`Transaction::read`].
@@ -86,6 +95,10 @@ impl Transaction {
 
     #[must_use]
     pub fn into_changes(self) -> Vec<Change> {
+        // A query is a snapshot by itself.
+        if self.entries.is_empty() && self.queries.len() == 1 {
+            return Vec::new();
+        }
         let change = |(
             (collection, id),
             Entry {
@@ -106,6 +119,8 @@ impl Transaction {
             };
             Change { collection, action }
         };
-        self.entries.into_iter().map(change).collect()
+        // The checks come first, because the function may have written their documents.
+        let checks = self.queries.into_iter().flatten();
+        checks.chain(self.entries.into_iter().map(change)).collect()
     }
 }

@@ -171,6 +171,17 @@ pub enum ChangeAction {
     },
 }
 
+impl ChangeAction {
+    /// The document's ID, unless the database generates it.
+    #[must_use]
+    pub fn id(&self) -> Option<&DocumentId> {
+        match self {
+            Self::Insert { id, .. } => id.as_ref(),
+            Self::Put { id, .. } | Self::Delete { id, .. } | Self::Check { id, .. } => Some(id),
+        }
+    }
+}
+
 /// A sort order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum Order {

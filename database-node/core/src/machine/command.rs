@@ -27,6 +27,10 @@ use crate::{
 /// shard boundaries within a slot, and a request record names its subslot. Version 12 makes write endpoints serializable.
 pub const APPLY_VERSION: u16 = 12;
 
+/// A put into this collection stores nothing. It requires that the ranges which a call has scanned are unchanged.
+#[doc(hidden)]
+pub const SCAN_CHECKS: &str = "pliantdb.queue.scans";
+
 /// One state change. Applying it is deterministic: it reads no clock and generates nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Command {
@@ -249,9 +253,7 @@ impl Operation {
             | Self::Once {
                 write: WriteAction::Transact(changes),
                 ..
-            } => changes
-                .iter()
-                .all(|change| matches!(change.action, DocumentAction::Delete | DocumentAction::Check)),
+            } => changes.iter().all(DocumentChange::frees),
             Self::ChangeKey { action, .. }
             | Self::Once {
                 write: WriteAction::ChangeKey { action, .. },
@@ -321,6 +323,14 @@ pub struct DocumentChange {
 }
 
 impl DocumentChange {
+    /// Whether it stores nothing.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn frees(&self) -> bool {
+        matches!(self.action, DocumentAction::Delete | DocumentAction::Check)
+            || self.collection.as_str() == SCAN_CHECKS
+    }
+
     /// The approximate number of bytes that it adds to a batch.
     fn size(&self) -> usize {
         let address = self.collection.as_str().len() + self.id.as_str().len();

@@ -47,6 +47,7 @@ pub(super) fn apply(
             },
             next: None,
             conversion: None,
+            resharded: BTreeMap::new(),
         });
     };
     let mut record = successor(old, status);
@@ -207,6 +208,7 @@ pub(super) fn confirm(mut record: Record, status: &Status) -> Result<Record, Fai
         conversion: conversion(&record.current, &next, true),
         current: next,
         next: None,
+        ..record
     })
 }
 
@@ -216,6 +218,7 @@ pub(super) fn roll_back(schema: &Schema) -> Result<Record, Failure> {
         conversion: conversion(&current, &next.ok_or_else(not_open)?, false),
         current,
         next: None,
+        resharded: BTreeMap::new(),
     })
 }
 

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
+use super::audience::UserInputs;
 use super::{Include, Node, Operation, StepKind};
+use crate::error::SchemaError;
 use crate::expression::Expression;
 use crate::planning::condition::{Condition, Form};
 use crate::planning::query::Query;
@@ -26,6 +28,7 @@ pub(crate) struct Inventory {
     /// One per query.
     pub(crate) roles: Vec<Role>,
     pub(crate) reads_user: bool,
+    pub(crate) user: UserInputs,
     pub(crate) reads_now: bool,
     /// Whether an expression or a path needs apply version 9.
     pub(crate) is_extended: bool,
@@ -58,9 +61,16 @@ impl Inventory {
                     inventory.node(&returning.node);
                 }
             }
-            Operation::Function | Operation::Faulty(_) => {}
+            Operation::Function => inventory.user.add(&[]),
+            Operation::Faulty(_) => {}
         }
         inventory
+    }
+
+    pub(super) fn check_lookups_are_served(&self) -> Result<(), SchemaError> {
+        let queries = self.queries.iter().zip(&self.roles);
+        let mut lookups = queries.filter(|(_, role)| **role == Role::Lookup);
+        lookups.try_for_each(|(query, _)| query.check_served().map(drop))
     }
 
     fn node(&mut self, node: &Node) {
@@ -128,6 +138,10 @@ impl Inventory {
 
     fn expression(&mut self, expression: &Expression) {
         self.reads_user |= expression.reads_user();
+        expression
+            .user_paths()
+            .iter()
+            .for_each(|path| self.user.add(path));
         self.reads_now |= expression.reads_now();
         self.is_extended |= expression.is_extended();
         expression.fields().for_each(|path| self.path(path));

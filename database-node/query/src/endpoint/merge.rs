@@ -15,7 +15,7 @@ use crate::values::path::{ID, Shape};
 #[derive(Debug)]
 pub(crate) struct Merge {
     parameter: String,
-    /// The members that a caller may send. Without any, it may send all.
+    /// The members that a caller may send.
     members: Fields,
 }
 
@@ -52,11 +52,13 @@ impl Merge {
             at,
             format_args!("the id cannot be merged; remove it from {name}"),
         )?;
-        if members.is_empty() {
-            context.compiler.warnings.add(format!(
-                "{at}: callers can change every field; list the allowed ones under fields of {name}"
-            ));
-        }
+        ensure(
+            !members.is_empty(),
+            at,
+            format_args!(
+                "callers could change every field; list the allowed ones, as in {name}: {{type: object, fields: {{title: {{type: string}}}}}}"
+            ),
+        )?;
         let shape = Shape {
             scope: None,
             ..context.shape(collection)
@@ -81,7 +83,7 @@ impl Merge {
     }
 
     pub(crate) fn may_set(&self, field: &str) -> bool {
-        self.members.is_empty() || self.members.contains_key(field)
+        self.members.contains_key(field)
     }
 
     /// Other parameters may have undeclared members. Here those would let a caller write any field.
@@ -94,7 +96,7 @@ impl Merge {
             .find(|(name, _)| *name == ID || name.starts_with('$'))
         {
             Some((name, _)) => vec![Violation::new(printable(name), "is reserved; remove it")],
-            None => validate(&self.members, !self.members.is_empty(), &patch),
+            None => validate(&self.members, true, &patch),
         };
         for violation in &mut violations {
             violation.field = format!("{}.{}", self.parameter, violation.field);

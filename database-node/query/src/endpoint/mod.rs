@@ -1,11 +1,12 @@
 //! Compiled endpoints.
 
+mod audience;
+mod filtered_counts;
 mod function;
 mod inline_backoff;
 pub(crate) mod inventory;
 pub(crate) mod merge;
 mod omissions;
-mod phantoms;
 mod reads;
 mod response;
 pub(crate) mod route;
@@ -19,7 +20,8 @@ use pliantdb_core::access::Action;
 use pliantdb_core::{ApiName, CollectionName, Error};
 
 use self::inline_backoff::InlineBackoff;
-use self::inventory::{Inventory, Role};
+use self::inventory::Inventory;
+use self::omissions::Omissions;
 pub(crate) use self::reads::{Include, Node};
 pub(crate) use self::response::Returning;
 use self::rules::Context;
@@ -48,6 +50,8 @@ pub struct Endpoint {
     pub(crate) is_extended: bool,
     /// The conditions of the row rule that do not read the document.
     pub(crate) caller_rule: Vec<Condition>,
+    pub(crate) rule_admits_users: bool,
+    pub(crate) omissions: Omissions,
     /// See [`crate::Schema::is_short`].
     pub(crate) inline_backoff: InlineBackoff,
 }
@@ -157,6 +161,9 @@ fn compile_queries(
             ],
         )?;
         let steps = steps::compile(&context, write)?;
+        for (step, source) in steps.iter().zip(write) {
+            filtered_counts::refuse(step, source.rule.as_deref().or(definition.access.rule.as_deref()))?;
+        }
         let returning = definition
             .returning
             .as_ref()
@@ -236,7 +243,10 @@ impl Endpoint {
             .transpose()
             .at(format_args!("{at}.path"))?;
         let inventory = Inventory::of(&operation);
-        let endpoint = Self {
+        inventory.check_lookups_are_served()?;
+        Ok(Self {
+            rule_admits_users: audience::is_named(access),
+            omissions: Omissions::of(&operation, &inventory, parameters),
             is_extended: is_extended
                 || inventory.is_extended
                 || definition.has_extended_keys()
@@ -252,21 +262,7 @@ impl Endpoint {
             operation,
             caller_rule,
             inline_backoff: InlineBackoff::default(),
-        };
-        for (query, role) in endpoint.queries().iter().zip(&endpoint.inventory.roles) {
-            let is_step = endpoint.steps().iter().any(|step| step.at == query.name);
-            // The test for null usually stands outside the loop over a relation.
-            let tests = match role {
-                Role::Declared => std::slice::from_ref(query),
-                Role::Lookup => query.check_served().map(|_| endpoint.queries())?,
-                Role::SemiJoin => continue,
-            };
-            for warning in omissions::warnings(query, tests, parameters, is_step) {
-                compiler.warnings.add(warning);
-            }
-        }
-        phantoms::warn(endpoint.steps(), &compiler.warnings);
-        Ok(endpoint)
+        })
     }
 
     /// Takes the place of an endpoint that does not compile, at the same addresses.
@@ -287,6 +283,8 @@ impl Endpoint {
             inventory: Inventory::default(),
             is_extended: false,
             caller_rule: Vec::new(),
+            rule_admits_users: audience::is_named(&definition.access),
+            omissions: Omissions::default(),
             inline_backoff: InlineBackoff::default(),
         }
     }

@@ -1,121 +1,147 @@
-//! Warns about conditions that select unintended documents when a call omits a parameter.
+//! Refuses a call that omits a parameter, if a condition would then select unintended documents.
+//!
+//! An omitted parameter is null, and so is a missing field. So `doc.token == params.token` would match every document without a
+//! token.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use cel::common::ast::operators;
 
+use super::Operation;
+use super::inventory::{Inventory, Role};
+use crate::error::Violation;
 use crate::execution::call::Arguments;
-use crate::expression::{Input, Operand};
-use crate::planning::condition::Condition;
+use crate::expression::{Expression, Input, Operand};
+use crate::planning::condition::{Condition, Form};
 use crate::planning::query::Query;
 use crate::schema::definition::Fields;
 use crate::values::json::Doc;
 use crate::values::path::FieldPath;
 
-fn equalities(query: &Query) -> impl Iterator<Item = (&str, Operand<'_>, Operand<'_>)> {
-    query
-        .conditions
-        .iter()
-        .flat_map(|condition| condition.expression.equalities())
+#[derive(Debug, Default)]
+pub(crate) struct Omissions {
+    /// The optional parameters that a condition cannot do without, and the reason.
+    needed: BTreeMap<String, (FieldPath, String)>,
+    /// The steps in which every condition is optional, with the guards of each condition.
+    optional_steps: Vec<(String, Vec<Vec<Expression>>)>,
 }
 
-/// `tests` are the queries in which a test for null counts.
-pub(super) fn warnings(
-    query: &Query,
-    tests: &[Arc<Query>],
-    parameters: &Fields,
-    is_write: bool,
-) -> Vec<String> {
-    // A test for null shows that the author expects the omission.
-    let is_tested = |parameter: &FieldPath| {
-        tests.iter().flat_map(|query| equalities(query)).any(|pair| {
-            matches!(pair, (_, Operand::Input(Input::Parameter(tested)), Operand::Null) if parameter.segments.starts_with(&tested.segments))
-        })
-    };
-    let mut warnings = Vec::new();
-    for pair in equalities(query) {
-        let (operator, Operand::Input(Input::Parameter(parameter)), Operand::Input(Input::Field(field))) =
-            pair
-        else {
-            continue;
-        };
-        // Documents that are older than the declaration can lack a required field.
-        let can_lack =
-            !field.is_id && (is_write || !is_required(&query.collection.definition.fields, field, false));
-        let matched = match operator {
-            _ if is_required(parameters, parameter, true) || is_tested(parameter) => continue,
-            operators::NOT_EQUALS if is_write => "has",
-            operators::EQUALS | operators::IN if can_lack => "lacks",
-            _ => continue,
-        };
-        warnings.push(format!(
-            "{}: if a call omits the parameter {parameter}, its comparison matches every document that {matched} {field}; declare the parameter with required: true, or test params.{parameter} != null",
-            query.name
-        ));
+impl Omissions {
+    pub(super) fn of(operation: &Operation, inventory: &Inventory, parameters: &Fields) -> Self {
+        let mut omissions = Self::default();
+        for (query, role) in inventory.queries.iter().zip(&inventory.roles) {
+            let step = match operation {
+                Operation::Write(steps, _) => steps.iter().find(|step| step.at == query.name),
+                _ => None,
+            };
+            // The test for null usually stands outside the loop over a relation.
+            let tests = match role {
+                Role::Declared => std::slice::from_ref(query),
+                Role::Lookup => &inventory.queries,
+                Role::SemiJoin => continue,
+            };
+            for condition in &query.conditions {
+                omissions.add_comparisons((query, condition), tests, parameters, step.is_some());
+            }
+            if let Some(step) = step {
+                // The row rules come last. They leave all of the caller's documents, as do other conditions on the user.
+                let own = query.conditions.iter().rev().skip(step.rules.len());
+                omissions.add_step(
+                    &step.at,
+                    own.filter(|condition| !condition.expression.reads_user()),
+                );
+            }
+        }
+        omissions
     }
-    let skipped_by = |condition: &Condition| {
-        let guards = condition.guards.iter();
-        guards
-            .filter(|guard| guard.bind(&Arguments::default()).holds(&Doc::default()))
-            .flat_map(|guard| guard.parameters())
-            .find(|parameter| !is_required(parameters, parameter, true))
-            .map(ToString::to_string)
-    };
-    // The conditions on the user usually are row rules, which leave all of the caller's documents.
-    let selecting = query
-        .conditions
-        .iter()
-        .filter(|condition| is_write && !condition.expression.reads_user());
-    if let Some(names) = selecting
-        .map(skipped_by)
-        .collect::<Option<Vec<_>>>()
-        .filter(|names| !names.is_empty())
-    {
-        warnings.push(format!(
-            "{}: if a call omits {}, the step matches every document that the caller may change; declare a parameter with required: true",
-            query.name,
-            names.join(" and ")
-        ));
+
+    /// `tests` are the queries in which a test for null counts.
+    fn add_comparisons(
+        &mut self,
+        (query, condition): (&Query, &Condition),
+        tests: &[Arc<Query>],
+        parameters: &Fields,
+        is_write: bool,
+    ) {
+        // A test for null shows that the author expects the omission.
+        let is_tested = |parameter: &FieldPath| {
+            let conditions = tests.iter().flat_map(|query| &query.conditions);
+            conditions.flat_map(|condition| condition.expression.equalities()).any(|pair| {
+                matches!(pair, (_, Operand::Input(Input::Parameter(tested)), Operand::Null) if parameter.segments.starts_with(&tested.segments))
+            })
+        };
+        for pair in condition.expression.equalities() {
+            let (operator, Operand::Input(Input::Parameter(parameter)), Operand::Input(Input::Field(field))) =
+                pair
+            else {
+                continue;
+            };
+            // A search by any of several required fields needs only one of its parameters.
+            let is_alternative = !is_write
+                && matches!(condition.form, Form::Union(_))
+                && is_required(&query.collection.definition.fields, field);
+            let matched = match operator {
+                _ if is_required(parameters, parameter) || is_tested(parameter) => continue,
+                operators::NOT_EQUALS if is_write => "has",
+                operators::EQUALS | operators::IN if !field.is_id && !is_alternative => "lacks",
+                _ => continue,
+            };
+            let reason = format!(
+                "is required, because {} would otherwise match every document that {matched} {field}; give a value",
+                query.name
+            );
+            self.needed
+                .entry(parameter.to_string())
+                .or_insert((parameter.clone(), reason));
+        }
     }
-    warnings
+
+    fn add_step<'c>(&mut self, at: &str, conditions: impl Iterator<Item = &'c Condition>) {
+        let guards: Vec<Vec<_>> = conditions.map(|condition| condition.guards.clone()).collect();
+        if !guards.is_empty() && guards.iter().all(|guards| !guards.is_empty()) {
+            self.optional_steps.push((at.to_owned(), guards));
+        }
+    }
+
+    pub(crate) fn violations(&self, arguments: &Arguments) -> Vec<Violation> {
+        if self.needed.is_empty() && self.optional_steps.is_empty() {
+            return Vec::new();
+        }
+        let parameters = Doc::new("", &arguments.params);
+        let is_null = |parameter: &FieldPath| parameter.json(&parameters) == "null";
+        let needed = self.needed.iter().filter(|(_, (path, _))| is_null(path));
+        let needed = needed.map(|(name, (_, reason))| Violation::new(name, reason));
+        let skipped_by = |guards: &Vec<Expression>| {
+            let holding = guards
+                .iter()
+                .filter(|guard| guard.bind(arguments).holds(&Doc::default()));
+            let parameter = holding
+                .flat_map(Expression::parameters)
+                .find(|path| is_null(path));
+            parameter.map(ToString::to_string)
+        };
+        let unconditional = self.optional_steps.iter().filter_map(|(at, conditions)| {
+            let names: Vec<_> = conditions.iter().rev().map(skipped_by).collect::<Option<_>>()?;
+            Some(Violation::new(
+                names.first()?,
+                format!(
+                    "is required, because {at} would otherwise match every document that the caller may change; give {}",
+                    names.join(" or ")
+                ),
+            ))
+        });
+        needed.chain(unconditional).collect()
+    }
 }
 
-fn is_required(fields: &Fields, path: &FieldPath, default_suffices: bool) -> bool {
+fn is_required(fields: &Fields, path: &FieldPath) -> bool {
     let innermost = path.segments.iter().try_fold(fields, |fields, name| {
-        let field = fields.get(name)?;
-        (field.required || (default_suffices && field.default.is_some())).then_some(&field.fields)
+        fields
+            .get(name)
+            .filter(|field| field.required)
+            .map(|field| &field.fields)
     });
     // The id of an earlier step is always set.
     innermost.is_some() || path.top().starts_with('$')
-}
-
-#[cfg(test)]
-pub(super) mod tests {
-    use std::collections::BTreeMap;
-
-    use crate::expression::syntax::with_large_stack;
-    use crate::{Definition, Model};
-
-    pub(crate) fn warnings(keys: &str) -> String {
-        let source = "
-version: 1
-collections:
-  events: {fields: {at: {type: timestamp}}, relations: {tickets: {collection: tickets, foreignField: event}}}
-  tickets: {fields: {event: {type: string}, code: {type: string}}}
-endpoints: {e: {parameters: {code: {type: string}}, fallback: {scan: {maxDocuments: 9}}, KEYS}}";
-        let definition = Definition::parse(&source.replace("KEYS", keys)).unwrap();
-        let model = with_large_stack(|| Model::compile(&definition, &BTreeMap::new(), true)).unwrap();
-        assert_eq!(model.faults().count(), 0, "{keys}");
-        model.warnings.join("\n")
-    }
-
-    #[test]
-    fn optional_parameter_in_a_loop_over_a_relation_needs_a_null_test() {
-        for (guard, is_unsafe) in [("", true), ("params.code == null ||", false)] {
-            let found = warnings(&format!(
-                "from: events, where: '{guard} doc.tickets.exists(t, t.code == params.code)'"
-            ));
-            assert_eq!(found.contains("omits the parameter code"), is_unsafe, "{found}");
-        }
-    }
 }

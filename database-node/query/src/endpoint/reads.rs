@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::rules::Context;
+use super::rules::{Context, THROUGH};
 use super::{Operation, check_limit};
 use crate::error::{At, SchemaError, choices, ensure};
 use crate::expression::{Variables, syntax};
@@ -248,7 +248,7 @@ fn includes(
         }
         let link = relation.link.as_ref().map(|link| {
             let query = context.query(
-                &format!("{at}.(through)"),
+                &format!("{at}{THROUGH}"),
                 &link.collection,
                 (None, None),
                 &context.endpoint.parameters,

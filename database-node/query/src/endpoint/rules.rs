@@ -16,6 +16,9 @@ use crate::schema::definition::{self, Fields, WriteStep};
 use crate::schema::model::Compiler;
 use crate::values::path::{Shape, Warnings};
 
+/// Ends the path of the query that finds the links of a many-to-many include.
+pub(super) const THROUGH: &str = ".(through)";
+
 /// What the queries of one endpoint share.
 pub(crate) struct Context<'a> {
     pub(super) compiler: &'a Compiler,
@@ -26,6 +29,8 @@ pub(crate) struct Context<'a> {
     pub(super) root: &'a Arc<Collection>,
     /// The top-level fields and the relations that the endpoint's rule reads.
     rule_fields: BTreeSet<String>,
+    /// Whether that rule separates the documents of different users.
+    separates_users: bool,
     /// The conditions of that rule that do not read the document.
     pub(super) caller_rule: Vec<Condition>,
     /// Whether something other than an expression needs apply version 9.
@@ -49,6 +54,7 @@ impl<'a> Context<'a> {
             endpoint,
             root,
             rule_fields: BTreeSet::new(),
+            separates_users: false,
             caller_rule: Vec::new(),
             is_extended: Cell::new(false),
             looked_up: RefCell::default(),
@@ -62,7 +68,7 @@ impl<'a> Context<'a> {
 
     /// Checks the endpoint's rule for documents with any fields. A condition on a relation is checked with each collection.
     fn analyze_rule(&mut self, rule: &str) -> Result<(), String> {
-        syntax::parse(rule)?;
+        let whole = syntax::parse(rule)?;
         let warnings = Warnings::default();
         let variables = Variables {
             doc: Some(Shape::untyped(&warnings)),
@@ -77,6 +83,7 @@ impl<'a> Context<'a> {
             }
             self.rule_fields.extend(names);
         }
+        self.separates_users = !self.rule_fields.is_empty() && !tree::names(&whole, "user").is_empty();
         Ok(())
     }
 
@@ -172,17 +179,24 @@ impl<'a> Context<'a> {
                 self.parse(self.endpoint.access.rule.as_deref(), shape, params)
                     .at(format_args!("{}.access.rule", self.at))?,
             );
-        } else if conditions.is_empty() && !self.rule_fields.is_empty() {
-            // A lookup has the endpoint's path, and no key for a rule.
-            let key = if at == self.at {
-                format!("collections.{}.rule", collection.name)
-            } else {
+        } else if self.separates_users {
+            // A lookup has the endpoint's path. Like the links of an include, it has no key for a rule.
+            let has_key = at != self.at && !at.ends_with(THROUGH);
+            let is_deliberate =
+                |rule: &Condition| !has_key || rule.expression.reads_user() || rule.source.trim() == "true";
+            let key = if has_key {
                 "rule".to_owned()
+            } else {
+                format!("collections.{}.rule", collection.name)
             };
-            self.compiler.warnings.add(format!(
-                "{at}: no row rule holds here, because {} declares none of the fields of the endpoint's rule; set {key} to one of its own, or to \"true\"",
-                collection.name
-            ));
+            ensure(
+                conditions.iter().any(is_deliberate),
+                at,
+                format_args!(
+                    "the endpoint's rule does not hold for {}, which declares none of its fields, so callers would reach each other's documents; set {key} to a rule of its own, or to \"true\" if they may",
+                    collection.name
+                ),
+            )?;
         }
         Ok(conditions)
     }

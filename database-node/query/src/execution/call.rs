@@ -14,6 +14,7 @@ use crate::schema::Schema;
 use crate::schema::definition::{Field, FieldType};
 use crate::schema::validation::{fill_defaults, printable, validate};
 use crate::values::json::{self, Doc, Object, Value};
+use crate::values::path::FieldPath;
 
 const AFTER: &str = "after";
 const LIMIT: &str = "limit";
@@ -49,6 +50,21 @@ pub(crate) struct Arguments {
     pub(crate) params: String,
     pub(crate) user: String,
     pub(crate) now: i64,
+}
+
+impl Arguments {
+    /// Whether the caller sent neither a value nor null for a parameter, or for an object that contains it.
+    pub(crate) fn omits(&self, parameter: &FieldPath) -> bool {
+        let mut json = self.params.clone();
+        for name in &parameter.segments {
+            match Object::parse(&json).map(|object| object.get_with_null(name).map(str::to_owned)) {
+                Some(Some(member)) => json = member,
+                Some(None) => return true,
+                None => return false,
+            }
+        }
+        false
+    }
 }
 
 /// A call with valid parameters. Nodes exchange it.
@@ -186,9 +202,9 @@ impl Endpoint {
                 ));
             }
         }
-        // A null is the same as an omitted parameter.
-        for name in declared.keys() {
-            if values.get(name).is_none() {
+        // A null is the same as an omitted parameter, except that a step stores it.
+        for (name, field) in declared {
+            if values.get(name).is_none() && (field.default.is_some() || self.steps().is_empty()) {
                 values.remove(name);
             }
         }
@@ -204,6 +220,9 @@ impl Endpoint {
             user: serde_json::to_string(user).unwrap_or_default(),
             now: i64::try_from(now).unwrap_or(i64::MAX),
         };
+        if violations.is_empty() {
+            violations = self.omissions.violations(&arguments);
+        }
         let limit = match limit
             .filter(|json| json != "null")
             .map(|json| (json.trim_matches('"').parse::<usize>(), json))
@@ -324,6 +343,18 @@ impl Endpoint {
         self.fault().is_none()
             && (self.caller_rule.is_empty()
                 || !Filter::bind(&self.caller_rule, &call.arguments).is_impossible)
+    }
+
+    /// Whether its rule names the users that it admits, so that they need no permission.
+    #[must_use]
+    pub fn rule_admits_users(&self) -> bool {
+        self.rule_admits_users
+    }
+
+    /// The roles and claims of a user on which a response can depend, as JSON. `None` if it depends at most on the id.
+    #[must_use]
+    pub fn user_attributes(&self, user: &User) -> Option<String> {
+        self.inventory.user.attributes(user)
     }
 
     /// Whether its result can change with time alone.

@@ -121,9 +121,6 @@ impl<'a> Evaluation<'a> {
                 .map(|row| row.document.body.as_str().len())
                 .sum(),
         )?;
-        if let Some(overlay) = self.overlay {
-            overlay.record(query, lists.iter().flatten());
-        }
         Ok(Some(lists))
     }
 

@@ -1,10 +1,9 @@
-//! Shows the earlier steps of a write to its related reads, and records what the commit must validate.
+//! Shows the earlier steps of a write to its related reads.
 
-use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use pliantdb_core::{Body, Change, ChangeAction, Document, Precondition, Revision, Timestamp};
+use pliantdb_core::{Body, Document, Revision, Timestamp};
 
 use crate::execution::protocol::{Partial, Row};
 use crate::execution::rewrite::Address;
@@ -18,7 +17,6 @@ pub(crate) type Written = BTreeMap<Address, Option<Rc<str>>>;
 
 pub(crate) struct Overlay<'a> {
     pub(crate) written: &'a Written,
-    read: RefCell<BTreeMap<Address, Revision>>,
 }
 
 fn address(query: &Query, row: &Row) -> Address {
@@ -27,10 +25,7 @@ fn address(query: &Query, row: &Row) -> Address {
 
 impl<'a> Overlay<'a> {
     pub(crate) fn new(written: &'a Written) -> Self {
-        Self {
-            written,
-            read: RefCell::default(),
-        }
+        Self { written }
     }
 
     pub(crate) fn has_written(&self, query: &Query, row: &Row) -> bool {
@@ -75,24 +70,5 @@ impl<'a> Overlay<'a> {
             rows,
             ..Partial::default()
         });
-    }
-
-    pub(crate) fn record<'r>(&self, query: &Query, rows: impl Iterator<Item = &'r Row>) {
-        let read = rows.map(|row| (address(query, row), row.document.revision));
-        self.read
-            .borrow_mut()
-            .extend(read.filter(|(address, _)| !self.written.contains_key(address)));
-    }
-
-    /// Makes the commit fail if a document that was read has changed. They must precede the step's own changes.
-    pub(crate) fn into_checks(self) -> Vec<Change> {
-        let check = |((collection, id), revision)| Change {
-            collection,
-            action: ChangeAction::Check {
-                id,
-                precondition: Precondition::Revision(revision),
-            },
-        };
-        self.read.into_inner().into_iter().map(check).collect()
     }
 }

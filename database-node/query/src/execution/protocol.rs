@@ -1,6 +1,8 @@
 //! What a coordinator requests from a shard, and what a shard needs from its storage.
 
-use pliantdb_core::{CollectionName, Document, DocumentId, Error, Order, Revision, ViewName};
+use std::ops::Range;
+
+use pliantdb_core::{CollectionName, Document, DocumentId, Error, Order, Revision, Subslot, ViewName};
 use serde::{Deserialize, Serialize};
 
 use crate::execution::aggregate::Groups;
@@ -59,6 +61,9 @@ pub trait Store {
     /// Whether a view is completely built.
     fn is_ready(&self, collection: &CollectionName, view: &ViewName) -> bool;
 
+    /// The subslots of this shard in which a scan can find documents. `None` if it has none of the `shard_keys`.
+    fn slots(&self, shard_keys: Option<&[String]>) -> Option<Range<Subslot>>;
+
     /// Passes documents to `visit` while it returns `true`.
     ///
     /// # Errors
@@ -112,6 +117,19 @@ pub(crate) enum ReadKind {
     /// A part of a query that the coordinator finishes. It and `Find` are sent only from apply version 9 on.
     Step(Selection, Strategy, Output),
     Find(Selection, CollectionName, Find),
+    /// Executes a read, but responds with what it has examined. Sent only from apply version 12 on.
+    Trace(Box<ReadKind>),
+}
+
+impl ReadKind {
+    /// What a session has requested of a declared query.
+    pub(crate) fn selection(&self) -> Option<(&Selection, Option<&Strategy>)> {
+        match self {
+            Self::Select(selection) => Some((selection, None)),
+            Self::Step(selection, strategy, _) => Some((selection, Some(strategy))),
+            Self::Stored(..) | Self::SelectOwned(..) | Self::Find(..) | Self::Trace(_) => None,
+        }
+    }
 }
 
 /// How a shard finds the documents of a step.

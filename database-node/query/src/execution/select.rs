@@ -9,6 +9,7 @@ use crate::execution::protocol::{
     Output, Partial, RawDocument, Read, ReadKind, Row, Scan, Selection, Store, Strategy, check_intermediate,
     too_large,
 };
+use crate::execution::scan_check::Tracer;
 use crate::limits::MAX_RESULT_BYTES;
 use crate::planning::access::{Pass, Planner, Side};
 use crate::planning::filter::Filter;
@@ -51,7 +52,16 @@ impl Schema {
     /// [`Schema::moved`], [`Error::Invalid`] if a limit is exceeded, and the errors of `store`.
     pub fn read(&self, read: &Read, store: &dyn Store) -> Result<Partial, Error> {
         self.check_generation(read.generation)?;
-        let (collection, ids) = match &read.kind {
+        self.execute(&read.kind, store)
+    }
+
+    fn execute(&self, read: &ReadKind, store: &dyn Store) -> Result<Partial, Error> {
+        let (collection, ids) = match read {
+            ReadKind::Trace(read) => {
+                let tracer = Tracer::new(store);
+                self.execute(read, &tracer)?;
+                return tracer.into_partial();
+            }
             ReadKind::Select(selection) => {
                 return self.query_of(selection)?.select(self, selection, None, store);
             }

@@ -173,6 +173,17 @@ function backoff(failures, signal) {
 }
 
 /**
+ * After an attempt with an unknown outcome, a rate limit must not make the write look refused.
+ * @param {PliantError} error
+ * @param {number} failures
+ * @returns {boolean}
+ */
+function isRetryable({ status, problem }, failures) {
+  const isUnknown = problem.type?.endsWith("unknown-outcome") ?? false;
+  return isUnknown || [502, 503, 504].includes(status) || (status === 429 && failures > 0);
+}
+
+/**
  * Sends a write. All attempts have the same `Idempotency-Key`, so it takes effect once.
  * @param {Target} target
  * @param {string} url
@@ -191,7 +202,7 @@ async function write(target, url, init) {
     try {
       return await (await send(target, url, { ...init, headers })).text();
     } catch (error) {
-      if (error instanceof PliantError && ![502, 503, 504].includes(error.status)) {
+      if (error instanceof PliantError && !isRetryable(error, failures)) {
         // A cluster refuses the key until all its nodes are upgraded.
         const isUnsupported = error.status === 400 && error.problem.field === "Idempotency-Key";
         if (key && failures === 0 && isUnsupported) return write({ ...target, retries: 0 }, url, init);

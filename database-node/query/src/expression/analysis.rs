@@ -1,10 +1,10 @@
 //! What an expression yields, and what its result depends on.
 
-use cel::Value;
 use cel::common::ast::{Expr, operators};
+use cel::{IdedExpr, Value};
 
 use super::check::Known;
-use super::{Expression, Input, functions, syntax, values};
+use super::{Expression, Input, functions, syntax, tree, values};
 use crate::schema::definition::{Field, FieldType};
 use crate::values::path::FieldPath;
 
@@ -20,14 +20,60 @@ impl Expression {
         self.fields().any(|path| path.derived.is_some())
     }
 
-    /// Whether it applies `!` directly to this field.
-    pub(crate) fn negates(&self, field: &FieldPath) -> bool {
-        let calls = syntax::calls(&self.tree).into_iter();
-        calls.filter(|call| call.func_name == operators::LOGICAL_NOT).flat_map(|call| &call.args).any(|operand| {
+    /// The parameter, if the expression is nothing else.
+    pub(crate) fn as_parameter(&self) -> Option<&FieldPath> {
+        self.parameters()
+            .next()
+            .filter(|_| matches!(self.tree.expr, Expr::Ident(_)))
+    }
+
+    /// Whether a condition can hold because this field is null, or, if it `is_test`, because it is false.
+    pub(crate) fn relies_on_absence(&self, field: &FieldPath, is_test: bool) -> bool {
+        let is_field = |tree: &IdedExpr| {
             self.inputs.iter().any(|(name, input)| {
-                matches!((&operand.expr, input), (Expr::Ident(other), Input::Field(path)) if other == name && path == field)
+                matches!((&tree.expr, input), (Expr::Ident(other), Input::Field(path)) if other == name && path == field)
             })
-        })
+        };
+        // Each tree comes with whether an operator above it can turn false or null into true.
+        let mut pending = vec![(&self.tree, false)];
+        while let Some((tree, is_inverted)) = pending.pop() {
+            if is_inverted && is_field(tree) {
+                return true;
+            }
+            let inverts = match tree::operation(tree) {
+                Some((operators::LOGICAL_AND | operators::LOGICAL_OR, _)) => false,
+                _ if is_test => true,
+                // The negation of null fails.
+                Some((operators::LOGICAL_NOT, [operand])) => !is_field(operand),
+                Some((operators::EQUALS, operands)) => operands.iter().any(syntax::is_null),
+                Some((operators::NOT_EQUALS, operands)) => !operands.iter().any(syntax::is_null),
+                Some((operators::CONDITIONAL, _)) => true,
+                _ => false,
+            };
+            let children = syntax::children(tree).into_iter();
+            pending.extend(children.map(|child| (child, is_inverted || inverts)));
+        }
+        false
+    }
+
+    /// The field names of each path that it reads of `user`.
+    pub(crate) fn user_paths(&self) -> Vec<Vec<String>> {
+        let is_user = |root: &str| {
+            let mut inputs = self.inputs.iter();
+            inputs.any(|(name, input)| name == root && matches!(input, Input::User { .. }))
+        };
+        let (mut paths, mut pending) = (Vec::new(), vec![&self.tree]);
+        while let Some(tree) = pending.pop() {
+            let (operand, tested) = match &tree.expr {
+                Expr::Select(select) if select.test => (&*select.operand, Some(select.field.clone())),
+                _ => (tree, None),
+            };
+            match syntax::path(operand).filter(|(root, _)| is_user(root)) {
+                Some((_, segments)) => paths.push(segments.into_iter().chain(tested).collect()),
+                None => pending.extend(syntax::children(tree)),
+            }
+        }
+        paths
     }
 
     /// Whether it reads `params`, `user` or `now`.

@@ -95,6 +95,12 @@ impl Condition {
         })
     }
 
+    /// Whether the two differ at most in their spelling.
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        let printed = |condition: &Self| syntax::parse(&condition.source).map(|tree| tree::print(&tree));
+        printed(self) == printed(other)
+    }
+
     pub(crate) fn reads_document(&self) -> bool {
         self.expression.fields().next().is_some()
     }

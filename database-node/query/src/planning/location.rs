@@ -1,6 +1,8 @@
 //! Where the documents of a read or a call are, so that a database with several shards calls only those that have them.
 
-use pliantdb_core::{CollectionName, DocumentId, Error, ViewName};
+use std::ops::Range;
+
+use pliantdb_core::{CollectionName, DocumentId, Error, Subslot, ViewName};
 
 use crate::endpoint::{Step, StepKind};
 use crate::execution::call::Call;
@@ -83,7 +85,18 @@ impl Schema {
     /// # Errors
     /// If the read is for another schema.
     pub fn locate(&self, read: &Read) -> Result<Location, Error> {
-        let (selection, strategy) = match &read.kind {
+        self.locate_kind(&read.kind)
+    }
+
+    fn locate_kind(&self, read: &ReadKind) -> Result<Location, Error> {
+        let (selection, strategy) = match read {
+            // The next owner of a unique key can be in any shard.
+            ReadKind::Trace(read) => {
+                return Ok(match self.locate_kind(read)? {
+                    Location::UniqueKeys(..) => Location::Anywhere,
+                    location => location,
+                });
+            }
             ReadKind::Stored(collection, ids) => {
                 return Ok(Location::Documents(collection.clone(), ids.clone()));
             }
@@ -210,8 +223,9 @@ impl Schema {
             ]));
         }
         let index = step.collection.indexes.iter().find(|index| index.unique)?;
+        let merged = step.merged(&call.arguments, "{}").ok()?;
         let body = step
-            .assign(&call.arguments, &Doc::default(), &Doc::default(), true)
+            .assign(&call.arguments, Doc::new("", &merged), &Doc::default(), true)
             .ok()?;
         // A key with a null includes the id, which is not known yet.
         let [keys, other] = ["", "other"].map(|id| index.keys(&Doc::new(id, &body)));
@@ -221,9 +235,14 @@ impl Schema {
     /// Whether a read usually examines so few documents that it needs no thread of its own.
     #[must_use]
     pub fn is_quick(&self, read: &Read) -> bool {
-        let selection = match &read.kind {
+        let traced = if let ReadKind::Trace(read) = &read.kind {
+            read
+        } else {
+            &read.kind
+        };
+        let selection = match traced {
             ReadKind::Stored(..) => return true,
-            ReadKind::Find(..) => return false,
+            ReadKind::Find(..) | ReadKind::Trace(_) => return false,
             ReadKind::Select(selection)
             | ReadKind::SelectOwned(selection, _)
             | ReadKind::Step(selection, ..) => selection,
@@ -261,6 +280,10 @@ pub(crate) struct KnownOwners<'s> {
 impl Store for KnownOwners<'_> {
     fn is_ready(&self, collection: &CollectionName, view: &ViewName) -> bool {
         self.store.is_ready(collection, view)
+    }
+
+    fn slots(&self, shard_keys: Option<&[String]>) -> Option<Range<Subslot>> {
+        self.store.slots(shard_keys)
     }
 
     fn scan(

@@ -152,16 +152,20 @@ impl<'a> Scope<'a> {
             self.context.map_or("", |context| context.at),
             if self.is_rule { "rule" } else { "related" },
         );
+        let mut hidden_by = Vec::new();
         if let Some(context) = self.context.filter(|_| !self.is_rule) {
             context.looked_up.borrow_mut().insert(collection.name.clone());
-            conditions.extend(
-                context
-                    .rules(at, collection, None)
-                    .map_err(|error| error.to_string())?,
-            );
+            let rules = context.rules(at, collection, None);
+            let rules = rules.map_err(|error| error.to_string())?;
+            let hides = |rule: &&Condition| {
+                rule.source.trim() != "true" && !conditions.iter().any(|own| own.is_same(rule))
+            };
+            hidden_by.extend(rules.iter().filter(hides).cloned());
+            conditions.extend(rules);
         }
         Ok(Arc::new(Query {
             conditions,
+            hidden_by,
             join: join.cloned(),
             is_subquery: true,
             budget: self.context.and_then(Context::budget),

@@ -37,6 +37,8 @@ pub(crate) struct Query {
     pub(crate) budget: Option<u64>,
     /// Whether it serves a lookup or a semi-join. Its rows then have no order, and any of them fill a limit.
     pub(crate) is_subquery: bool,
+    /// The conditions of row rules that hide documents from a lookup, and that its own conditions do not repeat.
+    pub(crate) hidden_by: Vec<Condition>,
 }
 
 impl Query {
@@ -50,6 +52,7 @@ impl Query {
             aggregation: None,
             budget: None,
             is_subquery: false,
+            hidden_by: Vec::new(),
         }
     }
 

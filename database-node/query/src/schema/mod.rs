@@ -39,6 +39,9 @@ pub struct Record {
     pub(crate) current: Version,
     pub(crate) next: Option<Version>,
     pub(crate) conversion: Option<Conversion>,
+    /// When the `shardBy` of a collection changed recently, in milliseconds since the Unix epoch. From apply version 12.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) resharded: BTreeMap<CollectionName, u64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -126,6 +129,7 @@ impl Schema {
                 current,
                 next: None,
                 conversion: None,
+                resharded: BTreeMap::new(),
             },
             current: Model::default(),
             next: None,

@@ -2,8 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::time::Duration;
 
-use pliantdb_core::{Body, CollectionName, DocumentId, Error, Key as _, ViewName, shorten};
+use pliantdb_core::{
+    Body, CollectionName, DEDUPLICATION_WINDOW, DocumentId, Error, Key as _, RequestId, ViewName, shorten,
+};
 
 use crate::error::{At, SchemaError, Violation, Violations, choices, ensure};
 use crate::schema::definition::{self, Definition, FieldType};
@@ -161,6 +164,30 @@ impl Schema {
         self.shard_by(collection).map(|shard_by| shard_by.path.top())
     }
 
+    /// The record with which this schema replaces `old` at `now`, in milliseconds since the Unix epoch.
+    #[must_use]
+    pub fn record_after(&self, old: Option<&Self>, now: u64) -> Record {
+        let mut resharded = old.map(|old| old.record.resharded.clone()).unwrap_or_default();
+        resharded.retain(|_, at| Duration::from_millis(now.saturating_sub(*at)) <= 2 * DEDUPLICATION_WINDOW);
+        let collections = old.into_iter().chain([self]).flat_map(Self::owned_collections);
+        for name in collections.map(|(_, collection)| &collection.name) {
+            if old.and_then(|old| old.shard_field(name)) != self.shard_field(name) {
+                resharded.insert(name.clone(), now);
+            }
+        }
+        Record {
+            resharded,
+            ..self.record.clone()
+        }
+    }
+
+    /// Whether a request is older than the collection's `shardBy`. The record of its outcome is in the slot of its first
+    /// document, so a retry would not find it.
+    #[must_use]
+    pub fn is_resharded_since(&self, collection: &CollectionName, request: RequestId) -> bool {
+        self.record.resharded.get(collection) > Some(&request.millis())
+    }
+
     /// Gives an id the prefix that `shardBy` requires, unless it has it.
     #[must_use]
     pub fn complete_id(&self, collection: &CollectionName, id: DocumentId, body: &Body) -> DocumentId {
@@ -204,6 +231,7 @@ impl Schema {
                 current,
                 next: None,
                 conversion: None,
+                resharded: BTreeMap::new(),
             },
             0,
         )

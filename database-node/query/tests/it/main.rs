@@ -13,4 +13,5 @@ mod oracle;
 mod random;
 mod relations;
 mod rewrite;
+mod safe_defaults;
 mod writes;

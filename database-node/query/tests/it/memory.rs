@@ -2,13 +2,15 @@
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use pliantdb_core::{
-    Body, Change, ChangeAction, CollectionName, Error, Order, Precondition, Revision, Timestamp, ViewName,
+    APPLY_VERSION, Body, Change, ChangeAction, CollectionName, Error, Order, Precondition, Revision, Subslot,
+    Timestamp, ViewName,
 };
 use pliantdb_query::{
     Call, Definition, Endpoint, Location, Parameters, Partial, RawDocument, Read, Reader, Record, Replay,
-    Scan, Schema, SchemaErrors, Store, User,
+    Scan, ScanCheck, Schema, SchemaErrors, Store, User, Writes,
 };
 use serde_json::{Value, json};
 
@@ -61,6 +63,7 @@ pub(crate) fn ids(page: &Value) -> String {
 
 #[derive(Default)]
 struct Shard {
+    number: u16,
     examined: Cell<usize>,
     documents: BTreeMap<CollectionName, BTreeMap<String, String>>,
     /// Entries and their ids. An index that is not built is missing.
@@ -88,7 +91,13 @@ impl<'a> Memory<'a> {
         has_indexes: bool,
         documents: &[(&str, String, Value)],
     ) -> Self {
-        let mut shards: Vec<_> = (0..shards).map(|_| Shard::default()).collect();
+        let mut shards: Vec<_> = (0..)
+            .take(shards)
+            .map(|number| Shard {
+                number,
+                ..Shard::default()
+            })
+            .collect();
         let views = if has_indexes { schema.views() } else { Vec::new() };
         for shard in &mut shards {
             shard.views.extend(
@@ -165,6 +174,15 @@ impl<'a> Memory<'a> {
             .collect()
     }
 
+    /// The transaction of one call, which generates the id `new`.
+    pub(crate) fn plan(&self, call: &Call) -> Result<Writes, Error> {
+        let calls = std::slice::from_ref(call);
+        let new_id = |_| "new".parse().unwrap();
+        self.schema
+            .plan_writes(calls, (self, APPLY_VERSION), &new_id)
+            .into_single()
+    }
+
     /// Commits the calls in as few transactions as possible. Generated ids start with `prefix`.
     pub(crate) fn write(&mut self, calls: &[Call], prefix: &str) -> Vec<Result<Value, Error>> {
         let mut responses = Vec::new();
@@ -172,7 +190,10 @@ impl<'a> Memory<'a> {
             let done = responses.len();
             let new_id =
                 |(call, step): (usize, usize)| format!("{prefix}-{}-{step}", done + call).parse().unwrap();
-            let planned = self.replay(|reader| self.schema.plan_writes(&calls[done..], reader, &new_id));
+            let planned = self.replay(|reader| {
+                self.schema
+                    .plan_writes(&calls[done..], (reader, APPLY_VERSION), &new_id)
+            });
             let committed = self.commit(planned.changes);
             responses.extend(
                 planned
@@ -197,6 +218,13 @@ impl<'a> Memory<'a> {
             else {
                 panic!("{action:?}")
             };
+            if let ChangeAction::Put { body, .. } = &action
+                && ScanCheck::is_collection(&collection)
+            {
+                let shard = &self.shards[usize::from(ScanCheck::slots(id).unwrap().start.slot())];
+                assert!(precondition.holds(ScanCheck::decode(body).unwrap().revision(shard).ok()));
+                continue;
+            }
             let address = (collection.to_string(), id.to_string());
             let holds = match precondition {
                 Precondition::None => true,
@@ -256,6 +284,7 @@ impl Reader for Memory<'_> {
         self.reads.update(|reads| reads + 1);
         let location = self.schema.locate(read)?;
         let is_called = |shard: &&Shard| match &location {
+            Location::Documents(_, ids) if shard.number == 0 => !ids.is_empty(),
             Location::Documents(collection, ids) => shard
                 .documents
                 .get(collection)
@@ -281,6 +310,10 @@ impl Reader for Memory<'_> {
 impl Store for Shard {
     fn is_ready(&self, collection: &CollectionName, view: &ViewName) -> bool {
         self.views.contains_key(&(collection.clone(), view.clone()))
+    }
+
+    fn slots(&self, _: Option<&[String]>) -> Option<Range<Subslot>> {
+        Some(self.number.into()..(self.number + 1).into())
     }
 
     fn scan(

@@ -42,7 +42,9 @@ fn combined_and_replayed_calls_return_their_own_result() {
     });
     assert_eq!(
         schema
-            .plan_writes(&calls, &database, &|_| "x".parse().unwrap())
+            .plan_writes(&calls, (&database, pliantdb_core::APPLY_VERSION), &|_| "x"
+                .parse()
+                .unwrap())
             .responses
             .len(),
         4
@@ -74,8 +76,9 @@ fn taken_id_is_retried_until_the_rejection_repeats() {
 
 #[test]
 fn merge_is_recursive_and_clears_a_field_with_a_default() {
-    let schema =
-        schema("parameters: {c: {type: object}}, write: [{upsert: counters, id: '1', merge: params.c}]");
+    let schema = schema(
+        "parameters: {c: {type: object, fields: {n: {type: integer}, o: {type: object}}}}, write: [{upsert: counters, id: '1', merge: params.c}]",
+    );
     let mut database = Memory::new(&schema, 1, true, &[]);
     for (changes, expected) in [
         (

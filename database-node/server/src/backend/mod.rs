@@ -240,7 +240,7 @@ impl Databases {
         }
     }
 
-    /// Computes the transaction of a call that writes.
+    /// Computes the transaction of a call. That of a read has only checks, and needs apply version 12.
     pub(crate) async fn plan(&self, database: &DatabaseHandle, call: Call) -> Result<Writes, Error> {
         match self
             .execute(

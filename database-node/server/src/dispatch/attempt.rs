@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use pliantdb_core::backoff::Backoff;
 use pliantdb_core::protocol::DatabaseHandle;
 use pliantdb_core::{Body, Change, ChangeAction, Consistency, Error, Rejection};
-use pliantdb_query::{Conflicts, Parameters};
+use pliantdb_query::{Conflicts, Parameters, ScanCheck};
 use pliantdb_queue::{Invocation, Outcome};
 
 use super::endpoints::conceal;
@@ -34,9 +34,10 @@ pub(super) struct Plan {
 
 impl Plan {
     pub(super) fn succeeded(result: Body, changes: Vec<Change>) -> Self {
-        let written = changes
-            .iter()
-            .filter(|change| !matches!(change.action, ChangeAction::Check { .. }));
+        let written = changes.iter().filter(|change| {
+            !matches!(change.action, ChangeAction::Check { .. })
+                && !ScanCheck::is_collection(&change.collection)
+        });
         let written = Vec::from_iter(BTreeSet::from_iter(
             written.map(|change| change.collection.clone()),
         ));
@@ -185,12 +186,12 @@ impl Dispatcher {
         };
         let schema = self.declared_schema(&database, consistency).await?;
         // The rate limit has counted the call when it was submitted.
-        let (_, endpoint, call) = self
+        let (schema, endpoint, call) = self
             .check_call(caller, &request, schema.as_deref(), &mut true)
             .map_err(|refusal| refusal.into_error(&name))?;
         if let Some(function) = &endpoint.definition().function {
             let function = functions.active(&database.name, function).await?;
-            Box::pin(self.run_function(caller, &database, endpoint, &function, &call)).await
+            Box::pin(self.run_function(caller, &database, (schema, endpoint), &function, &call)).await
         } else if call.is_write() {
             let writes = self.databases.plan(&database, call).await?;
             Ok(Plan::succeeded(writes.response, writes.changes))
@@ -209,7 +210,7 @@ impl Dispatcher {
         &self,
         _: &Caller,
         _: &DatabaseHandle,
-        _: &pliantdb_query::Endpoint,
+        _: (&pliantdb_query::Schema, &pliantdb_query::Endpoint),
         function: &crate::backend::queue::Function,
         _: &pliantdb_query::Call,
     ) -> Result<Plan, Error> {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use pliantdb_core::protocol::DatabaseHandle;
-use pliantdb_core::{Consistency, Error, Request, Response};
+use pliantdb_core::{Body, Consistency, Error, Request, Response};
 use pliantdb_query::{Call, CursorKey, CursorSeal, Endpoint};
 
 use super::{Dispatcher, NotCalled};
@@ -43,13 +43,23 @@ impl Dispatcher {
             .databases
             .declared(database, DeclaredWork::Call(call), consistency)
             .await?;
-        let (Response::Called(Ok(mut body)), position) = response else {
+        let (Response::Called(Ok(body)), position) = response else {
             return Err(Error::unexpected_response());
         };
-        if let Some(seal) = seal.filter(|_| CursorSeal::has_next(&body)) {
-            body = seal.seal(&boxed(|| self.cursor_key(database)).await?, &body)?;
-        }
+        let body = self.seal_cursor(database, seal, body).await?;
         Ok(Fetched { body, position })
+    }
+
+    pub(super) async fn seal_cursor(
+        &self,
+        database: &DatabaseHandle,
+        seal: Option<CursorSeal>,
+        page: Body,
+    ) -> Result<Body, Error> {
+        match seal.filter(|_| CursorSeal::has_next(&page)) {
+            Some(seal) => seal.seal(&boxed(|| self.cursor_key(database)).await?, &page),
+            None => Ok(page),
+        }
     }
 
     /// A schema that an earlier release stored has no key yet.

@@ -37,8 +37,6 @@ pub(crate) struct EndpointRequest {
     /// How long the caller of a queued endpoint waits, if it prefers an asynchronous response.
     pub(crate) wait: Option<Duration>,
     pub(crate) key: Option<IdempotencyKey>,
-    /// A worker runs a queued endpoint itself, because it could otherwise wait for its own capacity. No rate limit applies.
-    pub(crate) is_on_worker: bool,
 }
 
 impl EndpointRequest {
@@ -54,7 +52,6 @@ impl EndpointRequest {
             consistency: Consistency::default(),
             wait: None,
             key: None,
-            is_on_worker: false,
         }
     }
 }
@@ -132,7 +129,7 @@ impl Dispatcher {
             consistency,
             ..
         } = request;
-        let (mut schema, mut is_counted) = (self.cached_schema(&database.name), request.is_on_worker);
+        let (mut schema, mut is_counted) = (self.cached_schema(&database.name), false);
         for attempt in 0..MAX_ATTEMPTS {
             match self.check_call(caller, request, schema.as_deref(), &mut is_counted) {
                 Ok((schema, endpoint, call)) => match self
@@ -177,7 +174,7 @@ impl Dispatcher {
                 .map(|(_, name)| name.clone())
                 .collect()
         };
-        let is_queued = endpoint.definition().is_queued() && !request.is_on_worker;
+        let is_queued = endpoint.definition().is_queued();
         // The cache passes only an `Error` through.
         let unsuccessful = &OnceLock::new();
         let run = |call| async move {
@@ -227,7 +224,7 @@ impl Dispatcher {
             (fetched, Some(report))
         } else {
             // The task queue has its own limit.
-            let needs_admission = endpoint.is_write() && !is_queued && !request.is_on_worker;
+            let needs_admission = endpoint.is_write() && !is_queued;
             let admitted = needs_admission
                 .then(|| self.admission.admit(&database.name))
                 .transpose()?;
@@ -389,11 +386,23 @@ fn authorize(
                 &format!("it needs one of the roles {}", roles()),
             ))
         }
-    } else if access.rule.is_some() || caller.may(&call) || may_perform_actions(caller, database, endpoint) {
+    } else if is_admitted_by_rule(caller, user, database, endpoint)
+        || caller.may(&call)
+        || may_perform_actions(caller, database, endpoint)
+    {
         Ok(())
+    } else if access.rule.is_some() && !endpoint.rule_admits_users() {
+        let reason = "it lacks the permission call, and a rule admits other users only if it names them, as !user.anonymous does";
+        Err(deny(caller, database, endpoint, reason))
     } else {
         caller.check_need(&call)
     }
+}
+
+/// An API key without a user is a service. It reaches only the databases that its roles name.
+fn is_admitted_by_rule(caller: &Caller, user: &User, database: &DatabaseName, endpoint: &Endpoint) -> bool {
+    let is_service = || user.id.as_ref().is_some_and(|id| id.starts_with("key:"));
+    endpoint.rule_admits_users() && (!is_service() || caller.may(&Need::Any(database)))
 }
 
 /// Whether the caller has the permission for each action of the endpoint. A function does not declare its actions.
@@ -404,18 +413,30 @@ fn may_perform_actions(caller: &Caller, database: &DatabaseName, endpoint: &Endp
         })
 }
 
-/// Removes the id of a unique key's owner, unless the caller may read that document.
+/// Removes what an error quotes of stored documents, unless the caller may read them.
 pub(super) fn conceal(caller: &Caller, database: &DatabaseName, mut error: Error) -> Error {
-    if let Error::Rejected(Rejection::NotUnique {
-        collection, existing, ..
-    }) = &mut error
-        && !caller.may(&Need::Action(
+    match &mut error {
+        Error::Rejected(Rejection::NotUnique {
+            collection, existing, ..
+        }) if !caller.may(&Need::Action(
             Action::Read,
             Resource::Collection(database, collection),
-        ))
-        && let Ok(hidden) = "(hidden)".parse()
-    {
-        *existing = hidden;
+        )) =>
+        {
+            if let Ok(hidden) = "(hidden)".parse() {
+                *existing = hidden;
+            }
+        }
+        // A step can copy a value from any collection.
+        Error::OtherType { reason, .. }
+            if !caller.may(&Need::Action(Action::Read, Resource::Database(database))) =>
+        {
+            *reason = Violations::parse(reason).map_or_else(
+                || "it does not fit the schema".to_owned(),
+                |violations| violations.without_values().to_string(),
+            );
+        }
+        _ => {}
     }
     error
 }

@@ -6,7 +6,7 @@ use pliantdb_core::access::{Action, Need, Resource};
 use pliantdb_core::protocol::DatabaseHandle;
 use pliantdb_core::{ApiName, Body, Consistency, DocumentId, Error, RequestId};
 use pliantdb_functions::{Event, Failure, Operation};
-use pliantdb_query::{Call, Endpoint, Parameters};
+use pliantdb_query::{Call, Endpoint, Parameters, SCAN_CHECK_VERSION, Schema};
 use pliantdb_queue::{Address, Outcome, Transaction};
 
 use super::attempt::Plan;
@@ -21,7 +21,7 @@ impl Dispatcher {
         &self,
         caller: &Caller,
         database: &DatabaseHandle,
-        endpoint: &Endpoint,
+        (schema, endpoint): (&Schema, &Endpoint),
         function: &Function,
         call: &Call,
     ) -> Result<Plan, Error> {
@@ -34,6 +34,7 @@ impl Dispatcher {
             dispatcher: self,
             caller,
             database,
+            schema,
             transaction: Transaction::default(),
         };
         let result = loop {
@@ -81,6 +82,7 @@ struct Host<'a> {
     dispatcher: &'a Dispatcher,
     caller: &'a Caller,
     database: &'a DatabaseHandle,
+    schema: &'a Schema,
     transaction: Transaction,
 }
 
@@ -102,26 +104,36 @@ impl Host<'_> {
                 self.transaction.write(address, None).map(|()| None)
             }
             Operation::Query { endpoint, parameters } => {
-                let name: ApiName = endpoint.parse()?;
-                let parameters = Parameters {
-                    text: Vec::new(),
-                    json: Some(parse("the parameters of a query", parameters)?),
-                };
-                let request = EndpointRequest {
-                    is_read_only: true,
-                    is_on_worker: true,
-                    ..EndpointRequest::new(self.database.clone(), vec![endpoint], parameters)
-                };
-                let called = Box::pin(self.dispatcher.call_endpoint(self.caller, &request)).await;
-                Ok(Some(
-                    called
-                        .map_err(|refusal| refusal.into_error(&name))?
-                        .body
-                        .as_str()
-                        .to_owned(),
-                ))
+                let parameters = parse("the parameters of a query", parameters)?;
+                let page = Box::pin(self.query(endpoint.parse()?, parameters)).await?;
+                Ok(Some(page.as_str().to_owned()))
             }
         }
+    }
+
+    /// Runs a queued endpoint too, because the worker could otherwise wait for its own capacity. No rate limit applies.
+    async fn query(&mut self, name: ApiName, parameters: Body) -> Result<Body, Error> {
+        let (dispatcher, database) = (self.dispatcher, self.database);
+        let parameters = Parameters {
+            text: Vec::new(),
+            json: Some(parameters),
+        };
+        let request = EndpointRequest {
+            is_read_only: true,
+            ..EndpointRequest::new(database.clone(), vec![name.to_string()], parameters)
+        };
+        let checked = dispatcher.check_call(self.caller, &request, Some(self.schema), &mut true);
+        let (_, endpoint, call) = checked.map_err(|refusal| refusal.into_error(&name))?;
+        let opened = dispatcher.open_cursor(database, endpoint, call).await;
+        let call = opened.map_err(|refusal| refusal.into_error(&name))?;
+        if dispatcher.databases.apply_version()? < SCAN_CHECK_VERSION {
+            let fetching = dispatcher.execute_call(database, endpoint, call, Consistency::default());
+            return Ok(fetching.await?.body);
+        }
+        let seal = endpoint.cursor_seal(&call);
+        let planned = dispatcher.databases.plan(database, call).await?;
+        self.transaction.query(planned.changes);
+        dispatcher.seal_cursor(database, seal, planned.response).await
     }
 
     fn authorize(&self, action: Action, collection: &str, id: &str) -> Result<Address, Error> {

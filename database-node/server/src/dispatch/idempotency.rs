@@ -14,10 +14,13 @@ use std::{fmt, io};
 use aws_lc_rs::digest::{Context, SHA256};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use pliantdb_core::access::administrator;
 use pliantdb_core::protocol::DatabaseHandle;
 use pliantdb_core::{Body, Error, Expiry, KeyAction, KeyCondition, Request, RequestId, Response};
+use pliantdb_query::Endpoint;
 use serde::{Deserialize, Serialize};
 
+use crate::access::Caller;
 use crate::backend::Databases;
 use crate::execution::work::RequestOptions;
 
@@ -28,6 +31,12 @@ const NAMESPACE: &str = "pliantdb.idempotency-keys";
 const BINDING_LIFETIME: Duration = Duration::from_secs(60 * 60);
 
 const MAX_KEY_LENGTH: usize = 255;
+
+/// Callers without an id share their keys, so those must be too long to collide or to be guessed.
+const MIN_SHARED_KEY_LENGTH: usize = 20;
+
+/// From this apply version on, all nodes scope a key to the roles and claims that its endpoint reads.
+const SCOPED_KEYS_VERSION: u16 = 12;
 
 /// The value of an `Idempotency-Key` header.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -59,6 +68,35 @@ impl fmt::Display for IdempotencyKey {
             Self::RequestId(id) => id.fmt(f),
             Self::Opaque(key) => key.fmt(f),
         }
+    }
+}
+
+impl Databases {
+    /// Identifies the callers that share an idempotency key: those that an endpoint cannot tell apart.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] if the caller has no id, and the key is short.
+    pub(super) fn key_scope(
+        &self,
+        caller: &Caller,
+        key: &IdempotencyKey,
+        endpoint: Option<&Endpoint>,
+    ) -> Result<String, Error> {
+        let (user, length) = (caller.endpoint_user()?, key.to_string().len());
+        if user.id.is_none() && !user.roles.contains(&administrator()) && length < MIN_SHARED_KEY_LENGTH {
+            return Err(Error::Invalid(format!(
+                "the Idempotency-Key has {length} characters, but anonymous callers share their keys, and need at least \
+                 {MIN_SHARED_KEY_LENGTH}; send a random UUID"
+            )));
+        }
+        Ok(
+            match endpoint.and_then(|endpoint| endpoint.user_attributes(&user)) {
+                Some(attributes) if self.apply_version()? >= SCOPED_KEYS_VERSION => {
+                    format!("{attributes}{}", caller.principal())
+                }
+                _ => caller.principal(),
+            },
+        )
     }
 }
 

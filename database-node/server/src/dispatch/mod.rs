@@ -12,6 +12,7 @@ mod function;
 pub(crate) mod idempotency;
 pub(crate) mod live;
 mod rate_limit;
+mod receipts;
 pub(crate) mod response_cache;
 mod shard_map;
 mod storage_api;
@@ -246,7 +247,7 @@ impl Dispatcher {
             .then(|| self.admission.admit(&database.name))
             .transpose()?;
         let _invalidation = self.invalidate_after(&database, &request);
-        let (response, position) = self.databases.request(&database, request, options).await?;
+        let (response, position) = self.request(&database, request, options).await?;
         if let Some(admitted) = admitted {
             admitted.succeed();
         }

@@ -70,7 +70,9 @@ impl Dispatcher {
             is_read_only: request.is_read_only,
             caller: caller.identity()?,
         };
-        let id = self.task_id(caller, request, &invocation, policy).await?;
+        let id = self
+            .task_id(caller, (request, endpoint), &invocation, policy)
+            .await?;
         let mut task = Task::new(id.clone(), invocation, policy, self.databases.now_ms());
         let submission = QueueRequest::Submit {
             database: database.clone(),
@@ -154,7 +156,7 @@ impl Dispatcher {
     async fn task_id(
         &self,
         caller: &Caller,
-        request: &EndpointRequest,
+        (request, endpoint): (&EndpointRequest, &Endpoint),
         invocation: &Invocation,
         policy: Policy,
     ) -> Result<DocumentId, Error> {
@@ -162,7 +164,8 @@ impl Dispatcher {
             return Ok(RequestId::new(self.databases.now_ms(), rand::random()).document_id(0));
         };
         let call = ("task", &invocation.path, &invocation.query, &invocation.body);
-        let id = Claim::new(&caller.principal(), key, &call)?
+        let scope = self.databases.key_scope(caller, key, Some(endpoint))?;
+        let id = Claim::new(&scope, key, &call)?
             .bind(&self.databases, &request.database, None)
             .await?;
         let kept = policy.keep_result_seconds.min(policy.keep_dead_letter_seconds);

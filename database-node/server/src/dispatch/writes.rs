@@ -1,29 +1,21 @@
 //! Writes that only HTTP offers: patches, and writes with an idempotency key.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use pliantdb_core::access::{Action, Need, Resource};
 use pliantdb_core::protocol::{DatabaseHandle, Reply, ServerRequest};
 use pliantdb_core::{DEDUPLICATION_WINDOW, Error, Rejection, Request, RequestId};
-use pliantdb_query::definition::{Period, RateLimit};
-use pliantdb_query::{Call, Endpoint, Parameters, RECEIPTS};
+use pliantdb_query::{Call, Endpoint, Parameters};
 
 use super::{Dispatcher, EndpointRequest, Outcome};
 use crate::access::Caller;
-use crate::backend::queue::{MAX_WAIT, QueueRequest};
 use crate::dispatch::idempotency::{self, Claim, IdempotencyKey};
 use crate::dispatch::response_cache::{Fetched, Invalidation};
 use crate::execution::detach::DetachOnDrop;
 use crate::execution::patch::Patch;
 use crate::execution::work::RequestOptions;
 use crate::limits::request_memory::Reserved;
-
-/// How often a node reports a database's receipts to the broker, which then sweeps it until none is left.
-const SWEEP_REPORTS: RateLimit = RateLimit {
-    requests: 1,
-    per: Period(Duration::from_secs(60)),
-};
 
 /// A write to one database.
 pub(crate) enum Write {
@@ -73,13 +65,13 @@ impl Dispatcher {
             let (response, position) = match write {
                 Write::Request(request) => {
                     let _invalidation = dispatcher.invalidate_after(&database, &request);
-                    dispatcher.databases.request(&database, request, options).await?
+                    dispatcher.request(&database, request, options).await?
                 }
                 Write::Patch(patch) => {
                     let _invalidation = dispatcher
                         .responses
                         .invalidate_after(&database.name, || Some(vec![patch.collection.clone()]));
-                    dispatcher.databases.patch(&database, patch, id).await?
+                    dispatcher.patch(&database, patch, id).await?
                 }
             };
             admitted.succeed();
@@ -88,7 +80,7 @@ impl Dispatcher {
         })
     }
 
-    /// Executes an authorized call that writes, or returns the response of the first successful call with this key.
+    /// Executes an authorized call that writes, or returns the result of the first call with this key.
     pub(super) async fn call_once(
         &self,
         caller: &Caller,
@@ -99,7 +91,7 @@ impl Dispatcher {
     ) -> Result<Fetched, Error> {
         let (database, Parameters { text, json }) = (&request.database, &request.parameters);
         let claim = Claim::new(
-            &caller.principal(),
+            &self.databases.key_scope(caller, key, Some(endpoint))?,
             key,
             &("call", endpoint.name(), &request.path, text, json),
         )?;
@@ -108,20 +100,8 @@ impl Dispatcher {
         if Duration::from_millis(now.abs_diff(id.millis())) > DEDUPLICATION_WINDOW {
             return Err(Rejection::RequestExpired { id, now }.into());
         }
-        let report = (database.name.clone(), RECEIPTS.parse()?, String::new());
-        let fetched = self
-            .execute_call(database, endpoint, call.with_request_id(id), request.consistency)
-            .await?;
-        if self
-            .rate_limits
-            .admit(report, &SWEEP_REPORTS, Instant::now())
-            .is_ok()
-        {
-            // After a failure, a later report or a new broker finds the receipts.
-            let sweep = self.databases.queue(QueueRequest::Sweep(database.name.clone()));
-            let _ = tokio::time::timeout(MAX_WAIT, Box::pin(sweep)).await;
-        }
-        Ok(fetched)
+        let call = self.execute_call(database, endpoint, call.with_request_id(id), request.consistency);
+        self.call_with_receipt(database, id, call).await
     }
 
     /// Invalidates the cached responses that a request is known to affect, when the guard is dropped.
@@ -156,7 +136,7 @@ impl Dispatcher {
             (IdempotencyKey::RequestId(id), Write::Request(_)) => Some(*id),
             _ => None,
         };
-        let principal = caller.principal();
+        let principal = self.databases.key_scope(caller, &key, None)?;
         // Hashing a large body would block a thread that serves connections.
         let hashing = tokio::task::spawn_blocking(move || (write.claim(&principal, &key), write));
         let (claim, write) = hashing.await.map_err(|_| Error::Closed)?;

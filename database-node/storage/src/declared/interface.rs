@@ -132,14 +132,13 @@ impl Database {
         retry(write, |rejection| conflicts.should_retry(rejection))
     }
 
-    /// Computes the transaction of an authorized call that writes, without committing it.
+    /// Computes the transaction of an authorized call, without committing it.
     ///
     /// # Errors
     /// As [`Database::run_endpoint`].
     #[doc(hidden)]
     pub fn plan_endpoint(&self, call: &Call) -> Result<Writes, Error> {
-        let schema = self.declared_schema()?.ok_or_else(Schema::moved)?;
-        schema.plan_write(call, self.reader(None)?.as_ref(), &generate_document_id)
+        self.plan_endpoints(std::slice::from_ref(call))?.into_single()
     }
 
     /// Like [`Database::plan_endpoint`], for as many of the calls as can commit together.
@@ -149,7 +148,8 @@ impl Database {
     #[doc(hidden)]
     pub fn plan_endpoints(&self, calls: &[Call]) -> Result<CombinedWrites, Error> {
         let schema = self.declared_schema()?.ok_or_else(Schema::moved)?;
-        Ok(schema.plan_writes(calls, self.reader(None)?.as_ref(), &|_| generate_document_id()))
+        let (reader, version) = (self.reader(None)?, self.engine.apply_version());
+        Ok(schema.plan_writes(calls, (reader.as_ref(), version), &|_| generate_document_id()))
     }
 
     /// Runs a short read without blocking, if its data is in memory. After `None`, call [`Database::run_endpoint`], which

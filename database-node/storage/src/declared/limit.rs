@@ -29,6 +29,11 @@ impl Limit {
         Self::new(Duration::from_millis(5), INLINE_BYTES)
     }
 
+    /// For the state machine, whose results must not depend on its speed.
+    pub(crate) fn none() -> Self {
+        Self::new(Duration::MAX, usize::MAX)
+    }
+
     fn new(time: Duration, max_bytes: usize) -> Self {
         Self {
             started: Instant::now(),

@@ -29,6 +29,7 @@ use crate::reads::reading::Found;
 use crate::store::{OrderedStore, PointReader, SnapshotReader};
 pub use limit::INLINE_BYTES;
 pub(crate) use limit::Limit;
+pub(crate) use store::SnapshotStore;
 
 /// The latest compiled schema of each database.
 #[derive(Default)]

@@ -28,6 +28,8 @@ use crate::store::PointReader;
 pub(crate) const NAME: &str = "pliantdb.schema";
 /// The size of all copies of a record.
 const MAX_STORED_BYTES: usize = 64 << 20;
+/// From this apply version on, a record can say when `shardBy` changed.
+const RESHARDED_VERSION: u16 = 12;
 /// Concurrent writes share a sync.
 const WRITERS: usize = 8;
 
@@ -94,7 +96,12 @@ pub(crate) fn compile(record: &Body, generation: u64) -> Result<Schema, Error> {
 /// Replaces the schema of the generation `base`.
 pub(crate) fn install(database: &Database, base: u64, schema: &Schema) -> Result<(), Error> {
     let (entry, namespace): (_, NamespaceName) = (database.engine.entry(database.name())?, NAME.parse()?);
-    let record = Body::of(schema.record()).map_err(Error::invalid)?;
+    let record = if database.engine.apply_version() >= RESHARDED_VERSION {
+        Body::of(&schema.record_after(database.declared_schema()?.as_deref(), database.now_ms()))
+    } else {
+        Body::of(schema.record())
+    };
+    let record = record.map_err(Error::invalid)?;
     let slots = usize::from(entry.slots.get());
     if record.as_str().len() * slots > MAX_STORED_BYTES {
         let (size, limit) = (record.as_str().len(), MAX_STORED_BYTES / slots);

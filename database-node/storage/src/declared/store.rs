@@ -1,20 +1,22 @@
 //! Reads documents from a snapshot for declared queries.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::LazyLock;
 
-use pliantdb_core::{CollectionName, DocumentId, Error, Order, ViewId, ViewName};
+use pliantdb_core::{CollectionName, DocumentId, Error, Order, Subslot, ViewId, ViewName};
 use pliantdb_query::{Partial, RawDocument, Read, Scan, Schema, Store, id_prefix};
 
 use super::limit::Limit;
 use super::part::Part;
 use crate::error::StorageError;
-use crate::layout::catalog::ViewState;
+use crate::layout::catalog::{StoredDatabase, ViewState};
 use crate::layout::keys::{self, Space};
 use crate::layout::records::{self, corrupt};
 use crate::layout::segment::Segment;
 use crate::reads::merge::MergedScan;
 use crate::reads::point_in_time::PointInTime;
+use crate::sharding::extent::Extent;
 use crate::store::{Cursor, KeyRange, Snapshot, StoreError};
 
 type Visit<'v> = &'v mut dyn FnMut(RawDocument<'_>) -> Result<bool, Error>;
@@ -52,7 +54,8 @@ impl PointInTime {
             read,
             &SnapshotStore {
                 snapshot,
-                point: self,
+                state: &self.state,
+                extent: self.extent,
                 part,
                 limit,
             },
@@ -60,17 +63,27 @@ impl PointInTime {
     }
 }
 
-struct SnapshotStore<'a, S> {
+pub(crate) struct SnapshotStore<'a, S> {
     snapshot: &'a S,
-    point: &'a PointInTime,
+    state: &'a StoredDatabase,
+    extent: Extent,
     part: Part,
     limit: &'a Limit,
 }
 
-impl<S: Snapshot> SnapshotStore<'_, S> {
+impl<'a, S: Snapshot> SnapshotStore<'a, S> {
+    pub(crate) fn new(snapshot: &'a S, state: &'a StoredDatabase, extent: Extent, limit: &'a Limit) -> Self {
+        Self {
+            snapshot,
+            state,
+            extent,
+            part: Part::WHOLE,
+            limit,
+        }
+    }
+
     fn view(&self, collection: &CollectionName, name: &ViewName) -> Option<ViewId> {
-        self.point
-            .state
+        self.state
             .makeup
             .view(collection, name)
             .filter(|view| view.state == ViewState::Ready)
@@ -78,7 +91,7 @@ impl<S: Snapshot> SnapshotStore<'_, S> {
     }
 
     fn segment_of(&self, shard_key: &str) -> Option<Segment> {
-        let state = &self.point.state;
+        let state = self.state;
         state
             .segments
             .get(state.entry.slots.subslot_of(shard_key.as_bytes()))
@@ -86,7 +99,7 @@ impl<S: Snapshot> SnapshotStore<'_, S> {
 
     /// This shard's segments, or those among them that have one of the keys.
     fn segments(&self, shard_keys: Option<&[String]>) -> Vec<Segment> {
-        let state = &self.point.state;
+        let state = self.state;
         let Some(keys) = shard_keys else {
             return state.segments.active().to_vec();
         };
@@ -115,9 +128,9 @@ impl<S: Snapshot> SnapshotStore<'_, S> {
         if !self.part.has(id.as_str()) {
             return Ok(true);
         }
-        let key = keys::document(&self.point.state, collection, id);
+        let key = keys::document(self.state, collection, id);
         // The node's other shards share the store.
-        if self.point.extent.check(&key).is_err() {
+        if self.extent.check(&key).is_err() {
             return Ok(true);
         }
         self.snapshot
@@ -160,7 +173,7 @@ impl<S: Snapshot> SnapshotStore<'_, S> {
         order: Order,
         visit: Visit<'_>,
     ) -> Result<bool, Error> {
-        let base = keys::collection(self.point.state.entry.id, segment, collection, 0);
+        let base = keys::collection(self.state.entry.id, segment, collection, 0);
         let range = KeyRange::listed(&base, prefix, after, order);
         for stripe in self.part.stripes(self.snapshot, range).map_err(failed)? {
             let mut cursor = self.snapshot.scan(stripe, order).map_err(failed)?;
@@ -181,7 +194,7 @@ impl<S: Snapshot> SnapshotStore<'_, S> {
         after: Option<&str>,
         visit: Visit<'_>,
     ) -> Result<(), Error> {
-        let segments = &self.point.state.segments;
+        let segments = &self.state.segments;
         // Only aggregates are divided, and they need no order.
         let needs_merge = self.part == Part::WHOLE && order.is_some() && segments.active().len() > 1;
         let (after, order) = (order.and(after), order.unwrap_or_default());
@@ -218,7 +231,7 @@ impl<S: Snapshot> SnapshotStore<'_, S> {
         order: Order,
         visit: Visit<'_>,
     ) -> Result<(), Error> {
-        let extent = self.point.extent;
+        let extent = self.extent;
         let suffix = key.unwrap_or_default();
         let prefix = |segment| {
             let mut prefix = keys::view(extent.database.id, segment, Space::Entries, view, suffix.len());
@@ -285,6 +298,16 @@ impl<S: Snapshot> Store for SnapshotStore<'_, S> {
         self.view(collection, view).is_some()
     }
 
+    fn slots(&self, shard_keys: Option<&[String]>) -> Option<Range<Subslot>> {
+        let (own, slots) = (self.extent.range(), self.state.entry.slots);
+        let Some(keys) = shard_keys else {
+            return Some(own);
+        };
+        let subslots = keys.iter().map(|key| slots.subslot_of(key.as_bytes()));
+        let subslots = subslots.filter(|subslot| own.contains(subslot));
+        Some(subslots.clone().min()?..slots.subslot(subslots.max()?.index(slots) + 1))
+    }
+
     fn scan(&self, collection: &CollectionName, scan: Scan<'_>, visit: Visit<'_>) -> Result<(), Error> {
         self.scan_slots(collection, None, scan, visit)
     }
@@ -321,7 +344,7 @@ impl<S: Snapshot> Store for SnapshotStore<'_, S> {
                 )
             }
             // The record of a key's owner is in the key's slot, which may be in another shard than the document.
-            Scan::Owner { view, key } if !self.point.extent.is_whole() => self.entries(
+            Scan::Owner { view, key } if !self.extent.is_whole() => self.entries(
                 (collection, shard_keys),
                 id_of(view)?,
                 (KeyRange::prefixed(key), Some(key)),
@@ -329,10 +352,9 @@ impl<S: Snapshot> Store for SnapshotStore<'_, S> {
                 visit,
             ),
             Scan::Owner { view, key } => {
-                let owner = self.snapshot.get(
-                    &keys::owner(&self.point.state, id_of(view)?, key),
-                    records::decode_owner,
-                );
+                let owner = self
+                    .snapshot
+                    .get(&keys::owner(self.state, id_of(view)?, key), records::decode_owner);
                 owner
                     .and_then(Option::transpose)
                     .map_err(failed)?

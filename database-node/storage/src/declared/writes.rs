@@ -1,6 +1,8 @@
 //! Prepares writes by the database's Rust schema and its declared schema.
 
-use pliantdb_core::{CollectionName, DatabaseName, DocumentId, Error, Operation, Request, RequestId};
+use pliantdb_core::{
+    CollectionName, DatabaseName, DocumentId, Error, Operation, Rejection, Request, RequestId,
+};
 use pliantdb_query::{Additions, Reader};
 
 use super::local_reader::LocalReader;
@@ -45,6 +47,12 @@ impl<S: OrderedStore> Engine<S> {
         let declared = self.read(|| self.declared_at(&state))?;
         let (request, additions) = match (request, &declared) {
             (Request::Transact(changes), Some(schema)) if changes.len() <= engine::MAX_CHANGES => {
+                if let Some((id, first)) = id.zip(changes.first())
+                    && schema.is_resharded_since(&first.collection, id)
+                {
+                    let now = self.log_clock.now_ms();
+                    return Err(Rejection::RequestExpired { id, now }.into());
+                }
                 let reader = match (has_conflicted || schema.needs_reader(&changes))
                     .then(|| self.reader(name, router, None))
                 {

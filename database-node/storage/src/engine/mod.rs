@@ -224,6 +224,11 @@ impl<S: OrderedStore> Engine<S> {
         self.proposer.shard_starts()
     }
 
+    /// See [`Proposer::apply_version`].
+    pub(crate) fn apply_version(&self) -> u16 {
+        self.proposer.apply_version()
+    }
+
     /// Proposes an operation and waits for its outcome.
     pub(crate) fn propose(&self, operation: Operation) -> Result<Outcome, StorageError> {
         // Ensures that the operation was built from this replica's data.

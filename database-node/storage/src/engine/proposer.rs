@@ -2,7 +2,7 @@
 
 use std::sync::mpsc::sync_channel;
 
-use pliantdb_core::{Message, Operation, Outcome, Subslot};
+use pliantdb_core::{APPLY_VERSION, Message, Operation, Outcome, Subslot};
 
 use crate::engine::writer::Writer;
 use crate::error::StorageError;
@@ -61,6 +61,12 @@ pub trait Proposer: Send + Sync {
     /// process, and returns 0.
     fn publish_elsewhere(&self, _message: &Message) -> u64 {
         0
+    }
+
+    /// The apply version that every node supports. It may be outdated.
+    #[doc(hidden)]
+    fn apply_version(&self) -> u16 {
+        APPLY_VERSION
     }
 
     /// The first subslot of each of the database's shards, if operations get apply version 11 or later. It may be outdated.

@@ -4,6 +4,7 @@ use pliantdb_core::{
     ChangeKind, ChangeOutcome, DocumentAction, DocumentChange, DocumentId, Precondition, Rejection, Revision,
     Timestamp, ViewEntry, ViewPolicy,
 };
+use pliantdb_query::ScanCheck;
 
 use super::{Applier, Pending, views};
 use crate::error::StorageError;
@@ -20,6 +21,9 @@ impl<S: OrderedStore> Applier<'_, S> {
         changes: &[DocumentChange],
         time: Timestamp,
     ) -> Result<Vec<ChangeOutcome>, StorageError> {
+        for change in changes {
+            self.check_scans(database, change)?;
+        }
         // Growing by doubling would copy and rehash a bulk write several times.
         let bytes = changes.iter().map(stored_size).sum();
         self.pending.reserve(changes.len(), changes.len(), bytes);
@@ -72,6 +76,9 @@ impl<S: OrderedStore> Applier<'_, S> {
             precondition,
             action,
         } = change;
+        if ScanCheck::is_collection(collection) {
+            return Ok(ChangeOutcome::Checked);
+        }
         let entry = database.entry;
         let key = keys::document(database, collection, id);
         let extent = self.scope.extent(entry);

@@ -139,6 +139,9 @@ impl<S: OrderedStore> Applier<'_, S> {
         if self.locks.blocks_part(transaction, part, self.version) {
             return Ok(ShardOutcome::Conflict);
         }
+        if let Some(refusal) = self.check_scans_of(part)? {
+            return Ok(refusal);
+        }
         let outcomes = match self.try_part(extent, part, time, false)? {
             Ok(outcomes) => outcomes,
             Err(refusal) => return Ok(refusal),
@@ -221,6 +224,9 @@ impl<S: OrderedStore> Applier<'_, S> {
             || self.locks.blocks_part(transaction, part, self.version)
         {
             return Ok(ShardOutcome::Conflict);
+        }
+        if let Some(refusal) = self.check_scans_of(part)? {
+            return Ok(refusal);
         }
         let mut outcomes = match (self.try_part(extent, part, time, prepared.is_some())?, prepared) {
             (Err(refusal), _) => return Ok(refusal),
@@ -311,11 +317,7 @@ impl<S: OrderedStore> Applier<'_, S> {
             part.is_exclusive().then(|| self.changed.clone()),
         );
         if let Ok(state) = self.database(&part.database) {
-            let changes = part.actions.iter().filter_map(|(_, action)| match action {
-                Action::Change { change, .. } => Some(change),
-                _ => None,
-            });
-            self.look_up_inserts(&state, changes);
+            self.look_up_inserts(&state, part.changes());
         }
         let (mut outcomes, mut refusal) = (Vec::new(), None);
         for (number, action) in &part.actions {

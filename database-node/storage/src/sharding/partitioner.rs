@@ -1,7 +1,7 @@
 //! Assigns documents to subslots.
 
 use pliantdb_core::{CollectionName, DocumentId, Subslot};
-use pliantdb_query::{SHARD_BY_VIEW, id_prefix, is_colocated_guard_collection};
+use pliantdb_query::{SHARD_BY_VIEW, ScanCheck, id_prefix, is_colocated_guard_collection};
 
 use crate::layout::catalog::{DatabaseEntry, DatabaseState, StoredDatabase};
 
@@ -15,6 +15,9 @@ pub trait Partitioner {
 
     /// The subslot of a document and its view entries.
     fn slot_of(&self, collection: &CollectionName, id: &DocumentId) -> Subslot {
+        if ScanCheck::is_collection(collection) {
+            return ScanCheck::slots(id).map_or(Subslot::ZERO, |slots| slots.start);
+        }
         let (id, prefix) = (id.as_str(), id_prefix(id.as_str()));
         let is_by_prefix = prefix.len() < id.len()
             && (self.has_shard_by(collection) || is_colocated_guard_collection(collection));

@@ -1,5 +1,7 @@
 //! Computes the ids and the bodies that a step writes.
 
+use std::borrow::Cow;
+
 use pliantdb_core::{Body, DocumentId, Error};
 
 use super::targets::Target;
@@ -56,20 +58,24 @@ impl Step {
         if matches!(self.kind, StepKind::Delete | StepKind::Get) {
             return Ok(Vec::new());
         }
-        let (arguments, old) = (
-            related.session.arguments,
-            targets.iter().map(Target::doc).collect::<Vec<_>>(),
-        );
-        let mut inputs = old.clone();
+        let arguments = related.session.arguments;
+        let merged = targets.iter().map(|target| self.merged(arguments, &target.body));
+        let merged = merged.collect::<Result<Vec<_>, _>>()?;
+        let docs = || {
+            let bodies = targets.iter().zip(&merged);
+            bodies.map(|(target, body)| Doc::new(target.id.as_str(), body))
+        };
+        let mut inputs: Vec<_> = docs().collect();
         related.attach(self.set.iter().flat_map(|(_, value)| value.fields()), &mut inputs)?;
-        let bodies = old
-            .iter()
-            .zip(&inputs)
-            .zip(targets)
-            .map(|((old, input), target)| self.assign(arguments, old, input, target.is_new()))
-            .collect::<Result<Vec<_>, _>>()?;
+        let mut bodies = Vec::new();
+        for ((doc, input), target) in docs().zip(&inputs).zip(targets) {
+            let body = self.assign(arguments, doc, input, target.is_new())?;
+            self.check_shard_field(target, &body)?;
+            bodies.push(body);
+        }
         if !self.rules.is_empty() {
-            let new = old.iter().zip(&bodies).map(|(old, body)| Doc::new(old.id, body));
+            let new = targets.iter().zip(&bodies);
+            let new = new.map(|(target, body)| Doc::new(target.id.as_str(), body));
             self.check_rules(related, new.collect())?;
         }
         Ok(bodies)
@@ -86,47 +92,58 @@ impl Step {
         Ok(())
     }
 
-    /// The body after the step's assignments. They all read `input`: the old document with its lookups.
+    fn check_shard_field(&self, target: &Target, body: &str) -> Result<(), Error> {
+        match &self.collection.shard_by {
+            Some(shard_by)
+                if !target.is_new()
+                    && shard_by.value(&target.doc()) != shard_by.value(&Doc::new("", body)) =>
+            {
+                Err(Error::Invalid(format!(
+                    "{} would change {}, which shardBy makes immutable; insert a new document instead",
+                    self.at, shard_by.path
+                )))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The body after the step's `merge`.
+    pub(crate) fn merged<'b>(&self, arguments: &Arguments, body: &'b str) -> Result<Cow<'b, str>, Error> {
+        self.merge.as_ref().map_or(Ok(body.into()), |merge| {
+            Ok(merge
+                .apply(arguments, &self.collection.definition.fields, body)?
+                .into())
+        })
+    }
+
+    /// The body after the step's `set`. All assignments read `input`: the merged document with its lookups.
     pub(crate) fn assign(
         &self,
         arguments: &Arguments,
-        old: &Doc<'_>,
+        mut doc: Doc<'_>,
         input: &Doc<'_>,
         is_new: bool,
     ) -> Result<String, Error> {
-        let fields = &self.collection.definition.fields;
-        let merged = self
-            .merge
-            .as_ref()
-            .map(|merge| merge.apply(arguments, fields, &old.fields.to_json()))
-            .transpose()?;
-        let mut new = merged
-            .as_deref()
-            .map_or_else(|| old.clone(), |body| Doc::new(old.id, body));
         for (name, expression) in &self.set {
             let json = expression.json(arguments, input);
             let json = json.map_err(|problem| {
                 Error::Invalid(format!(
                     "{}.set.{name} cannot be computed for the document {:?}: {problem}",
-                    self.at, old.id
+                    self.at, doc.id
                 ))
             })?;
-            // An omitted parameter leaves a new document's field to its default.
-            if json != "null" || !is_new {
-                new.fields.set(name, json);
+            // A null leaves a new document's field to its default. Only a null that the caller sent clears a stored value.
+            let is_omitted = || {
+                expression
+                    .as_parameter()
+                    .is_some_and(|path| arguments.omits(path))
+            };
+            if json != "null" || !(is_new || is_omitted()) {
+                doc.fields.set(name, json);
             }
         }
-        if let Some(shard_by) = &self.collection.shard_by
-            && !is_new
-            && shard_by.value(old) != shard_by.value(&new)
-        {
-            return Err(Error::Invalid(format!(
-                "{} would change {}, which shardBy makes immutable; insert a new document instead",
-                self.at, shard_by.path
-            )));
-        }
-        fill_defaults(fields, &mut new.fields);
-        let body = Body::try_from(new.fields.to_json()).map_err(Error::invalid)?;
+        fill_defaults(&self.collection.definition.fields, &mut doc.fields);
+        let body = Body::try_from(doc.fields.to_json()).map_err(Error::invalid)?;
         Ok(body.as_str().to_owned())
     }
 }

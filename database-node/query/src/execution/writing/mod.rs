@@ -1,4 +1,4 @@
-//! Turns a call that writes into one transaction. Each change requires the revision that it was computed from, so the
+//! Turns a call that writes into one transaction. It commits only if all that its steps have read is unchanged, so the
 //! caller repeats the call after a conflict.
 
 mod assignment;
@@ -17,6 +17,7 @@ use crate::endpoint::{Operation, Step, StepKind};
 use crate::execution::call::Call;
 use crate::execution::overlay::Written;
 use crate::execution::protocol::Reader;
+use crate::execution::read_set::ReadSet;
 use crate::schema::Schema;
 
 /// No further call joins a transaction that has grown beyond these.
@@ -50,51 +51,57 @@ pub struct Writes {
 }
 
 impl Schema {
-    /// Plans a call that writes. `new_id` generates the id of an insert.
-    ///
-    /// # Errors
-    /// [`Error::Denied`] if a row rule does not hold, [`Error::Invalid`] if a step fails, [`Schema::moved`], and the errors
-    /// of `reader`.
-    pub fn plan_write(
-        &self,
-        call: &Call,
-        reader: &dyn Reader,
-        new_id: &dyn Fn() -> DocumentId,
-    ) -> Result<Writes, Error> {
-        self.plan_writes(std::slice::from_ref(call), reader, &|_| new_id())
-            .into_single()
-    }
-
     /// Plans the first call, and as many of the following as can commit in one transaction with it. Each sees the changes of
     /// those before it. `new_id` generates an id for the positions of a call and of its step.
+    ///
+    /// A call that only reads yields the checks that keep its response valid, for the transaction of a function.
     #[must_use]
     pub fn plan_writes(
         &self,
         calls: &[Call],
-        reader: &dyn Reader,
+        (reader, apply_version): (&dyn Reader, u16),
         new_id: &dyn Fn((usize, usize)) -> DocumentId,
     ) -> CombinedWrites {
+        let reads = ReadSet::new(self, reader, apply_version);
+        let planned = match calls {
+            [call] if !call.is_write() => Ok(CombinedWrites {
+                changes: Vec::new(),
+                responses: vec![self.run_read(call, &reads.recorder(&Written::new()))],
+            }),
+            calls => self.combine(calls, (reader, &reads), new_id),
+        };
+        let checked = planned.and_then(|mut combined| {
+            combined.changes.extend(reads.checks(&combined.changes)?);
+            Ok(combined)
+        });
+        checked.unwrap_or_else(|error| CombinedWrites {
+            changes: Vec::new(),
+            responses: vec![Err(error)],
+        })
+    }
+
+    fn combine<'a>(
+        &'a self,
+        calls: &[Call],
+        (reader, reads): (&'a dyn Reader, &'a ReadSet<'a>),
+        new_id: &dyn Fn((usize, usize)) -> DocumentId,
+    ) -> Result<CombinedWrites, Error> {
         let (mut combined, mut written, mut bytes) = (CombinedWrites::default(), Written::new(), 0);
         let count = calls
             .iter()
             .take_while(|call| self.can_combine(call, calls))
             .count();
         let calls = calls.iter().take(count.max(1));
-        let mut receipts = match Receipts::read(self, reader, calls.clone()) {
-            Ok(receipts) => receipts,
-            Err(error) => {
-                combined.responses.push(Err(error));
-                return combined;
-            }
-        };
+        let mut receipts = Receipts::read(self, reader, calls.clone())?;
         for (position, call) in calls.enumerate() {
-            if let Some(response) = receipts.response(call) {
-                combined.responses.push(Ok(response));
+            if let Some(result) = receipts.result(call) {
+                combined.responses.push(result);
                 continue;
             }
             let mut transaction = Transaction {
                 schema: self,
                 reader,
+                reads,
                 version: call.version,
                 arguments: call.arguments.clone(),
                 written: written.clone(),
@@ -103,7 +110,7 @@ impl Schema {
             };
             let response = transaction.run(call, &|step| new_id((position, step)));
             if let Ok(response) = &response {
-                combined.changes.extend(receipts.record(call, response));
+                combined.changes.extend(receipts.record(call, response)?);
                 bytes += response.as_str().len();
                 bytes += transaction
                     .written
@@ -112,16 +119,24 @@ impl Schema {
                     .map(|body| body.len())
                     .sum::<usize>();
                 written = transaction.written;
-                combined.changes.extend(transaction.changes);
+                if !written.is_empty() {
+                    combined.changes.extend(transaction.changes);
+                }
+            }
+            // Until a call writes, the calls take effect at the snapshot, and nothing that happens later concerns them.
+            if written.is_empty() {
+                reads.clear();
             }
             // The reader has failed, and would fail for the others too.
-            let is_stuck = matches!(response, Err(Error::Busy));
+            if response == Err(Error::Busy) {
+                return Err(Error::Busy);
+            }
             combined.responses.push(response);
-            if is_stuck || combined.changes.len() > MAX_COMBINED_CHANGES || bytes > MAX_COMBINED_BYTES {
+            if combined.changes.len() > MAX_COMBINED_CHANGES || bytes > MAX_COMBINED_BYTES {
                 break;
             }
         }
-        combined
+        Ok(combined)
     }
 
     /// References are checked and deletes are followed once per transaction. So no call may create, remove or redirect what

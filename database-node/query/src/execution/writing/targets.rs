@@ -5,7 +5,7 @@ use pliantdb_core::{Document, DocumentId, Error, Precondition};
 use super::transaction::Transaction;
 use crate::endpoint::{Step, StepKind};
 use crate::execution::evaluation::Evaluation;
-use crate::execution::overlay::Overlay;
+use crate::execution::session::Session;
 use crate::limits::MAX_ITEMS;
 use crate::planning::filter::Filter;
 use crate::planning::plan::Constraints;
@@ -77,7 +77,7 @@ impl Transaction<'_> {
                     ))
                 };
                 let id = step.id(id, &self.arguments)?.ok_or_else(missing)?;
-                if let Some(target) = self.existing(step, &id)? {
+                if let Some(target) = self.existing(step, &id, related.session)? {
                     // Otherwise a caller could take over a hidden document by assigning its owner.
                     step.check_rules(related, vec![target.doc()])?;
                     return Ok(vec![target]);
@@ -91,14 +91,12 @@ impl Transaction<'_> {
     }
 
     /// Also finds a document that a row rule hides.
-    fn existing(&self, step: &Step, id: &DocumentId) -> Result<Option<Target>, Error> {
+    fn existing(&self, step: &Step, id: &DocumentId, session: &Session<'_>) -> Result<Option<Target>, Error> {
         if let Some(body) = self.written.get(&(step.collection.name.clone(), id.clone())) {
             return Ok(body.as_deref().map(|body| Target::written(id, body)));
         }
         let key = key::of(&Value::String(id.as_str().into()), false);
-        let found = self
-            .session()
-            .joined(&id_query(&step.collection), [key].into(), 1)?;
+        let found = session.joined(&id_query(&step.collection), [key].into(), 1)?;
         Ok(found
             .into_values()
             .flatten()
@@ -117,12 +115,14 @@ impl Transaction<'_> {
             Filter::bind(&related.query.conditions, &self.arguments),
         );
         let is_written = |id: &DocumentId| self.written.contains_key(&(collection.clone(), id.clone()));
-        let stored =
-            match Constraints(&filter.constraints).ids() {
-                Some(ids) if !ids.is_empty() && ids.iter().all(is_written) => Vec::new(),
-                _ => Evaluation::new(related.session, related.query, Some(&Overlay::new(&self.written)))
-                    .rows(None, 0, step.limit.unwrap_or(max + 1) + self.written.len())?,
-            };
+        let stored = match Constraints(&filter.constraints).ids() {
+            Some(ids) if !ids.is_empty() && ids.iter().all(is_written) => Vec::new(),
+            _ => Evaluation::new(related.session, related.query, related.overlay).rows(
+                None,
+                0,
+                step.limit.unwrap_or(max + 1) + self.written.len(),
+            )?,
+        };
         let stored = stored.into_iter().map(|row| row.document);
         let stored = stored.filter(|document| !is_written(&document.id));
         let stored = stored.map(Target::stored);
@@ -132,16 +132,13 @@ impl Transaction<'_> {
             })?;
             Some(Target::written(id, body))
         });
-        let mut targets: Vec<_> = stored.chain(written).collect();
-        if !filter.deferred.is_empty() {
-            // The search has read more than the commit must validate. This reads only what the targets depend on.
-            let (matching, _) = related.retain(
-                &filter.deferred,
-                targets.iter().collect(),
-                targets.iter().map(Target::doc).collect(),
-            )?;
-            targets = matching.into_iter().cloned().collect();
-        }
+        let written: Vec<_> = written.collect();
+        let (written, _) = related.retain(
+            &filter.deferred,
+            written.iter().collect(),
+            written.iter().map(Target::doc).collect(),
+        )?;
+        let mut targets: Vec<_> = stored.chain(written.into_iter().cloned()).collect();
         if step.limit.is_some() || step.scope.sort.is_some() {
             let sort = step.scope.sort_for(&filter).unwrap_or_default();
             targets.sort_by_cached_key(|target| sort.order_of(&target.doc()));

@@ -12,6 +12,7 @@ use crate::execution::evaluation::Evaluation;
 use crate::execution::overlay::{Overlay, Written};
 use crate::execution::protocol::Reader;
 use crate::execution::read::{page, single};
+use crate::execution::read_set::ReadSet;
 use crate::execution::rewrite::VERSION_MEMBER;
 use crate::execution::session::Session;
 use crate::schema::Schema;
@@ -20,6 +21,7 @@ use crate::values::json::{self, Object};
 pub(super) struct Transaction<'a> {
     pub(super) schema: &'a Schema,
     pub(super) reader: &'a dyn Reader,
+    pub(super) reads: &'a ReadSet<'a>,
     pub(super) version: u32,
     pub(super) arguments: Arguments,
     pub(super) written: Written,
@@ -32,7 +34,11 @@ impl Transaction<'_> {
         let endpoint = self.schema.called(call)?;
         let (is_single, mut returned) = (endpoint.definition.single, None);
         for (position, step) in self.schema.steps(call)?.iter().enumerate() {
-            let (session, overlay) = (self.session(), Overlay::new(&self.written));
+            let (recorder, overlay) = (self.reads.recorder(&self.written), Overlay::new(&self.written));
+            let session = Session {
+                reader: &recorder,
+                ..self.session()
+            };
             let related = Evaluation::new(&session, &step.scope, Some(&overlay));
             let targets = self.targets(step, &related, || new_id(position))?;
             if let Operation::Write(_, Some(returning)) = &endpoint.operation
@@ -55,7 +61,6 @@ impl Transaction<'_> {
                 });
             }
             let mut bodies = step.bodies(&targets, &related)?.into_iter();
-            self.changes.extend(overlay.into_checks());
             for target in targets {
                 if let Some(name) = step.id_parameter() {
                     let mut params = Object::parse(&self.arguments.params).unwrap_or_default();
@@ -77,6 +82,7 @@ impl Transaction<'_> {
         }
     }
 
+    /// The commit does not validate its reads.
     pub(super) fn session(&self) -> Session<'_> {
         Session {
             schema: self.schema,

@@ -7,6 +7,7 @@ use pliantdb_core::{
     Body, Command, DocumentAction, DocumentChange, Expiry, KeyAction, KeyCondition, KeyName, NamespaceName,
     Precondition, WriteAction,
 };
+use pliantdb_query::ScanCheck;
 use serde_json::value::RawValue;
 
 use super::Cluster;
@@ -80,6 +81,7 @@ fn document(change: DocumentChange) -> Option<(Option<String>, LostChange)> {
         Precondition::Revision(revision) => Some(format!("its revision is {revision}")),
     };
     let change = match change.action {
+        _ if ScanCheck::is_collection(&collection) => return None,
         DocumentAction::Put { body, .. } | DocumentAction::Create { body, .. } => LostChange::Document {
             collection,
             id,

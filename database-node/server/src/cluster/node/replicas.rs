@@ -137,6 +137,11 @@ impl Proposer for RoutedProposer {
             .map_or(Ok(()), |node| node.member().check_disk_space(bytes))
     }
 
+    fn apply_version(&self) -> u16 {
+        let catalog = self.link.get().and_then(|node| node.catalog().ok());
+        catalog.map_or(1, |catalog| catalog.meta.apply_version())
+    }
+
     fn shard_starts(&self) -> Option<Vec<Subslot>> {
         let catalog = self.link.get()?.catalog().ok()?;
         let map = catalog

@@ -31,7 +31,13 @@ impl Guest for Probe {
             }
             "get" => json!(database::get(argument, "a")).to_string(),
             "query" => database::query(argument, "{}"),
-            // The gate is read with a query, so opening it is no conflict.
+            "claim" => {
+                let is_free = !database::query("gates", "{}").contains(argument);
+                if is_free {
+                    database::insert("gates", &json!({"name": argument}).to_string());
+                }
+                is_free.to_string()
+            }
             "wait" => {
                 while !database::query("gates", "{}").contains(argument) {
                     std::thread::sleep(Duration::from_millis(50));

@@ -18,6 +18,7 @@ mod readiness;
 mod rebalancing;
 mod resharding;
 mod restored_placement;
+mod serializability;
 mod shard_admin;
 mod shard_clients;
 mod shop;

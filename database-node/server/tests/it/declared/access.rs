@@ -23,6 +23,7 @@ endpoints:
   public: {from: notes, select: [id], access: {anonymous: true}, rateLimit: {requests: 2, per: 1h}, cache: 30s}
   staff: {from: notes, access: {roles: [staff]}}
   mine: {from: notes, access: {rule: doc.owner == user.id}}
+  current: {from: notes, access: {rule: doc.owner != 'left'}, fallback: {scan: {maxDocuments: 9}}}
   add:
     parameters: {owner: {type: string}}
     write: [{insert: notes, set: {owner: params.owner}}]
@@ -38,7 +39,7 @@ fn every_protocol_enforces_roles_and_rules() {
     let data = tempfile::tempdir().unwrap();
     let (node, root) = start(data.path());
     let [staff, guest] =
-        ["staff", "guest"].map(|name| api_key_with(&node, &root, name, &["subscribe on topic other/x"]));
+        ["staff", "guest"].map(|name| api_key_with(&node, &root, name, &["subscribe on topic default/x"]));
     let definer = api_key_with(&node, &root, "definer", &["define,call on database default"]);
     send(&node, &definer, "POST", "/v1/default/_schema/apply", NOTES).problem(403, "denied");
     send(
@@ -87,8 +88,9 @@ fn every_protocol_enforces_roles_and_rules() {
         node.get(path).problem(401, "unauthorized");
     }
     send(&node, &guest, "GET", "/v1/default/notes", "").problem(403, "denied");
+    let stranger = api_key_with(&node, &root, "stranger", &["subscribe on topic other/x"]);
     assert_eq!(
-        ok(send(&node, &guest, "GET", "/openapi.json", ""))["paths"]["/api/default/plain"],
+        ok(send(&node, &stranger, "GET", "/openapi.json", ""))["paths"]["/api/default/plain"],
         Value::Null
     );
 
@@ -130,6 +132,22 @@ fn every_protocol_enforces_roles_and_rules() {
         &NOTES.replace("roles: [staff]", "roles: [other]"),
     ));
     send(&node, &staff, "GET", "/staff", "").problem(403, "denied");
+}
+
+#[test]
+fn rule_admits_no_key_of_another_database_and_a_restriction_no_one() {
+    let data = tempfile::tempdir().unwrap();
+    let (node, root) = start(data.path());
+    ok(send(&node, &root, "POST", "/v1/default/_schema/apply", NOTES));
+    for (name, permission, expected) in [
+        ("stranger", "read,write on database other", [403, 403]),
+        ("guest", "subscribe on topic default/x", [403, 200]),
+        ("reader", "read on database default", [200, 200]),
+    ] {
+        let key = api_key_with(&node, &root, &format!("the-{name}"), &[permission]);
+        let statuses = ["/current", "/mine"].map(|path| send(&node, &key, "GET", path, "").status);
+        assert_eq!(statuses, expected, "{name}");
+    }
 }
 
 #[test]

@@ -195,7 +195,7 @@ endpoints:
     let data = tempfile::tempdir().unwrap();
     let (node, root) = start(data.path());
     let [ann, bob, eve] =
-        ["ann", "bob", "eve"].map(|name| api_key_with(&node, &root, name, &["subscribe on topic other/x"]));
+        ["ann", "bob", "eve"].map(|name| api_key_with(&node, &root, name, &["subscribe on topic default/x"]));
     let send =
         |key: &str, method, path: &str, body: &str| node.send(method, path, &[("Authorization", key)], body);
     ok(send(&root, "POST", "/v1/default/_schema/apply", NOTES));

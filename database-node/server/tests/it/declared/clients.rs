@@ -1,4 +1,4 @@
-//! The generated clients never round an integer.
+//! The generated clients never round an integer, and retry a write whose outcome is unknown.
 
 /// Runs where the guide has installed the TypeScript compiler.
 pub(super) const LARGE_INTEGERS: &str = concat!(

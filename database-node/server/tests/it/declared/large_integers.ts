@@ -36,3 +36,19 @@ for (const count of [9007199254740993n, -(2n ** 63n), 2n ** 63n - 1n]) {
 await exact.add({ count: 1, more: { list: [9007199254740993n] } });
 await refused(client.find({ counts: [1] }), "items.more.list is 9007199254740993");
 equal(String((await exact.find({ counts: [1] })).items[0]?.more?.list), "9007199254740993");
+
+const keys: (string | null)[] = [];
+const lossy = createClient({
+  url: "SERVER",
+  fetch: async (url, init) => {
+    const response = await fetch(url, init);
+    if (keys.push(new Headers(init?.headers).get("Idempotency-Key")) > 1) return response;
+    return new Response(JSON.stringify({ type: "problems/unknown-outcome" }), { status: 500 });
+  },
+});
+const stored = async () => (await client.find({ counts: [7] })).items.length;
+const before = await stored();
+await lossy.add({ count: 7 });
+equal(keys.length, 2);
+equal(keys[0], keys[1]);
+equal(await stored(), before + 1);

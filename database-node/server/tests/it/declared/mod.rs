@@ -7,6 +7,8 @@ pub(crate) mod cursors;
 pub(crate) mod find;
 pub(crate) mod guide;
 pub(crate) mod live;
+pub(crate) mod serializability;
+mod tenants;
 pub(crate) mod writes;
 
 use std::path::{Path, PathBuf};

@@ -86,6 +86,35 @@ pub(crate) fn take_effect_once(nodes: &[Node], layout: &str) {
     }
     node.get("/api/rest/counters/other")
         .problem(404, "unknown-document");
+    refusals_are_final(nodes);
+}
+
+/// The second request with each key stands for a first attempt that was overtaken by its retry.
+fn refusals_are_final(nodes: &[Node]) {
+    let (node, other) = (&nodes[0], nodes.last().unwrap());
+    let taken = r#"{"title": "taken"}"#;
+    let transaction = format!(
+        r#"[{{"insert": {{"collection": "counters", "body": {{}}}}}}, {{"insert": {{"collection": "notes", "body": {taken}}}}}]"#
+    );
+    ok(node.put("/v1/rest/notes/own", "{}"));
+    for (number, (method, path, body)) in [
+        ("POST", "/api/rest/note", taken),
+        ("POST", "/v1/rest/notes", taken),
+        ("PUT", "/v1/rest/notes/new", taken),
+        ("PATCH", "/v1/rest/notes/own", taken),
+        ("POST", "/v1/rest/_transaction", &transaction),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let key = format!("refused-{number}");
+        let attempt = |node: &Node| node.send(method, path, &[("Idempotency-Key", &key)], body);
+        ok(node.put("/v1/rest/notes/owner", taken));
+        let refusal = attempt(node).problem(409, "not-unique");
+        ok(node.put("/v1/rest/notes/owner", "{}"));
+        assert_eq!(attempt(other).problem(409, "not-unique"), refusal, "{path}");
+    }
+    ok(node.put("/v1/rest/notes/owner", taken));
 }
 
 #[test]

@@ -72,6 +72,12 @@ fn functions_are_transactional_and_confined() {
     });
     counts.sort_unstable();
     assert_eq!((counts, calls(&node)), ([1, 2, 3, 4, 5, 6, 7, 8], json!(8)));
+    let claims = std::thread::scope(|scope| {
+        [(); 8]
+            .map(|()| scope.spawn(|| item("claim", "seat")))
+            .map(|call| call.join().unwrap())
+    });
+    assert_eq!(claims.iter().filter(|claim| **claim == true).count(), 1);
     assert_eq!(
         [item("delete", "a"), item("delete", "a"), item("get", "counters")],
         [(); 3].map(|()| Value::Null)

@@ -6,10 +6,11 @@
 
 use std::collections::BTreeMap;
 
-use pliantdb_core::{Order, Subslot, Timestamp};
+use pliantdb_core::{DocumentChange, Order, Subslot, Timestamp};
+use pliantdb_query::ScanCheck;
 use serde::{Deserialize, Serialize};
 
-use super::{Part, TransactionId};
+use super::{Action, Part, TransactionId};
 use crate::layout::catalog::{DatabaseId, StoredDatabase};
 use crate::layout::keys::{self, Space};
 use crate::layout::records::{self, corrupt};
@@ -74,7 +75,15 @@ impl Intent {
     /// One intent for each segment, with its first subslot.
     pub(crate) fn divide(self, database: &StoredDatabase) -> Vec<(Subslot, Self)> {
         let mut pieces = BTreeMap::new();
-        for (number, action) in self.part.actions {
+        let actions = self.part.actions.into_iter().flat_map(|(number, action)| {
+            let pieces = divide_scan_check(&action, &database.segments);
+            let whole = pieces.is_empty().then_some(action);
+            pieces
+                .into_iter()
+                .chain(whole)
+                .map(move |action| (number, action))
+        });
+        for (number, action) in actions {
             let slot = action.slot(database);
             let segment = database.segments.segment_of(slot);
             let slot = if segment.is_packed() { slot } else { slot.floor() };
@@ -95,4 +104,24 @@ impl Intent {
             .map(|(first, actions)| (first, piece(actions)))
             .collect()
     }
+}
+
+/// A copy of a scan check for each segment that it concerns, so that both halves of a split keep its locks.
+fn divide_scan_check(action: &Action, segments: &SegmentMap) -> Vec<Action> {
+    let Action::Change { change, .. } = action else {
+        return Vec::new();
+    };
+    let is_check = ScanCheck::is_collection(&change.collection);
+    let Some(slots) = is_check.then(|| ScanCheck::slots(&change.id)).flatten() else {
+        return Vec::new();
+    };
+    let piece = |segment: Segment| {
+        let shared = slots.start.max(segment.range().start)..slots.end.min(segment.range().end);
+        let id = ScanCheck::with_slots(&change.id, &shared).filter(|_| !shared.is_empty())?;
+        Some(Action::Change {
+            change: DocumentChange { id, ..change.clone() },
+            previous: Vec::new(),
+        })
+    };
+    segments.iter().filter_map(piece).collect()
 }

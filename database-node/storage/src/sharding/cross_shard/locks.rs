@@ -7,7 +7,7 @@ use pliantdb_core::{
     CollectionName, DocumentAction, DocumentChange, DocumentId, Emitted, Operation, Precondition, Subslot,
     Timestamp,
 };
-use pliantdb_query::is_guard_collection;
+use pliantdb_query::{ScanCheck, is_guard_collection};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::footprint::Footprint;
@@ -59,6 +59,48 @@ impl Mode {
     }
 }
 
+/// Hashes of key ranges. Scans share theirs, and so do writes, but a scan and a write of one range exclude each other.
+#[derive(Debug, Default)]
+struct RangeLocks {
+    scanned: BTreeSet<u64>,
+    written: Vec<u64>,
+}
+
+impl RangeLocks {
+    fn of<'c>(changes: impl Iterator<Item = &'c DocumentChange>) -> Self {
+        let mut locks = Self::default();
+        for change in changes {
+            match &change.action {
+                DocumentAction::Check => {}
+                DocumentAction::Put { body, .. } if ScanCheck::is_collection(&change.collection) => {
+                    let check = ScanCheck::decode(body).into_iter();
+                    locks.scanned.extend(check.flat_map(ScanCheck::into_locks));
+                }
+                _ => {
+                    let entries = emitted(change).iter().flat_map(|emitted| &emitted.entries);
+                    let keys = entries.map(|entry| entry.key.as_slice());
+                    locks
+                        .written
+                        .extend(ScanCheck::locks_of_change(&change.collection, &change.id, keys));
+                }
+            }
+        }
+        locks
+    }
+
+    /// A range that these scan and the others write.
+    fn overwritten_by(&self, others: &Self) -> Option<u64> {
+        if self.scanned.is_empty() {
+            return None;
+        }
+        others
+            .written
+            .iter()
+            .copied()
+            .find(|range| self.scanned.contains(range))
+    }
+}
+
 #[derive(Debug)]
 struct Lock {
     prepared_at: Timestamp,
@@ -69,6 +111,7 @@ struct Lock {
     subslots: BTreeSet<Subslot>,
     /// Hashes of the keys. A collision only causes a needless retry, on every replica alike.
     keys: BTreeSet<(u64, Mode)>,
+    ranges: RangeLocks,
     /// The store keys of the documents and owners that it changes, and of its new view entries. A query that uses an old
     /// entry also reads its document.
     written: BTreeSet<Vec<u8>>,
@@ -87,6 +130,7 @@ impl Lock {
 pub struct LockSet {
     owner: Option<TransactionId>,
     keys: Vec<(u64, Mode)>,
+    ranges: RangeLocks,
 }
 
 impl LockSet {
@@ -95,6 +139,7 @@ impl LockSet {
         Self {
             owner: Some(transaction),
             keys: part_keys(part).collect(),
+            ranges: RangeLocks::of(part.changes()),
         }
     }
 
@@ -103,6 +148,7 @@ impl LockSet {
         Self {
             owner: None,
             keys: changes(operation).iter().flat_map(change_keys).collect(),
+            ranges: RangeLocks::of(changes(operation).iter()),
         }
     }
 }
@@ -143,6 +189,7 @@ impl Locks {
                 .map(|(_, action)| action.slot(database))
                 .collect(),
             keys: part_keys(part).collect(),
+            ranges: RangeLocks::of(part.changes()),
             written: written_keys(database, part),
         };
         self.0.insert((*transaction, slot), Arc::new(lock));
@@ -262,7 +309,12 @@ impl Locks {
             let mut held = self.others(wanted).flat_map(|lock| lock.modes(*key));
             held.any(|held| version < SHARED_LOCKS_VERSION || !held.admits(*mode))
         };
-        wanted.keys.iter().find(conflicts).map(|(key, _)| *key)
+        let range = |lock: &Arc<Lock>| {
+            let (held, wanted) = (&lock.ranges, &wanted.ranges);
+            held.overwritten_by(wanted).or(wanted.overwritten_by(held))
+        };
+        let key = wanted.keys.iter().find(conflicts).map(|(key, _)| *key);
+        key.or_else(|| self.others(wanted).find_map(range))
     }
 
     fn others(&self, wanted: &LockSet) -> impl Iterator<Item = &Arc<Lock>> {

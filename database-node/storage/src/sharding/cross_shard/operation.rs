@@ -3,8 +3,8 @@
 use std::ops::Range;
 
 use pliantdb_core::{
-    ChangeOutcome, CollectionName, DatabaseName, DocumentAction, DocumentChange, DocumentId, IndexedDocument,
-    Operation, Outcome, Rejection, RequestId, Subslot, Timestamp, ViewId,
+    ChangeOutcome, CollectionName, DatabaseName, DocumentChange, DocumentId, IndexedDocument, Operation,
+    Outcome, Rejection, RequestId, Subslot, Timestamp, ViewId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -95,11 +95,16 @@ impl Part {
             .any(|(_, action)| matches!(action, Action::Schema { .. }))
     }
 
+    pub(crate) fn changes(&self) -> impl Iterator<Item = &DocumentChange> + Clone {
+        self.actions.iter().filter_map(|(_, action)| match action {
+            Action::Change { change, .. } => Some(change),
+            _ => None,
+        })
+    }
+
     fn frees(&self) -> bool {
         self.actions.iter().all(|(_, action)| match action {
-            Action::Change { change, .. } => {
-                matches!(change.action, DocumentAction::Delete | DocumentAction::Check)
-            }
+            Action::Change { change, .. } => change.frees(),
             Action::Release { .. } => true,
             Action::Index { .. } | Action::Claim { .. } | Action::Schema { .. } => false,
         })

@@ -225,10 +225,8 @@ fn writes_are_validated_and_indexed_across_a_restart() {
         call(&database, "by_email", &json!({"email": "a@example.com"}))[0]["extra"],
         1
     );
-    assert_eq!(
-        call(&database, "by_email", &json!({})).as_array().unwrap().len(),
-        2
-    );
+    let omitted = database.endpoint::<Value>("by_email", &json!({})).unwrap_err();
+    assert!(omitted.to_string().contains("email: is required"), "{omitted}");
     assert!(!database.apply_schema(PEOPLE).unwrap().applied);
     assert_eq!(database.collections().unwrap(), ["people".parse().unwrap()]);
 }

@@ -1,6 +1,8 @@
 //! `shardBy`.
 
-use pliantdb_core::{Operation, ViewDefinition, ViewPolicy};
+use pliantdb_core::{
+    Change, ChangeAction, Operation, Rejection, Request, RequestId, ViewDefinition, ViewPolicy,
+};
 use pliantdb_storage::query::SHARD_BY_VIEW;
 
 use super::*;
@@ -243,4 +245,36 @@ endpoints:
         assert_eq!(ids, expected);
         expected.reverse();
     }
+}
+
+#[test]
+fn retry_after_a_change_of_shard_by_is_not_applied_again() {
+    let (_directory, database) = open();
+    let schema = |key: &str| {
+        format!(
+            "{{version: 1, collections: {{orders: {{{key} fields: {{customer: {{type: string, required: true}}}}}}}}}}"
+        )
+    };
+    database.apply_schema(&schema("")).unwrap();
+    let insert = |id| {
+        let change = Change {
+            collection: "orders".parse().unwrap(),
+            action: ChangeAction::Insert {
+                id: "ada:1".parse().ok(),
+                body: Body::of(&json!({"customer": "ada"})).unwrap(),
+            },
+        };
+        database.execute_once(id, Request::Transact(vec![change]))
+    };
+    let first = RequestId::new(database.now_ms() - 1, 1);
+    insert(first).unwrap();
+    delete(&database, "orders", "ada:1").unwrap();
+    database.apply_schema(&schema("shardBy: customer,")).unwrap();
+    let retry = insert(first);
+    assert!(
+        matches!(retry, Err(Error::Rejected(Rejection::RequestExpired { .. }))),
+        "{retry:?}"
+    );
+    assert_eq!(get(&database, "orders", "ada:1"), Value::Null);
+    insert(RequestId::new(database.now_ms(), 2)).unwrap();
 }

@@ -1,0 +1,176 @@
+//! Records what a call reads, so that its commit fails if any of it has changed. That makes calls serializable.
+//!
+//! A read that names its documents and finds them all depends only on their revisions. So does a test that some document
+//! exists, if one does. Any other read also depends on what it did not find, and gets a [`ScanCheck`](crate::ScanCheck).
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+
+use pliantdb_core::{Change, ChangeAction, Document, Error, Precondition, SCAN_CHECKS};
+
+use crate::execution::evaluation::ALL;
+use crate::execution::overlay::Written;
+use crate::execution::protocol::{Output, Partial, Read, ReadKind, Reader, Row};
+use crate::execution::rewrite::Address;
+use crate::execution::scan_check::{SCAN_CHECK_VERSION, Tracer};
+use crate::planning::plan::Constraints;
+use crate::schema::Schema;
+use crate::values::key::KeySet;
+
+#[derive(Default)]
+struct Dependencies {
+    documents: BTreeMap<Address, Precondition>,
+    /// The reads to trace, by their encoding.
+    scans: BTreeMap<Vec<u8>, Read>,
+}
+
+pub(crate) struct ReadSet<'a> {
+    schema: &'a Schema,
+    reader: &'a dyn Reader,
+    /// Until all nodes are upgraded, only the documents that were found can be checked.
+    can_trace: bool,
+    dependencies: RefCell<Dependencies>,
+}
+
+/// A reader that adds its reads to a set. The call has replaced the `written` documents.
+pub(crate) struct Recorder<'a> {
+    set: &'a ReadSet<'a>,
+    written: &'a Written,
+}
+
+fn rows(partials: &[Partial], list: usize) -> impl Iterator<Item = &Row> + Clone {
+    let lists = partials.iter().filter_map(move |partial| partial.rows.get(list));
+    lists.flatten()
+}
+
+impl<'a> ReadSet<'a> {
+    pub(crate) fn new(schema: &'a Schema, reader: &'a dyn Reader, apply_version: u16) -> Self {
+        Self {
+            schema,
+            reader,
+            can_trace: apply_version >= SCAN_CHECK_VERSION,
+            dependencies: RefCell::default(),
+        }
+    }
+
+    pub(crate) fn recorder(&'a self, written: &'a Written) -> Recorder<'a> {
+        Recorder { set: self, written }
+    }
+
+    pub(crate) fn clear(&self) {
+        self.dependencies.take();
+    }
+
+    /// The checks that a transaction needs besides its own preconditions. Their position in it does not matter.
+    pub(crate) fn checks(&self, changes: &[Change]) -> Result<Vec<Change>, Error> {
+        let (Dependencies { mut documents, scans }, mut checks) = (self.dependencies.take(), BTreeMap::new());
+        for read in scans.into_values() {
+            let Some((selection, _)) = read.kind.selection() else {
+                continue;
+            };
+            let collection = &self.schema.query_of(selection)?.collection.name;
+            let partials = self.reader.read(&Read {
+                generation: read.generation,
+                kind: ReadKind::Trace(Box::new(read.kind)),
+            })?;
+            let address = |row: &Row| (collection.clone(), row.document.id.clone());
+            for row in rows(&partials, Tracer::FOUND) {
+                documents.insert(address(row), Precondition::Revision(row.document.revision));
+            }
+            // A shard also lacks the documents of other shards.
+            for row in rows(&partials, Tracer::MISSING) {
+                documents.entry(address(row)).or_insert(Precondition::Absent);
+            }
+            for Row { document, .. } in rows(&partials, Tracer::CHECKS) {
+                let key = (document.id.clone(), document.body.as_str().to_owned());
+                checks.insert(key, document.clone());
+            }
+        }
+        let own: BTreeSet<_> = changes
+            .iter()
+            .filter_map(|change| Some((&change.collection, change.action.id()?)))
+            .collect();
+        documents.retain(|(collection, id), _| !own.contains(&(collection, id)));
+        let documents = documents.into_iter().map(|((collection, id), precondition)| {
+            let action = ChangeAction::Check { id, precondition };
+            Ok(Change { collection, action })
+        });
+        let scans = checks.into_values().map(|Document { id, revision, body }| {
+            Ok(Change {
+                collection: SCAN_CHECKS.parse()?,
+                action: ChangeAction::Put {
+                    id,
+                    body,
+                    precondition: Precondition::Revision(revision),
+                },
+            })
+        });
+        documents.chain(scans).collect()
+    }
+}
+
+impl Recorder<'_> {
+    fn record(&self, read: &Read, partials: &[Partial]) -> Result<(), Error> {
+        let Some((selection, strategy)) = read.kind.selection() else {
+            return Ok(());
+        };
+        let query = self.set.schema.query_of(selection)?;
+        let filter = query.filter(&selection.arguments, strategy);
+        let examined: u64 = partials.iter().map(|partial| partial.examined).sum();
+        // The search abandons an attempt that exceeds its cap.
+        if filter.is_impossible || strategy.is_some_and(|strategy| examined > strategy.cap) {
+            return Ok(());
+        }
+        let address = |id: &_| (query.collection.name.clone(), Clone::clone(id));
+        let revision = |row: &Row| {
+            let document = &row.document;
+            (address(&document.id), Precondition::Revision(document.revision))
+        };
+        let tests_existence = query.is_subquery && selection.limit < ALL;
+        let is_indexed = partials.iter().all(|partial| !partial.lacks_index);
+        let is_unconditional =
+            query.conditions.is_empty() && !matches!(read.kind, ReadKind::Step(_, _, Output::Count));
+        let (mut documents, mut needs_trace) = (Vec::new(), false);
+        for list in 0..selection.keys.len().max(1) {
+            let found = rows(partials, list);
+            let is_stored = |row: &&Row| !self.written.contains_key(&address(&row.document.id));
+            if tests_existence && let Some(row) = found.clone().find(is_stored) {
+                documents.push(revision(row));
+                continue;
+            }
+            let join = selection.keys.get(list);
+            let join = join.and_then(|key| query.join_constraint(KeySet::points(vec![key.clone()])));
+            let constraints = Vec::from_iter(join.into_iter().chain(filter.constraints.iter().cloned()));
+            let (constraints, count) = (Constraints(&constraints), found.clone().count());
+            documents.extend(found.map(revision));
+            match constraints.ids() {
+                Some(ids) if ids.len() == count => {}
+                // No condition can have rejected the document, so it does not exist.
+                Some(ids) if count == 0 && is_unconditional => {
+                    documents.extend(ids.iter().map(|id| (address(id), Precondition::Absent)));
+                }
+                _ => {
+                    let mut indexes = query.collection.indexes.iter();
+                    let is_unique =
+                        is_indexed && indexes.any(|index| constraints.unique_key(index).is_some());
+                    needs_trace |= !(is_unique && count == 1);
+                }
+            }
+        }
+        let mut dependencies = self.set.dependencies.borrow_mut();
+        if needs_trace && self.set.can_trace {
+            let encoded = postcard::to_stdvec(read).map_err(Error::invalid)?;
+            dependencies.scans.insert(encoded, read.clone());
+        } else {
+            dependencies.documents.extend(documents);
+        }
+        Ok(())
+    }
+}
+
+impl Reader for Recorder<'_> {
+    fn read(&self, read: &Read) -> Result<Vec<Partial>, Error> {
+        let partials = self.set.reader.read(read)?;
+        self.record(read, &partials).map(|()| partials)
+    }
+}

@@ -1,0 +1,25 @@
+//! Endpoints are serializable across shards.
+
+use super::cli::text;
+use super::nodes::{TestCluster, is_settled, until};
+use crate::declared::serializability::{check, create};
+
+#[test]
+fn random_calls_on_four_shards_have_a_serial_order() {
+    let cluster = TestCluster::new();
+    let nodes = cluster.three();
+    text(&nodes[0], &["switch", "quorum"]);
+    until(&nodes[0], is_settled);
+    for (seed, database, placement) in [(3, "spread", "strict: true"), (4, "colocated", "shardBy: room")] {
+        create(&nodes[0], database, r#"{"shards": 4}"#, placement);
+        until(&nodes[0], is_settled);
+        check(&nodes, database, seed, 25);
+    }
+    std::thread::scope(|scope| {
+        let split = scope.spawn(|| text(&nodes[0], &["shards", "split", "spread"]));
+        let mut seeds = 5..;
+        while !split.is_finished() {
+            check(&nodes, "spread", seeds.next().unwrap(), 8);
+        }
+    });
+}
