@@ -99,28 +99,38 @@ impl Transaction {
         if self.entries.is_empty() && self.queries.len() == 1 {
             return Vec::new();
         }
-        let change = |(
+        // All checks come first. Otherwise a write that follows from an outdated read could be rejected for good.
+        let mut changes: Vec<_> = self.queries.into_iter().flatten().collect();
+        let mut writes = Vec::new();
+        for (
             (collection, id),
             Entry {
                 read: precondition,
                 write,
             },
-        )| {
-            let action = match write {
-                Some(Some(body)) => ChangeAction::Put {
+        ) in self.entries
+        {
+            let change = |action| Change {
+                collection: collection.clone(),
+                action,
+            };
+            if precondition != Precondition::None {
+                let id = id.clone();
+                changes.push(change(ChangeAction::Check { id, precondition }));
+            }
+            match write {
+                Some(Some(body)) => writes.push(change(ChangeAction::Put {
                     id,
                     body,
                     precondition,
-                },
+                })),
                 Some(None) if precondition != Precondition::Absent => {
-                    ChangeAction::Delete { id, precondition }
+                    writes.push(change(ChangeAction::Delete { id, precondition }));
                 }
-                Some(None) | None => ChangeAction::Check { id, precondition },
-            };
-            Change { collection, action }
-        };
-        // The checks come first, because the function may have written their documents.
-        let checks = self.queries.into_iter().flatten();
-        checks.chain(self.entries.into_iter().map(change)).collect()
+                Some(None) | None => {}
+            }
+        }
+        changes.extend(writes);
+        changes
     }
 }

@@ -213,7 +213,12 @@ pub enum Rejection {
 fn expired(id: RequestId, now: u64) -> String {
     let (created, window) = (id.millis(), DEDUPLICATION_WINDOW.as_secs());
     let seconds = created.abs_diff(now).div_ceil(1000);
-    if created < now {
+    if seconds <= window {
+        format!(
+            "the request {id} is older than the shardBy of its collection; this attempt changed nothing, but an \
+         earlier one may have, so read the data before you retry with a new request id"
+        )
+    } else if created < now {
         format!(
             "the request {id} is {seconds} s old, but requests are deduplicated only for {window} s; this \
          attempt changed nothing, but an earlier one may have, so read the data before you retry with a \

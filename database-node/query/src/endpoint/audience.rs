@@ -1,14 +1,18 @@
 //! What an endpoint's expressions say about its callers.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use cel::IdedExpr;
 use cel::common::ast::operators;
+use serde_json::{Value, json};
 
 use crate::execution::call::User;
 use crate::expression::tree::Loop;
 use crate::expression::{syntax, tree};
 use crate::schema::definition::Access;
+
+const ROLES: &str = "roles";
+const CLAIMS: &str = "claims";
 
 /// The claims that differ between two tokens of one user. A retry with a renewed token must still be a retry.
 const TOKEN_CLAIMS: [&str; 15] = [
@@ -52,8 +56,20 @@ fn names_user(tree: &IdedExpr) -> bool {
         Some((operators::CONDITIONAL, [test, then, otherwise])) => {
             (names_user(test) || names_user(then)) && names_user(otherwise)
         }
-        _ => mentions_user(tree),
+        Some((operators::EQUALS, operands)) if operands.iter().any(is_false_or_null) => {
+            let is_anonymous =
+                |operand| tree::segments(operand, "user").is_some_and(|path| path == ["anonymous"]);
+            operands.iter().any(is_anonymous)
+        }
+        Some((operators::EQUALS | operators::IN, _)) | None => mentions_user(tree),
+        Some((_, operands)) => operands
+            .iter()
+            .any(|operand| tree::segments(operand, "user").is_some()),
     }
+}
+
+fn is_false_or_null(tree: &IdedExpr) -> bool {
+    matches!(tree::print(tree).as_str(), "false" | "null")
 }
 
 /// It ignores loops, whose result can be compared with zero.
@@ -62,32 +78,31 @@ fn mentions_user(tree: &IdedExpr) -> bool {
         || (Loop::of(tree).is_none() && syntax::children(tree).into_iter().any(mentions_user))
 }
 
-/// What an endpoint reads of `user`, apart from the id.
-#[derive(Debug, Default)]
-pub(crate) struct UserInputs {
-    roles: bool,
-    all_claims: bool,
-    claims: BTreeSet<String>,
+/// The name of what a path reads of `user`, apart from the id: `roles`, all `claims`, or one as `claims.NAME`.
+pub(super) fn attributes(path: &[String]) -> Vec<String> {
+    match path {
+        [] => vec![ROLES.to_owned(), CLAIMS.to_owned()],
+        [field, claim, ..] if field == CLAIMS => vec![format!("{CLAIMS}.{claim}")],
+        [field, ..] if field == CLAIMS || field == ROLES => vec![field.clone()],
+        _ => Vec::new(),
+    }
 }
 
-impl UserInputs {
-    pub(super) fn add(&mut self, path: &[String]) {
-        match (path.first().map(String::as_str), path.get(1)) {
-            (None, _) => (self.roles, self.all_claims) = (true, true),
-            (Some("roles"), _) => self.roles = true,
-            (Some("claims"), None) => self.all_claims = true,
-            (Some("claims"), Some(claim)) => drop(self.claims.insert(claim.clone())),
-            _ => {}
-        }
-    }
-
-    pub(crate) fn attributes(&self, user: &User) -> Option<String> {
-        let is_read = |name: &String| {
-            (self.all_claims || self.claims.contains(name)) && !TOKEN_CLAIMS.contains(&name.as_str())
+impl User {
+    /// The values of some [`crate::Endpoint::user_attributes`], as JSON.
+    #[must_use]
+    pub fn attributes(&self, names: &BTreeSet<String>) -> String {
+        let value = |name: &String| match name.split_once('.') {
+            Some((_, claim)) => json!(self.claims.get(claim)),
+            None if name == ROLES => json!(BTreeSet::from_iter(&self.roles)),
+            None => {
+                let lasting = self
+                    .claims
+                    .iter()
+                    .filter(|(name, _)| !TOKEN_CLAIMS.contains(&name.as_str()));
+                json!(lasting.collect::<BTreeMap<_, _>>())
+            }
         };
-        let mut claims: Vec<_> = user.claims.iter().filter(|(name, _)| is_read(name)).collect();
-        claims.sort_by_key(|(name, _)| *name);
-        let roles: BTreeSet<_> = user.roles.iter().filter(|_| self.roles).collect();
-        (!claims.is_empty() || !roles.is_empty()).then(|| serde_json::json!([roles, claims]).to_string())
+        names.iter().map(value).collect::<Value>().to_string()
     }
 }

@@ -6,9 +6,11 @@
 use super::Step;
 use crate::error::SchemaError;
 use crate::expression::Expression;
-use crate::planning::condition::Condition;
+use crate::planning::comparison::Selectivity;
+use crate::planning::condition::{Condition, Form};
 use crate::planning::lookup::{Lookup, Reduction};
 use crate::planning::query::Query;
+use crate::values::key::KeySet;
 
 /// `rule` is the one that a `rule` of the step would replace.
 pub(super) fn refuse(step: &Step, rule: Option<&str>) -> Result<(), SchemaError> {
@@ -92,9 +94,18 @@ fn hidden_in<'l>(step: &Step, lookup: &'l Lookup, usage: Use) -> Option<(&'l Que
 fn is_shared(step: &Step, rule: &Condition) -> bool {
     let declared = step.collection.definition.rule.as_deref().unwrap_or_default();
     let reads_id = rule.expression.user_paths().iter().any(|path| path == &["id"]);
-    step.rules.iter().any(|own| {
-        own.is_same(rule)
-            && rule.expression.reads_user()
-            && (!reads_id || !rule.reads_document() || declared.contains(&own.source))
-    })
+    let is_partition = match &rule.form {
+        Form::Comparison(comparison) => {
+            let constraint = comparison.constraint(KeySet::default());
+            constraint.selectivity <= Selectivity::Points && !constraint.path.is_multiple()
+        }
+        Form::SemiJoin(_) => true,
+        Form::Union(_) | Form::Opaque => !rule.reads_document(),
+    };
+    is_partition
+        && step.rules.iter().any(|own| {
+            own.implies(rule)
+                && rule.expression.reads_user()
+                && (!reads_id || !rule.reads_document() || declared.contains(&own.source))
+        })
 }

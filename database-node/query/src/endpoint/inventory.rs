@@ -1,8 +1,9 @@
 //! Collects everything that an endpoint reads, also through the relations in its expressions.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::audience::UserInputs;
+use super::audience::attributes;
 use super::{Include, Node, Operation, StepKind};
 use crate::error::SchemaError;
 use crate::expression::Expression;
@@ -28,7 +29,7 @@ pub(crate) struct Inventory {
     /// One per query.
     pub(crate) roles: Vec<Role>,
     pub(crate) reads_user: bool,
-    pub(crate) user: UserInputs,
+    pub(crate) user_attributes: BTreeSet<String>,
     pub(crate) reads_now: bool,
     /// Whether an expression or a path needs apply version 9.
     pub(crate) is_extended: bool,
@@ -61,7 +62,7 @@ impl Inventory {
                     inventory.node(&returning.node);
                 }
             }
-            Operation::Function => inventory.user.add(&[]),
+            Operation::Function => inventory.user_attributes.extend(attributes(&[])),
             Operation::Faulty(_) => {}
         }
         inventory
@@ -138,10 +139,9 @@ impl Inventory {
 
     fn expression(&mut self, expression: &Expression) {
         self.reads_user |= expression.reads_user();
-        expression
-            .user_paths()
-            .iter()
-            .for_each(|path| self.user.add(path));
+        let paths = expression.user_paths();
+        self.user_attributes
+            .extend(paths.iter().flat_map(|path| attributes(path)));
         self.reads_now |= expression.reads_now();
         self.is_extended |= expression.is_extended();
         expression.fields().for_each(|path| self.path(path));

@@ -25,6 +25,20 @@ fn has_default(fields: &Fields) -> bool {
         .any(|field| field.default.is_some() || has_default(&field.fields))
 }
 
+/// The path of an object that lists no fields, although the collection declares some for it.
+fn open_object(members: &Fields, stored: &Fields) -> Option<String> {
+    members.iter().find_map(|(name, member)| {
+        let stored = &stored
+            .get(name)
+            .filter(|stored| !stored.fields.is_empty())?
+            .fields;
+        if member.fields.is_empty() {
+            return Some(name.clone());
+        }
+        Some(format!("{name}.{}", open_object(&member.fields, stored)?))
+    })
+}
+
 impl Merge {
     pub(super) fn compile(
         context: &Context<'_>,
@@ -52,13 +66,21 @@ impl Merge {
             at,
             format_args!("the id cannot be merged; remove it from {name}"),
         )?;
-        ensure(
-            !members.is_empty(),
-            at,
-            format_args!(
-                "callers could change every field; list the allowed ones, as in {name}: {{type: object, fields: {{title: {{type: string}}}}}}"
-            ),
-        )?;
+        let open = members.is_empty().then(|| name.clone());
+        let open = open.or_else(|| {
+            Some(format!(
+                "{name}.{}",
+                open_object(&members, &collection.definition.fields)?
+            ))
+        });
+        if let Some(open) = open {
+            return Err(SchemaError::new(
+                at,
+                format!(
+                    "callers could change every field; list the allowed ones, as in {open}: {{type: object, fields: {{title: {{type: string}}}}}}"
+                ),
+            ));
+        }
         let shape = Shape {
             scope: None,
             ..context.shape(collection)

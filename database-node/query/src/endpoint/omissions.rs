@@ -72,19 +72,27 @@ impl Omissions {
             })
         };
         for pair in condition.expression.equalities() {
-            let (operator, Operand::Input(Input::Parameter(parameter)), Operand::Input(Input::Field(field))) =
-                pair
-            else {
-                continue;
+            let (operator, parameter, field) = match pair {
+                (
+                    operator,
+                    Operand::Input(Input::Parameter(parameter)),
+                    Operand::Input(Input::Field(field)),
+                ) => (operator, parameter, Some(field)),
+                (operator, Operand::Input(Input::Parameter(parameter)), Operand::Part) => {
+                    (operator, parameter, None)
+                }
+                _ => continue,
             };
             // A search by any of several required fields needs only one of its parameters.
-            let is_alternative = !is_write
-                && matches!(condition.form, Form::Union(_))
-                && is_required(&query.collection.definition.fields, field);
+            let is_alternative = !is_write && matches!(condition.form, Form::Union(_));
+            let is_present = field.is_some_and(|field| {
+                field.is_id || (is_alternative && is_required(&query.collection.definition.fields, field))
+            });
+            let field = field.map_or("the compared value".to_owned(), ToString::to_string);
             let matched = match operator {
                 _ if is_required(parameters, parameter) || is_tested(parameter) => continue,
                 operators::NOT_EQUALS if is_write => "has",
-                operators::EQUALS | operators::IN if !field.is_id && !is_alternative => "lacks",
+                operators::EQUALS | operators::IN if !is_present => "lacks",
                 _ => continue,
             };
             let reason = format!(

@@ -19,6 +19,13 @@ use crate::values::path::{Shape, Warnings};
 /// Ends the path of the query that finds the links of a many-to-many include.
 pub(super) const THROUGH: &str = ".(through)";
 
+fn compares_claims(rule: &str) -> bool {
+    let compares = |tree| {
+        !tree::names(&tree, "doc").is_empty() && tree::names(&tree, "user").contains(&"claims".to_owned())
+    };
+    syntax::parse(rule).is_ok_and(compares)
+}
+
 /// What the queries of one endpoint share.
 pub(crate) struct Context<'a> {
     pub(super) compiler: &'a Compiler,
@@ -29,7 +36,7 @@ pub(crate) struct Context<'a> {
     pub(super) root: &'a Arc<Collection>,
     /// The top-level fields and the relations that the endpoint's rule reads.
     rule_fields: BTreeSet<String>,
-    /// Whether that rule separates the documents of different users.
+    /// Whether that rule separates the documents of different users, or the root's own rule those of different tenants.
     separates_users: bool,
     /// The conditions of that rule that do not read the document.
     pub(super) caller_rule: Vec<Condition>,
@@ -54,7 +61,7 @@ impl<'a> Context<'a> {
             endpoint,
             root,
             rule_fields: BTreeSet::new(),
-            separates_users: false,
+            separates_users: root.definition.rule.as_deref().is_some_and(compares_claims),
             caller_rule: Vec::new(),
             is_extended: Cell::new(false),
             looked_up: RefCell::default(),
@@ -83,7 +90,7 @@ impl<'a> Context<'a> {
             }
             self.rule_fields.extend(names);
         }
-        self.separates_users = !self.rule_fields.is_empty() && !tree::names(&whole, "user").is_empty();
+        self.separates_users |= !self.rule_fields.is_empty() && !tree::names(&whole, "user").is_empty();
         Ok(())
     }
 
@@ -172,33 +179,51 @@ impl<'a> Context<'a> {
                     && !self.root.definition.relations.contains_key(name)
             }
         });
-        if own.is_some() {
-            conditions.extend(self.parse(own, shape, params).at(format_args!("{at}.rule"))?);
-        } else if is_declared || collection.name == self.root.name {
-            conditions.extend(
-                self.parse(self.endpoint.access.rule.as_deref(), shape, params)
-                    .at(format_args!("{}.access.rule", self.at))?,
-            );
-        } else if self.separates_users {
-            // A lookup has the endpoint's path. Like the links of an include, it has no key for a rule.
-            let has_key = at != self.at && !at.ends_with(THROUGH);
-            let is_deliberate =
-                |rule: &Condition| !has_key || rule.expression.reads_user() || rule.source.trim() == "true";
-            let key = if has_key {
-                "rule".to_owned()
-            } else {
-                format!("collections.{}.rule", collection.name)
-            };
-            ensure(
-                conditions.iter().any(is_deliberate),
-                at,
-                format_args!(
-                    "the endpoint's rule does not hold for {}, which declares none of its fields, so callers would reach each other's documents; set {key} to a rule of its own, or to \"true\" if they may",
-                    collection.name
-                ),
-            )?;
+        let inherited = self.endpoint.access.rule.as_deref();
+        let inherited = inherited.filter(|_| is_declared || collection.name == self.root.name);
+        conditions.extend(match own {
+            Some(_) => self.parse(own, shape, params).at(format_args!("{at}.rule"))?,
+            None => self
+                .parse(inherited, shape, params)
+                .at(format_args!("{}.access.rule", self.at))?,
+        });
+        let is_deliberate = |rule: &Condition| rule.expression.reads_user() || rule.source.trim() == "true";
+        if !self.separates_users || conditions.iter().any(is_deliberate) {
+            return Ok(conditions);
         }
-        Ok(conditions)
+        match (own, inherited) {
+            (Some(_), None) => Ok(conditions),
+            (Some(own), Some(inherited)) => Err(SchemaError::new(
+                format!("{at}.rule"),
+                format!(
+                    "it replaces the endpoint's rule, so callers would reach each other's documents; keep both with rule: {:?}, or write {:?} if they may",
+                    format!("({inherited}) && ({own})"),
+                    format!("true && ({own})"),
+                ),
+            )),
+            (None, _) => Err(self.uncovered(at, collection)),
+        }
+    }
+
+    fn uncovered(&self, at: &str, collection: &Collection) -> SchemaError {
+        let name = &collection.name;
+        // A lookup has the endpoint's path. Like the links of an include, it has no key for a rule.
+        let (key, kept) = if at == self.at || at.ends_with(THROUGH) {
+            (
+                format!("collections.{name}.rule"),
+                collection.definition.rule.as_deref(),
+            )
+        } else {
+            ("rule".to_owned(), None)
+        };
+        let open = kept.map_or("true".to_owned(), |rule| format!("true && ({rule})"));
+        SchemaError::new(
+            at,
+            format!(
+                "the rule that separates the callers of {} does not hold for {name}, so they would reach each other's documents; set {key} to a rule that reads user, or to {open:?} if they may",
+                self.root.name
+            ),
+        )
     }
 
     /// A query with its `where` and its row rules.

@@ -1,5 +1,7 @@
 //! Turns a request's parameters into a call. Parameters are only ever values: no expression contains them as text.
 
+use std::collections::BTreeSet;
+
 use pliantdb_core::{ApiName, Body, RoleName, shorten};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
@@ -351,10 +353,10 @@ impl Endpoint {
         self.rule_admits_users
     }
 
-    /// The roles and claims of a user on which a response can depend, as JSON. `None` if it depends at most on the id.
+    /// What a response can depend on of the caller, apart from the id. [`User::attributes`] has the values.
     #[must_use]
-    pub fn user_attributes(&self, user: &User) -> Option<String> {
-        self.inventory.user.attributes(user)
+    pub fn user_attributes(&self) -> &BTreeSet<String> {
+        &self.inventory.user_attributes
     }
 
     /// Whether its result can change with time alone.

@@ -20,6 +20,8 @@ use crate::values::key::KeySet;
 #[derive(Default)]
 struct Dependencies {
     documents: BTreeMap<Address, Precondition>,
+    /// Those of the documents that expressions have read through relations.
+    related: BTreeSet<Address>,
     /// The reads to trace, by their encoding.
     scans: BTreeMap<Vec<u8>, Read>,
 }
@@ -61,9 +63,17 @@ impl<'a> ReadSet<'a> {
         self.dependencies.take();
     }
 
-    /// The checks that a transaction needs besides its own preconditions. Their position in it does not matter.
+    /// The checks that a transaction needs besides its own preconditions. They must precede its changes: otherwise a change that
+    /// was computed from an outdated read could be rejected for good, as a duplicate key is.
     pub(crate) fn checks(&self, changes: &[Change]) -> Result<Vec<Change>, Error> {
-        let (Dependencies { mut documents, scans }, mut checks) = (self.dependencies.take(), BTreeMap::new());
+        let (
+            Dependencies {
+                mut documents,
+                related,
+                scans,
+            },
+            mut checks,
+        ) = (self.dependencies.take(), BTreeMap::new());
         for read in scans.into_values() {
             let Some((selection, _)) = read.kind.selection() else {
                 continue;
@@ -90,7 +100,7 @@ impl<'a> ReadSet<'a> {
             .iter()
             .filter_map(|change| Some((&change.collection, change.action.id()?)))
             .collect();
-        documents.retain(|(collection, id), _| !own.contains(&(collection, id)));
+        documents.retain(|address, _| related.contains(address) || !own.contains(&(&address.0, &address.1)));
         let documents = documents.into_iter().map(|((collection, id), precondition)| {
             let action = ChangeAction::Check { id, precondition };
             Ok(Change { collection, action })
@@ -158,6 +168,10 @@ impl Recorder<'_> {
             }
         }
         let mut dependencies = self.set.dependencies.borrow_mut();
+        if query.is_subquery {
+            let addresses = documents.iter().map(|(address, _)| address.clone());
+            dependencies.related.extend(addresses);
+        }
         if needs_trace && self.set.can_trace {
             let encoded = postcard::to_stdvec(read).map_err(Error::invalid)?;
             dependencies.scans.insert(encoded, read.clone());

@@ -20,6 +20,24 @@ impl Expression {
         self.fields().any(|path| path.derived.is_some())
     }
 
+    pub(super) fn input(&self, variable: &str) -> Option<&Input> {
+        let found = self.inputs.iter().find(|(name, _)| name == variable);
+        found.map(|(_, input)| input)
+    }
+
+    /// Whether a tree yields a part of a document or of a loop's variable as it is.
+    pub(super) fn is_part(&self, tree: &IdedExpr) -> bool {
+        match (&tree.expr, tree::operation(tree)) {
+            (Expr::Ident(name), _) => matches!(self.input(name), None | Some(Input::Field(_))),
+            (Expr::Select(select), _) => !select.test && self.is_part(&select.operand),
+            (_, Some((operators::INDEX, [whole, _]))) => self.is_part(whole),
+            (_, Some((operators::CONDITIONAL, [_, values @ ..]))) => {
+                values.iter().any(|value| self.is_part(value))
+            }
+            _ => false,
+        }
+    }
+
     /// The parameter, if the expression is nothing else.
     pub(crate) fn as_parameter(&self) -> Option<&FieldPath> {
         self.parameters()

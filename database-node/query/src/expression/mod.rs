@@ -72,6 +72,8 @@ impl Input {
 #[derive(Clone, Copy)]
 pub(crate) enum Operand<'a> {
     Input(&'a Input),
+    /// A member of a list or an object, or one of two values. It can be null.
+    Part,
     Null,
 }
 
@@ -162,16 +164,12 @@ impl Expression {
         })
     }
 
-    /// The operator and the operands of each `==`, `!=` and `in […]` between variables or null, in both orders.
+    /// The operator and the operands of each `==`, `!=` and `in […]` between variables, their parts or null, in both orders.
     pub(crate) fn equalities(&self) -> Vec<(&str, Operand<'_>, Operand<'_>)> {
         let operand = |tree: &IdedExpr| match &tree.expr {
             Expr::Literal(LiteralValue::Null) => Some(Operand::Null),
-            Expr::Ident(name) => self
-                .inputs
-                .iter()
-                .find(|(other, _)| other == name)
-                .map(|(_, input)| Operand::Input(input)),
-            _ => None,
+            Expr::Ident(name) => Some(self.input(name).map_or(Operand::Part, Operand::Input)),
+            _ => self.is_part(tree).then_some(Operand::Part),
         };
         let mut found = Vec::new();
         for call in syntax::calls(&self.tree) {

@@ -127,11 +127,11 @@ pub(crate) fn operands<'t>(tree: &'t IdedExpr, operator: &str) -> Vec<&'t IdedEx
     }
 }
 
-/// The value of a string literal.
 pub(crate) fn is_null(tree: &IdedExpr) -> bool {
     matches!(tree.expr, Expr::Literal(LiteralValue::Null))
 }
 
+/// The value of a string literal.
 pub(crate) fn string(tree: &IdedExpr) -> Option<&str> {
     match &tree.expr {
         Expr::Literal(LiteralValue::String(text)) => Some(text.inner()),

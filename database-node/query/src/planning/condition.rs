@@ -95,10 +95,15 @@ impl Condition {
         })
     }
 
-    /// Whether the two differ at most in their spelling.
-    pub(crate) fn is_same(&self, other: &Self) -> bool {
-        let printed = |condition: &Self| syntax::parse(&condition.source).map(|tree| tree::print(&tree));
-        printed(self) == printed(other)
+    /// Whether it is the other, or one of its alternatives.
+    pub(crate) fn implies(&self, other: &Self) -> bool {
+        let (Ok(own), Ok(whole)) = (syntax::parse(&self.source), syntax::parse(&other.source)) else {
+            return false;
+        };
+        let mut alternatives = syntax::operands(&whole, operators::LOGICAL_OR)
+            .into_iter()
+            .chain([&whole]);
+        alternatives.any(|alternative| tree::print(alternative) == tree::print(&own))
     }
 
     pub(crate) fn reads_document(&self) -> bool {

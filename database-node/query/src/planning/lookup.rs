@@ -158,7 +158,7 @@ impl<'a> Scope<'a> {
             let rules = context.rules(at, collection, None);
             let rules = rules.map_err(|error| error.to_string())?;
             let hides = |rule: &&Condition| {
-                rule.source.trim() != "true" && !conditions.iter().any(|own| own.is_same(rule))
+                rule.source.trim() != "true" && !conditions.iter().any(|own| own.implies(rule))
             };
             hidden_by.extend(rules.iter().filter(hides).cloned());
             conditions.extend(rules);

@@ -133,7 +133,7 @@ fn commit_validates_the_related_documents_of_a_write() {
         ),
         ("{insert: tasks, set: {teamId: \"'t1'\"}}", "put new -"),
     ] {
-        assert_eq!(write(steps).unwrap(), format!("{expected}, check m1, check t1"));
+        assert_eq!(write(steps).unwrap(), format!("check m1, check t1, {expected}"));
     }
 }
 
@@ -145,7 +145,7 @@ fn rule_sees_earlier_steps_but_not_its_own() {
     ));
     assert_eq!(
         changes.unwrap(),
-        "put new -, delete a2, delete b2, check t1, check t2"
+        "check t1, check t2, put new -, delete a2, delete b2"
     );
     for steps in [
         &format!("{{{join}}}"),

@@ -15,6 +15,7 @@ collections:
       email: {type: string}
       token: {type: string}
       phone: {type: string}
+      profile: {type: object, fields: {isAdmin: {type: boolean}}}
       name: {type: string, required: true, default: none}
     indexes: [{fields: [email], unique: true}, {fields: [token]}, {fields: [tenant]}, {fields: [name]}]
     relations:
@@ -41,6 +42,7 @@ endpoints:
       other: {type: string}
       changes: {type: object, fields: {phone: {type: string}}}
       anything: {type: object}
+      nested: {type: object, fields: {profile: {type: object}}}
 ";
 
 fn try_schema(keys: &str) -> Result<Schema, String> {
@@ -97,20 +99,20 @@ fn only_a_call_that_depends_on_absence_checks_its_scans() {
         ("get: accounts, where: doc.email == 'a@'", "a"),
         (
             "get: accounts, where: \"doc.id == 'a' && doc.files.exists(f, true)\"",
-            "a f",
+            "f a",
         ),
         ("upsert: accounts, id: \"'c'\"", ""),
         ("delete: accounts, where: doc.id == 'c'", "c"),
         ("delete: accounts, where: doc.id == 'b' && doc.phone == '1'", "b"),
         ("delete: accounts, where: doc.email == 'c@'", "scan scan"),
-        ("get: accounts, where: doc.token == 't'", "a scan scan"),
+        ("get: accounts, where: doc.token == 't'", "scan scan a"),
         (
             "get: accounts, where: doc.id == 'b' && size(doc.files) == 0",
-            "b scan scan",
+            "scan scan b",
         ),
         (
             "get: accounts, where: \"doc.id == 'b' && !doc.files.exists(f, true)\"",
-            "b scan scan",
+            "scan scan b",
         ),
     ] {
         let schema = schema(&format!("write: [{{{step}}}, {insert}]"));
@@ -173,6 +175,11 @@ fn call_that_omits_a_compared_parameter_is_refused() {
     for (keys, is_refused) in [
         (update("doc.token == params.code"), true),
         (update("params.code != doc.id"), true),
+        (update("doc.keys.exists(k, k.token == params.code)"), true),
+        (
+            update("(doc.name == 'a' ? doc.token : doc.phone) == params.code"),
+            true,
+        ),
         (update("doc.token in [params.code] || doc.phone == 'a'"), true),
         (update("params.code == null || doc.token == params.code"), true),
         (read("doc.token == params.code"), true),
@@ -277,6 +284,9 @@ fn only_a_rule_that_names_users_admits_them() {
         ("has(user.claims.tenant)", true),
         ("doc.phone != '1'", false),
         ("true", false),
+        ("(user.id in doc.blocked) == false", false),
+        ("size(user.roles) < 5", false),
+        ("user.anonymous == false", true),
         ("doc.tenant != user.id", false),
         ("doc.phone == '1' || doc.tenant == user.id", false),
         ("!doc.files.exists(f, f.tenant == user.id)", false),
@@ -319,7 +329,7 @@ fn attributes_of_a_user_are_those_that_the_endpoint_reads() {
             json!({"tenant": "b", "name": "x", "exp": 1}),
             json!({"tenant": "a", "name": "y", "exp": 1}),
         ]
-        .map(|claims| endpoint(&schema, "e").user_attributes(&with(claims)));
+        .map(|claims| with(claims).attributes(endpoint(&schema, "e").user_attributes()));
         assert_eq!(
             (first == renewed, first != moved, first != renamed),
             (true, reads_tenant, reads_name),
@@ -335,6 +345,57 @@ fn merge_needs_a_list_of_fields() {
         error.starts_with("endpoints.e.write[0].merge") && error.contains("anything: {type: object, fields:"),
         "{error}"
     );
+}
+
+#[test]
+fn merge_needs_the_fields_of_a_declared_object() {
+    let error = refusal("write: [{update: accounts, where: doc.id == 'a', merge: params.nested}]");
+    assert!(
+        error.contains("nested.profile: {type: object, fields:"),
+        "{error}"
+    );
+}
+
+#[test]
+fn own_rule_does_not_drop_the_tenant_rule_silently() {
+    let step = |rule: &str| {
+        format!(
+            "access: {{rule: doc.tenant == user.id}}\nwrite: [{{delete: accounts, where: doc.id == 'a', rule: {rule:?}}}]"
+        )
+    };
+    let error = refusal(&step("size(doc.files) < 2"));
+    for fix in [
+        "(doc.tenant == user.id) && (size(doc.files) < 2)",
+        "true && (size(doc.files) < 2)",
+    ] {
+        assert!(error.contains(fix), "{error}");
+        schema(&step(fix));
+    }
+}
+
+#[test]
+fn rules_of_collections_must_keep_tenants_apart() {
+    let compile = |accounts: &str, files: &str, keys: &str| {
+        let source = COLLECTIONS
+            .replace("  accounts:\n", &format!("  accounts:\n    rule: {accounts:?}\n"))
+            .replace("  files:\n", &format!("  files:\n    rule: {files:?}\n"));
+        compile(&format!("{source}    {}", keys.replace('\n', "\n    "))).is_ok()
+    };
+    let (tenant, count) = ("doc.tenant == user.claims.tenant", update("size(doc.files) < 2"));
+    for keys in [
+        "from: accounts\ninclude: [files]",
+        "from: accounts\ncompute: {n: size(doc.files)}",
+    ] {
+        assert!(!compile(tenant, "doc.account != 'x'", keys), "{keys}");
+        assert!(compile(tenant, "true && doc.account != 'x'", keys) && compile(tenant, tenant, keys));
+    }
+    let shared = "doc.tenant == 'public' || doc.tenant == user.id";
+    assert!(compile(tenant, tenant, &count) && !compile(shared, shared, &count));
+    assert!(compile(
+        shared,
+        shared,
+        &update("size(doc.files.filter(f, f.tenant == user.id)) < 2")
+    ));
 }
 
 #[test]

@@ -7,6 +7,7 @@
 //! Older nodes use a version 7 UUID as the request id, without a binding. To deduplicate against their writes, such a key
 //! is bound to itself for the first caller that uses it. Other callers get a fresh id, as with any other key.
 
+use std::collections::BTreeSet;
 use std::str::FromStr;
 use std::time::Duration;
 use std::{fmt, io};
@@ -17,7 +18,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use pliantdb_core::access::administrator;
 use pliantdb_core::protocol::DatabaseHandle;
 use pliantdb_core::{Body, Error, Expiry, KeyAction, KeyCondition, Request, RequestId, Response};
-use pliantdb_query::Endpoint;
+use pliantdb_query::{Endpoint, User};
 use serde::{Deserialize, Serialize};
 
 use crate::access::Caller;
@@ -34,9 +35,6 @@ const MAX_KEY_LENGTH: usize = 255;
 
 /// Callers without an id share their keys, so those must be too long to collide or to be guessed.
 const MIN_SHARED_KEY_LENGTH: usize = 20;
-
-/// From this apply version on, all nodes scope a key to the roles and claims that its endpoint reads.
-const SCOPED_KEYS_VERSION: u16 = 12;
 
 /// The value of an `Idempotency-Key` header.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -71,32 +69,35 @@ impl fmt::Display for IdempotencyKey {
     }
 }
 
-impl Databases {
-    /// Identifies the callers that share an idempotency key: those that an endpoint cannot tell apart.
-    ///
-    /// # Errors
-    /// [`Error::Invalid`] if the caller has no id, and the key is short.
-    pub(super) fn key_scope(
-        &self,
-        caller: &Caller,
-        key: &IdempotencyKey,
-        endpoint: Option<&Endpoint>,
-    ) -> Result<String, Error> {
-        let (user, length) = (caller.endpoint_user()?, key.to_string().len());
-        if user.id.is_none() && !user.roles.contains(&administrator()) && length < MIN_SHARED_KEY_LENGTH {
+/// The sender of a key. One principal can hold the tokens of several tenants, so the attributes that an endpoint reads count too.
+pub(crate) struct Sender {
+    principal: String,
+    user: User,
+    attributes: BTreeSet<String>,
+}
+
+impl Sender {
+    pub(crate) fn new(caller: &Caller, endpoint: Option<&Endpoint>) -> Result<Self, Error> {
+        Ok(Self {
+            principal: caller.principal(),
+            user: caller.endpoint_user()?,
+            attributes: endpoint
+                .map(Endpoint::user_attributes)
+                .cloned()
+                .unwrap_or_default(),
+        })
+    }
+
+    fn check_length(&self, key: &str) -> Result<(), Error> {
+        let is_shared = self.user.id.is_none() && !self.user.roles.contains(&administrator());
+        if is_shared && key.len() < MIN_SHARED_KEY_LENGTH {
             return Err(Error::Invalid(format!(
-                "the Idempotency-Key has {length} characters, but anonymous callers share their keys, and need at least \
-                 {MIN_SHARED_KEY_LENGTH}; send a random UUID"
+                "the Idempotency-Key has {} characters, but anonymous callers share their keys, and need at least \
+                 {MIN_SHARED_KEY_LENGTH}; send a random UUID",
+                key.len()
             )));
         }
-        Ok(
-            match endpoint.and_then(|endpoint| endpoint.user_attributes(&user)) {
-                Some(attributes) if self.apply_version()? >= SCOPED_KEYS_VERSION => {
-                    format!("{attributes}{}", caller.principal())
-                }
-                _ => caller.principal(),
-            },
-        )
+        Ok(())
     }
 }
 
@@ -107,6 +108,7 @@ pub(crate) struct Claim {
     fingerprint: String,
     /// The key, if it is a version 7 UUID.
     uuid: Option<RequestId>,
+    sender: Sender,
 }
 
 /// The stored value of a key.
@@ -117,17 +119,18 @@ struct Binding {
     /// The name of the claim that made the binding.
     #[serde(default)]
     owner: String,
+    /// The attributes that the endpoint read then, and the hash of their values. A retry is recognized by the same ones, also if
+    /// the schema has changed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    scope: Option<(BTreeSet<String>, String)>,
 }
 
 impl Claim {
     /// Hashes the whole request. Nodes of different versions must agree on the result, so `request` must have a frozen
     /// encoding.
-    pub(crate) fn new(
-        principal: &str,
-        key: &IdempotencyKey,
-        request: &impl Serialize,
-    ) -> Result<Self, Error> {
-        let text = key.to_string();
+    pub(crate) fn new(sender: Sender, key: &IdempotencyKey, request: &impl Serialize) -> Result<Self, Error> {
+        let (principal, text) = (&sender.principal, key.to_string());
+        sender.check_length(&text)?;
         Ok(Self {
             name: hash(&(principal, &text))?,
             // Salted with the key, so that a binding does not allow guessing the request.
@@ -136,6 +139,7 @@ impl Claim {
                 IdempotencyKey::RequestId(id) => Some(*id),
                 IdempotencyKey::Opaque(_) => None,
             },
+            sender,
         })
     }
 
@@ -158,11 +162,32 @@ impl Claim {
                 // Deletes must work on a full disk, which has no space for a binding.
                 (Err(Error::DiskFull(_)), Some(id)) => return Ok(id),
                 (Err(error), _) => return Err(error),
-                (Ok(bound), _) if bound.owner == self.name => return self.check(&bound),
+                (Ok(bound), _) if bound.owner == self.name && self.other_scope(&bound)?.is_none() => {
+                    return self.check(&bound);
+                }
                 (Ok(_), _) => {}
             }
         }
-        self.check(&self.store(databases, database, &self.name, fresh).await?)
+        let mut name = self.name.clone();
+        loop {
+            let bound = self.store(databases, database, &name, fresh).await?;
+            match self.other_scope(&bound)? {
+                Some(scope) => name = hash(&(name, scope))?,
+                None => return self.check(&bound),
+            }
+        }
+    }
+
+    fn scope(&self, attributes: &BTreeSet<String>) -> Result<String, Error> {
+        hash(&(&self.name, self.sender.user.attributes(attributes)))
+    }
+
+    /// The sender's scope, if the binding is that of another.
+    fn other_scope(&self, bound: &Binding) -> Result<Option<String>, Error> {
+        let Some((attributes, theirs)) = &bound.scope else {
+            return Ok(None);
+        };
+        Ok(Some(self.scope(attributes)?).filter(|own| own != theirs))
     }
 
     fn check(&self, bound: &Binding) -> Result<RequestId, Error> {
@@ -181,7 +206,10 @@ impl Claim {
         name: &str,
         id: RequestId,
     ) -> Result<Binding, Error> {
+        let attributes = &self.sender.attributes;
+        let scope = (!attributes.is_empty()).then(|| self.scope(attributes));
         let proposed = Binding {
+            scope: scope.transpose()?.map(|scope| (attributes.clone(), scope)),
             id,
             fingerprint: self.fingerprint.clone(),
             owner: self.name.clone(),

@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 use super::{Dispatcher, EndpointRequest};
 use crate::access::Caller;
 use crate::backend::queue::{MAX_WAIT, QueueRequest, QueueResponse, unknown_task};
-use crate::dispatch::idempotency::Claim;
+use crate::dispatch::idempotency::{Claim, Sender};
 use crate::execution::work::RequestOptions;
 
 /// Starts the message of the [`Error::Unavailable`] for a full queue.
@@ -164,8 +164,7 @@ impl Dispatcher {
             return Ok(RequestId::new(self.databases.now_ms(), rand::random()).document_id(0));
         };
         let call = ("task", &invocation.path, &invocation.query, &invocation.body);
-        let scope = self.databases.key_scope(caller, key, Some(endpoint))?;
-        let id = Claim::new(&scope, key, &call)?
+        let id = Claim::new(Sender::new(caller, Some(endpoint))?, key, &call)?
             .bind(&self.databases, &request.database, None)
             .await?;
         let kept = policy.keep_result_seconds.min(policy.keep_dead_letter_seconds);

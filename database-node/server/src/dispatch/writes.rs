@@ -10,7 +10,7 @@ use pliantdb_query::{Call, Endpoint, Parameters};
 
 use super::{Dispatcher, EndpointRequest, Outcome};
 use crate::access::Caller;
-use crate::dispatch::idempotency::{self, Claim, IdempotencyKey};
+use crate::dispatch::idempotency::{self, Claim, IdempotencyKey, Sender};
 use crate::dispatch::response_cache::{Fetched, Invalidation};
 use crate::execution::detach::DetachOnDrop;
 use crate::execution::patch::Patch;
@@ -25,9 +25,9 @@ pub(crate) enum Write {
 }
 
 impl Write {
-    fn claim(&self, principal: &str, key: &IdempotencyKey) -> Result<Claim, Error> {
+    fn claim(&self, sender: Sender, key: &IdempotencyKey) -> Result<Claim, Error> {
         match self {
-            Self::Request(request) => Claim::new(principal, key, &("request", request)),
+            Self::Request(request) => Claim::new(sender, key, &("request", request)),
             // The size limit is the node's setting, and not part of what the client sent.
             Self::Patch(Patch {
                 collection,
@@ -35,7 +35,7 @@ impl Write {
                 body,
                 precondition,
                 max_size: _,
-            }) => Claim::new(principal, key, &("patch", collection, id, body, precondition)),
+            }) => Claim::new(sender, key, &("patch", collection, id, body, precondition)),
         }
     }
 }
@@ -91,7 +91,7 @@ impl Dispatcher {
     ) -> Result<Fetched, Error> {
         let (database, Parameters { text, json }) = (&request.database, &request.parameters);
         let claim = Claim::new(
-            &self.databases.key_scope(caller, key, Some(endpoint))?,
+            Sender::new(caller, Some(endpoint))?,
             key,
             &("call", endpoint.name(), &request.path, text, json),
         )?;
@@ -136,9 +136,9 @@ impl Dispatcher {
             (IdempotencyKey::RequestId(id), Write::Request(_)) => Some(*id),
             _ => None,
         };
-        let principal = self.databases.key_scope(caller, &key, None)?;
+        let sender = Sender::new(caller, None)?;
         // Hashing a large body would block a thread that serves connections.
-        let hashing = tokio::task::spawn_blocking(move || (write.claim(&principal, &key), write));
+        let hashing = tokio::task::spawn_blocking(move || (write.claim(sender, &key), write));
         let (claim, write) = hashing.await.map_err(|_| Error::Closed)?;
         let id = claim?.bind(&self.databases, database, unbound_id).await?;
         Ok((write, Some(id)))

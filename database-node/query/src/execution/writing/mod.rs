@@ -71,7 +71,7 @@ impl Schema {
             calls => self.combine(calls, (reader, &reads), new_id),
         };
         let checked = planned.and_then(|mut combined| {
-            combined.changes.extend(reads.checks(&combined.changes)?);
+            combined.changes.splice(..0, reads.checks(&combined.changes)?);
             Ok(combined)
         });
         checked.unwrap_or_else(|error| CombinedWrites {

@@ -498,7 +498,7 @@ fn key_problem(key: &str, error: Error) -> Problem {
             "request-expired",
             "The request id has expired or is in the future",
             "this Idempotency-Key was first used more than five minutes ago (or the nodes' clocks differ by that much), \
-             so its result is no longer known; nothing was written now. Read the current state, then use a new key",
+             or before the collection's shardBy was set, so its result is no longer known; nothing was written now. Read the current state, then use a new key",
         ),
         error if error == key_reused() => Problem::unprocessable(
             "idempotency-key-reused",

@@ -2,7 +2,7 @@
 
 use super::cli::text;
 use super::nodes::{TestCluster, is_settled, until};
-use crate::declared::serializability::{check, create};
+use crate::declared::serializability::{check, create, number_invoices};
 
 #[test]
 fn random_calls_on_four_shards_have_a_serial_order() {
@@ -13,7 +13,8 @@ fn random_calls_on_four_shards_have_a_serial_order() {
     for (seed, database, placement) in [(3, "spread", "strict: true"), (4, "colocated", "shardBy: room")] {
         create(&nodes[0], database, r#"{"shards": 4}"#, placement);
         until(&nodes[0], is_settled);
-        check(&nodes, database, seed, 25);
+        check(&nodes, database, seed, 15);
+        number_invoices(&nodes, database);
     }
     std::thread::scope(|scope| {
         let split = scope.spawn(|| text(&nodes[0], &["shards", "split", "spread"]));

@@ -24,7 +24,17 @@ collections:
       room: {type: string, required: true, references: rooms, onDelete: Cascade}
       hour: {type: integer, required: true}
     indexes: [{fields: [room, hour]}, {fields: [hour]}]
+  invoices:
+    fields: {number: {type: integer}, room: {type: string}}
+    indexes: [{fields: [number], unique: true}]
+    relations: {counter: {collection: rooms, field: room}}
 endpoints:
+  bill:
+    parameters: {id: {type: string, required: true}}
+    write:
+      - {insert: invoices, id: params.id, set: {room: \"'desk'\"}}
+      - {update: invoices, where: doc.id == params.id, set: {number: doc.counter.total + 1}}
+      - {update: rooms, where: doc.id == 'desk', set: {total: doc.total + 1}}
   open:
     parameters: &parameters
       id: {type: string, required: true}
@@ -204,6 +214,20 @@ pub(crate) fn create(node: &Node, database: &str, layout: &str, placement: &str)
     wait_for(node, database, "Ready");
 }
 
+/// A call that computes a unique key from an outdated read is repeated, and not refused as a duplicate.
+pub(crate) fn number_invoices(nodes: &[Node], database: &str) {
+    ok(nodes[0].put(&format!("/v1/{database}/rooms/desk"), "{}"));
+    std::thread::scope(|scope| {
+        for (id, node) in nodes.iter().cycle().take(8).enumerate() {
+            scope.spawn(move || ok(node.send("POST", &format!("/api/{database}/bill?id={id}"), &[], "{}")));
+        }
+    });
+    assert_eq!(
+        ok(nodes[0].get(&format!("/v1/{database}/rooms/desk")))["total"],
+        8
+    );
+}
+
 /// Runs rounds of concurrent calls. The first ones race for one hour, and close a room during a booking.
 pub(crate) fn check(nodes: &[Node], database: &str, seed: u64, rounds: usize) {
     let (mut random, mut hotel) = (StdRng::seed_from_u64(seed), Hotel::read(&nodes[0], database));
@@ -243,5 +267,6 @@ fn random_calls_on_one_shard_have_a_serial_order() {
     for (seed, database, placement) in [(1, "spread", "strict: true"), (2, "colocated", "shardBy: room")] {
         create(&nodes[0], database, "{}", placement);
         check(&nodes, database, seed, 60);
+        number_invoices(&nodes, database);
     }
 }
