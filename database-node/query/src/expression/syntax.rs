@@ -36,6 +36,11 @@ pub(crate) fn check_length(source: &str) -> Result<(), String> {
 
 pub(crate) fn parse(source: &str) -> Result<IdedExpr, String> {
     check_length(source)?;
+    if source.trim().is_empty() {
+        return Err(
+            "the expression is empty; kubectl drops one that starts with !, so quote it, as in \"!doc.private\"".to_owned(),
+        );
+    }
     Parser::new()
         .max_recursion_depth(MAX_EXPRESSION_DEPTH as u16)
         .parse(source)

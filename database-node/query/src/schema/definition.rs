@@ -12,8 +12,6 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
 pub use crate::endpoint::route::Method;
-use crate::error::SchemaError;
-use crate::limits::MAX_DEFINITION_BYTES;
 
 pub type Fields = BTreeMap<String, Field>;
 
@@ -36,41 +34,6 @@ pub struct Definition {
 }
 
 impl Definition {
-    /// Parses YAML or JSON.
-    ///
-    /// # Errors
-    /// The line of a syntax error, or the path of an unknown key or an invalid value.
-    pub fn parse(source: &str) -> Result<Self, SchemaError> {
-        if source.len() > MAX_DEFINITION_BYTES {
-            let message = format!(
-                "it has {} bytes, but the limit is {MAX_DEFINITION_BYTES}",
-                source.len()
-            );
-            return Err(SchemaError::new("schema", message));
-        }
-        let options = serde_saphyr::options! { with_snippet: false, strict_booleans: true };
-        let value: Value =
-            serde_saphyr::from_str_with_options(source.trim_start_matches('\u{feff}'), options).map_err(
-                |error| {
-                    let advice = ", set DuplicateKeyPolicy in Options if acceptable";
-                    SchemaError::new("schema", format!("invalid YAML: {error}").replace(advice, ""))
-                },
-            )?;
-        if !value.is_object() {
-            return Err(SchemaError::new(
-                "schema",
-                "expected a mapping with the keys version, collections and endpoints",
-            ));
-        }
-        serde_path_to_error::deserialize(value).map_err(|error| {
-            let path = error.path().to_string();
-            SchemaError::new(
-                if path == "." { "schema" } else { &path },
-                error.inner().to_string(),
-            )
-        })
-    }
-
     /// Whether it has keys that need apply version 5.
     #[must_use]
     pub fn uses_queue(&self) -> bool {
@@ -562,7 +525,7 @@ pub struct MigrationStep {
     /// The old value, as an expression over the new document.
     #[serde(default, skip_serializing_if = "is_default")]
     pub down: Option<String>,
-    /// Accepts that `down` does not restore the old value.
+    /// Accepts that the new version cannot restore the old value.
     #[serde(default, skip_serializing_if = "is_default")]
     pub lossy: bool,
 }

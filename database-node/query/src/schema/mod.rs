@@ -11,6 +11,7 @@ pub(crate) mod infer;
 pub(crate) mod model;
 pub(crate) mod relation;
 pub(crate) mod shard_key;
+mod source;
 pub(crate) mod validation;
 pub(crate) mod views;
 

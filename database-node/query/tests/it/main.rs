@@ -15,3 +15,4 @@ mod relations;
 mod rewrite;
 mod safe_defaults;
 mod writes;
+mod yaml;

@@ -318,7 +318,10 @@ fn check(seed: u64) -> usize {
     let (limit, child_limit) = (random.random_range(2..12), random.random_range(1..4));
 
     let sources: Vec<_> = conditions.iter().map(|(source, _)| source.as_str()).collect();
-    let endpoint = json!({"parameters": generator.declared, "from": "items", "where": (!sources.is_empty()).then(|| sources.join(" && ")), "limit": limit, "fallback": {"scan": {"maxDocuments": 10_000}}});
+    let mut endpoint = json!({"parameters": generator.declared, "from": "items", "limit": limit, "fallback": {"scan": {"maxDocuments": 10_000}}});
+    if !sources.is_empty() {
+        endpoint["where"] = json!(sources.join(" && "));
+    }
     let (mut find, mut total) = (endpoint.clone(), endpoint);
     find["sort"] = json!(order);
     find["include"] = json!([{"relation": "children", "where": child_source, "sort": child_order, "limit": child_limit, "select": ["id"]}, {"relation": "owner", "select": ["id"]}]);

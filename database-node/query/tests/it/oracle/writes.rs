@@ -128,7 +128,9 @@ fn check(seed: u64) -> bool {
         "upsert" => json!({verb: "items", "id": "params.id"}),
         _ => json!({verb: "items", "where": filter.0, "sort": [sort], "limit": limit}),
     };
-    step["merge"] = json!((verb != "delete").then_some("params.changes"));
+    if verb != "delete" {
+        step["merge"] = json!("params.changes");
+    }
     let (mut returning, sql) = listing(generator, "1");
     returning.as_object_mut().unwrap().remove("sort");
     let endpoint = json!({
