@@ -195,7 +195,7 @@ endpoints:
         let confirmed = evolution::confirm(open.record.clone(), &Status::default());
         assert_eq!(conflicts(confirmed.unwrap()), [true, true, false]);
         assert_eq!(
-            conflicts(evolution::roll_back(&open).unwrap()),
+            conflicts(evolution::roll_back(&open, [].into()).unwrap()),
             [false, false, true]
         );
     }

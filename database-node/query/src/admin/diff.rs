@@ -1,11 +1,10 @@
 //! Describes the difference between two schemas, one line per change.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
 use super::{Status, ViewState};
-use crate::error::SchemaError;
 use crate::schema::Schema;
 use crate::schema::definition::Queue;
 use crate::schema::model::Model;
@@ -76,30 +75,6 @@ fn parts(model: &Model) -> BTreeMap<String, String> {
     parts
 }
 
-/// Warns if an open migration changes who may do what, because callers can still choose the old version.
-pub(super) fn access_warning(schema: &Schema) -> Option<SchemaError> {
-    let (old, new) = (&schema.current().definition, &schema.newest().definition);
-    let endpoint = old.endpoints.iter().find(|(name, old)| {
-        new.endpoints
-            .get(*name)
-            .is_some_and(|new| new.access != old.access)
-    });
-    let collection = old
-        .collections
-        .iter()
-        .find(|(name, old)| new.collections.get(*name).is_some_and(|new| new.rule != old.rule));
-    let at = endpoint
-        .map(|(name, _)| format!("endpoints.{name}.access"))
-        .or(collection.map(|(name, _)| format!("collections.{name}.rule")))?;
-    Some(SchemaError::new(
-        at,
-        format!(
-            "version {0} keeps its own access rules until the confirmation; to restrict access now, change version {0} before the migration",
-            old.version
-        ),
-    ))
-}
-
 /// Empty if the new schema need not be installed.
 pub(super) fn describe(old: Option<&Schema>, new: &Schema, status: &Status) -> Vec<String> {
     let (current, newest) = (new.current().version(), new.newest().version());
@@ -121,6 +96,20 @@ pub(super) fn describe(old: Option<&Schema>, new: &Schema, status: &Status) -> V
     }
     .into_iter()
     .collect();
+    if old.is_some_and(|old| old.record.next.is_some()) {
+        for (name, fields) in new
+            .record
+            .conversion
+            .iter()
+            .flat_map(|conversion| &conversion.kept)
+        {
+            changes.extend(fields.iter().map(|field| {
+                format!(
+                    "keep the values of {name}.{field}, which version {current} uses without a declaration"
+                )
+            }));
+        }
+    }
     let (before, after) = (
         old.map(|old| parts(old.newest())).unwrap_or_default(),
         parts(new.newest()),
@@ -165,6 +154,19 @@ pub(super) fn describe(old: Option<&Schema>, new: &Schema, status: &Status) -> V
             .filter(|path| after.contains_key(path) || !before.contains_key(path))
             .map(|path| format!("rebuild {path}")),
     );
+    if new.record.is_corrected && old.is_some_and(|old| !old.record.is_corrected) {
+        let indexes = new
+            .models()
+            .flat_map(|model| &model.collections)
+            .flat_map(|(name, collection)| {
+                let corrected = collection.indexes.iter().filter(|index| index.has_corrections());
+                corrected.map(move |index| format!("collections.{name} {index}"))
+            });
+        let known: BTreeSet<_> = indexes
+            .filter(|path| !changes.contains(&format!("add {path}")))
+            .collect();
+        changes.extend(known.into_iter().map(|path| format!("rebuild {path}")));
+    }
     if let Some((before, after)) = old
         .and_then(|old| old.record.conversion.as_ref())
         .zip(new.record.conversion.as_ref())

@@ -1,6 +1,6 @@
 //! The transitions between the records of a schema.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use pliantdb_core::{CollectionName, Error};
 
@@ -31,6 +31,15 @@ fn steps(definition: &Definition) -> Option<&BTreeMap<CollectionName, Vec<Migrat
     definition.migration.as_ref().map(|migration| &migration.steps)
 }
 
+/// The steps without what only decides whether a drop counts as a loss. An open migration can still change that.
+fn fixed_steps(definition: &Definition) -> Option<BTreeMap<CollectionName, Vec<MigrationStep>>> {
+    let mut steps = steps(definition)?.clone();
+    for step in steps.values_mut().flatten().filter(|step| step.drop.is_some()) {
+        (step.down, step.lossy) = (None, false);
+    }
+    Some(steps)
+}
+
 pub(super) fn apply(
     old: Option<&Schema>,
     status: &Status,
@@ -48,12 +57,20 @@ pub(super) fn apply(
             next: None,
             conversion: None,
             resharded: BTreeMap::new(),
+            is_corrected: false,
         });
     };
     let mut record = successor(old, status);
     let current = record.current.definition.version;
     if let Some(next) = &record.next {
         let open = next.definition.version;
+        ensure(
+            version != current,
+            "version",
+            format_args!(
+                "it is {version}, but the migration from {current} to {open} is open, and going back deletes the values that only version {open} has; keep version {open}, or roll the migration back explicitly"
+            ),
+        )?;
         ensure(
             version == open,
             "version",
@@ -74,20 +91,25 @@ pub(super) fn apply(
                 })
                 .collect::<Vec<_>>()
         };
-        let is_same =
-            steps(&definition) == steps(&next.definition) && kinds(&definition) == kinds(&next.definition);
+        let is_same = fixed_steps(&definition) == fixed_steps(&next.definition)
+            && kinds(&definition) == kinds(&next.definition);
         ensure(
             is_same,
             "migration.steps",
             "the steps of an open migration, and the types and defaults of its new fields, cannot change; roll it back first",
         )?;
+        migration::check_defaults(&next.definition, &definition)?;
+        let is_checked = steps(&definition) == steps(&next.definition);
+        if !is_checked {
+            with_large_stack(|| migration::check(&record.current.definition, &definition))?;
+        }
         let is_confirmed = definition
             .migration
             .as_ref()
             .is_some_and(|migration| migration.confirmed);
         record.next = Some(next_version(&record.current, definition)?);
-        // After a failure, this apply only starts the builds again.
-        return if is_confirmed && status.state != State::Failed {
+        // After a failure or a change of the steps, this apply only starts the builds again.
+        return if is_confirmed && is_checked && status.state != State::Failed {
             confirm(record, status)
         } else {
             Ok(record)
@@ -130,6 +152,8 @@ pub(super) fn apply(
     with_large_stack(|| migration::check(&record.current.definition, &definition))?;
     let next = next_version(&record.current, definition)?;
     if next.definition.migration.is_some() {
+        migration::check_defaults(&record.current.definition, &next.definition)?;
+        migration::check_drops(&record.current.definition, &next.definition)?;
         record.next = Some(next);
     } else {
         record.current = Version {
@@ -181,6 +205,7 @@ fn conversion(old: &Version, new: &Version, is_confirmed: bool) -> Option<Conver
         is_confirmed,
         since: None,
         until: migration.maintenance_window.then_some(0),
+        kept: BTreeMap::new(),
     })
 }
 
@@ -200,6 +225,8 @@ pub(super) fn confirm(mut record: Record, status: &Status) -> Result<Record, Fai
     if status.state == State::Building {
         return Err(Error::Unavailable("the migration cannot be confirmed while documents are being checked and indexed; retry when its state is Migrating".to_owned()).into());
     }
+    // An earlier release opened migrations without this check.
+    migration::check_drops(&record.current.definition, &next.definition)?;
     let errors: Vec<_> = status.invalid.iter().filter_map(super::Check::loss).collect();
     if !errors.is_empty() {
         return Err(SchemaErrors { errors }.into());
@@ -207,19 +234,20 @@ pub(super) fn confirm(mut record: Record, status: &Status) -> Result<Record, Fai
     Ok(Record {
         conversion: conversion(&record.current, &next, true),
         current: next,
-        next: None,
         ..record
     })
 }
 
-pub(super) fn roll_back(schema: &Schema) -> Result<Record, Failure> {
-    let Record { current, next, .. } = schema.record.clone();
-    Ok(Record {
-        conversion: conversion(&current, &next.ok_or_else(not_open)?, false),
-        current,
-        next: None,
-        resharded: BTreeMap::new(),
-    })
+/// `kept` are the added fields whose values survive.
+pub(super) fn roll_back(
+    schema: &Schema,
+    kept: BTreeMap<CollectionName, BTreeSet<String>>,
+) -> Result<Record, Failure> {
+    let mut record = schema.record.clone();
+    let next = record.next.take().ok_or_else(not_open)?;
+    record.conversion =
+        conversion(&record.current, &next, false).map(|conversion| Conversion { kept, ..conversion });
+    Ok(record)
 }
 
 pub(super) fn permit(schema: &Schema, status: &Status, until: Option<u64>) -> Result<Record, Failure> {

@@ -7,16 +7,19 @@
 //! ```
 
 mod accepted;
+mod access;
 mod diff;
 mod evolution;
 mod find;
+mod hazards;
 mod inspection;
+mod listing;
 mod report;
 mod status;
 
 use std::sync::Arc;
 
-use pliantdb_core::{Body, CollectionName, Error, Rejection, Request, Response};
+use pliantdb_core::{APPLY_VERSION, Body, CollectionName, Error, Rejection, Request, Response};
 use serde::{Deserialize, Serialize};
 
 pub use self::accepted::AcceptedCall;
@@ -24,6 +27,8 @@ pub use self::find::{FIND_API, FindRequest, FindResponse};
 pub use self::report::{Check, InvalidDocument, Report, Sample};
 pub use self::status::{Progress, State, Status, ViewState};
 use crate::error::{SchemaError, SchemaErrors, ensure};
+use crate::execution::protocol::{Partial, Read};
+use crate::schema::corrected::CORRECTED_SCHEMA_VERSION;
 use crate::schema::definition::Definition;
 use crate::schema::{Record, Schema};
 
@@ -85,6 +90,16 @@ pub trait Host {
 
     fn has_rust_views(&self, collection: &CollectionName) -> Result<bool, Error>;
 
+    /// As [`crate::Reader::read`], on a new snapshot. It is called only while a migration is open.
+    fn read(&self, _read: &Read) -> Result<Vec<Partial>, Error> {
+        Err(Error::unexpected_response())
+    }
+
+    /// The apply version that every node has.
+    fn apply_version(&self) -> u16 {
+        APPLY_VERSION
+    }
+
     /// Replaces the schema of generation `base`, which is 0 if there is none. Fails with [`Schema::moved`] if it is another.
     fn install(&self, base: u64, schema: &Schema) -> Result<(), Error>;
 }
@@ -129,12 +144,18 @@ pub fn call(host: &dyn Host, command: &Body) -> Result<Result<Body, Body>, Error
 /// # Errors
 /// The errors of `host`.
 pub fn status(host: &dyn Host) -> Result<Status, Error> {
-    retry_if_moved(|| status::read(host, host.schema()?.as_deref()).map_err(Failure::from)).map_err(
-        |failure| match failure {
-            Failure::Database(error) => error,
-            Failure::Refused(errors) => Error::invalid(errors),
-        },
-    )
+    let read = || {
+        let schema = host.schema()?;
+        let mut status = status::read(host, schema.as_deref())?;
+        if let Some(schema) = schema {
+            inspection::add_untracked(host, &schema, &mut status)?;
+        }
+        Ok(status)
+    };
+    retry_if_moved(read).map_err(|failure| match failure {
+        Failure::Database(error) => error,
+        Failure::Refused(errors) => Error::invalid(errors),
+    })
 }
 
 /// Runs a command that changes the schema.
@@ -166,15 +187,29 @@ fn try_change(host: &dyn Host, command: &Command) -> Result<Report, Failure> {
     let record = match command {
         Command::Apply { source, .. } => evolution::apply(old, &status, Definition::parse(source)?)?,
         Command::Confirm => evolution::confirm(existing()?.record.clone(), &status)?,
-        Command::Rollback => evolution::roll_back(existing()?)?,
+        Command::Rollback => evolution::roll_back(existing()?, hazards::fields_in_use(host, existing()?)?)?,
         Command::Convert { until } => evolution::permit(existing()?, &status, *until)?,
         Command::Status | Command::Get => return Err(Error::unexpected_response().into()),
     };
-    let new = Schema::load(&record, u64::MAX)?;
+    let (is_migrating, apply_version) = (record.next.is_some(), host.apply_version());
+    let new = match command {
+        Command::Apply { .. } => Schema::load_applied(record, old, apply_version)?,
+        _ => Schema::load(&record, u64::MAX)?,
+    };
+    if let Some(part) = new
+        .corrected_part()
+        .filter(|_| apply_version < CORRECTED_SCHEMA_VERSION)
+    {
+        let message = format!(
+            "it needs apply version {CORRECTED_SCHEMA_VERSION}; upgrade all nodes, and unset PLIANT_MAX_APPLY_VERSION"
+        );
+        return Err(SchemaError::new(part, message).into());
+    }
     new.refuse_new_faults(old)?;
+    let stored_gaps = access::refuse_new_gaps(old, &new)?;
     new.check_shard_fields()?;
     inspection::check_resharded_are_empty(host, old, &new)?;
-    for collection in new.migrations.keys().filter(|_| record.next.is_some()) {
+    for collection in new.migrations.keys().filter(|_| is_migrating) {
         ensure(
             !host.has_rust_views(collection)?,
             format_args!("migration.steps.{collection}"),
@@ -188,12 +223,10 @@ fn try_change(host: &dyn Host, command: &Command) -> Result<Report, Failure> {
         warnings: new
             .disabled_endpoints()
             .chain(new.newest().warnings.clone())
+            .chain(stored_gaps.iter().map(ToString::to_string))
             .collect(),
         ..Report::default()
     };
-    report
-        .warnings
-        .extend(diff::access_warning(&new).map(|warning| warning.to_string()));
     if matches!(command, Command::Apply { .. }) {
         inspection::run(host, (old, &status), &new, &mut report)?;
     }

@@ -68,6 +68,20 @@ impl Check {
         }
     }
 
+    /// Adds what another check of the same collection has found. Both may have counted a document.
+    pub(super) fn include(&mut self, other: Self) {
+        if self.complete {
+            return;
+        }
+        let count = self.count.max(other.count);
+        for document in other.examples {
+            if self.examples.iter().all(|known| known.id != document.id) {
+                self.add(document);
+            }
+        }
+        self.count = count.max(self.examples.len() as u64);
+    }
+
     pub(super) fn loss(&self) -> Option<SchemaError> {
         let document = self.examples.iter().find(|document| document.loses_data)?;
         let Violation { field, message } = document.errors.first()?;

@@ -27,7 +27,8 @@ pub struct Status {
     pub conversions: Vec<Progress>,
     /// When the conversions pause, in milliseconds since the Unix epoch. It can be in the past.
     pub convert_until: Option<u64>,
-    /// The collections with documents that do not fit the newest version. Dangling references are not tracked.
+    /// The collections with documents that do not fit the newest version. That includes the duplicates of a failed unique index,
+    /// and the documents that lack the target of a reference that the open migration adds.
     pub invalid: Vec<Check>,
 }
 

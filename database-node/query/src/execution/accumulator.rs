@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use crate::planning::aggregation::Function;
+use crate::schema::definition::FieldType;
+use crate::schema::validation::{describe, has_type};
 use crate::values::derived::Getter;
 use crate::values::json::{Doc, Value};
 use crate::values::key::{self, Key};
@@ -36,39 +38,44 @@ impl Accumulator {
         }
     }
 
-    /// Adds a document's value `times` times, and returns by how many bytes that grew the state. As in SQL, a null is skipped.
+    /// Adds a document's value `times` times, and returns by how many bytes that grew the state. Only a null is skipped. The
+    /// error quotes no value.
     pub(crate) fn add(
         &mut self,
         function: Function,
         getter: &Getter<'_>,
         doc: &Doc<'_>,
         times: u64,
-    ) -> usize {
-        let (is_timestamp, mut bytes) = (getter.path.is_timestamp(), 0);
+    ) -> Result<usize, String> {
+        let (is_timestamp, mut result) = (getter.path.is_timestamp(), Ok(0));
         if matches!(function, Function::Minimum | Function::Maximum) {
-            getter.visit(doc, &mut |json| {
-                if json != "null" {
-                    self.count += times;
-                    self.add_extreme(
-                        (key::of(&Value::of(json), is_timestamp), json.to_owned()),
-                        function,
-                    );
-                }
+            // Integers and other numbers have one order.
+            let kind = getter.path.kind().map(|kind| match kind {
+                FieldType::Integer => FieldType::Number,
+                other => other,
             });
-            return 0;
+            if let Some(json) = getter.try_values(doc)?.pop().filter(|json| json != "null") {
+                let value = Value::of(&json);
+                if let Some(kind) = kind.filter(|kind| !has_type(*kind, &value)) {
+                    return Err(format!("its value is not {}", describe(kind)));
+                }
+                self.count += times;
+                self.add_extreme((key::of(&value, is_timestamp), json), function)?;
+            }
+            return result;
         }
         getter.visit_value(doc, |value| {
             match (function, value) {
                 (_, Value::Null) => return,
                 (Function::Count, _) => {}
-                (Function::CountDistinct, _) => bytes = self.add_distinct(key::of(value, is_timestamp)),
+                (Function::CountDistinct, _) => result = Ok(self.add_distinct(key::of(value, is_timestamp))),
                 (_, Value::Integer(value)) => self.integers += i128::from(*value) * i128::from(times),
                 (_, Value::Number(value)) => self.add_fraction(value * times as f64),
-                _ => return,
+                _ => result = Err("its value is not a number".to_owned()),
             }
             self.count += times;
-        });
-        bytes
+        })?;
+        result
     }
 
     fn add_fraction(&mut self, value: f64) {
@@ -82,10 +89,15 @@ impl Accumulator {
         self.fractions = (next, error + lost);
     }
 
-    fn add_extreme(&mut self, new: (Key, String), function: Function) {
-        if !matches!(&self.kept, Kept::Extreme(old) if (*old < new) == (function == Function::Minimum)) {
-            self.kept = Kept::Extreme(new);
+    fn add_extreme(&mut self, new: (Key, String), function: Function) -> Result<(), String> {
+        match &self.kept {
+            Kept::Extreme(old) if !key::are_comparable(&old.0, &new.0) => {
+                return Err("the values have different types, which have no common order".to_owned());
+            }
+            Kept::Extreme(old) if (*old < new) == (function == Function::Minimum) => {}
+            _ => self.kept = Kept::Extreme(new),
         }
+        Ok(())
     }
 
     fn add_distinct(&mut self, key: Key) -> usize {
@@ -98,17 +110,17 @@ impl Accumulator {
     }
 
     /// Returns the same as [`Accumulator::add`].
-    pub(crate) fn merge(&mut self, other: &Self, function: Function) -> usize {
+    pub(crate) fn merge(&mut self, other: &Self, function: Function) -> Result<usize, String> {
         self.count += other.count;
         self.integers += other.integers;
         self.add_fraction(other.fractions.0);
         self.add_fraction(other.fractions.1);
         match &other.kept {
             Kept::Nothing => {}
-            Kept::Extreme(extreme) => self.add_extreme(extreme.clone(), function),
-            Kept::Distinct(keys) => return keys.iter().map(|key| self.add_distinct(key.clone())).sum(),
+            Kept::Extreme(extreme) => self.add_extreme(extreme.clone(), function)?,
+            Kept::Distinct(keys) => return Ok(keys.iter().map(|key| self.add_distinct(key.clone())).sum()),
         }
-        0
+        Ok(0)
     }
 
     /// As JSON.

@@ -28,6 +28,22 @@ use crate::values::path::{FieldPath, ID};
 /// of a related measure only counts them.
 type Group = (Vec<String>, Vec<Accumulator>);
 
+/// A member of a subgroup's body: why one of its documents cannot be aggregated. A row rule that reads relations may still hide
+/// the subgroup, so only the coordinator can report it.
+const FAILURE_MEMBER: &str = "$pliantdb.failure";
+
+/// `column` is the name of a key or of a measure.
+fn failure(column: &str, doc: &Doc<'_>, reason: &str) -> String {
+    match doc.id {
+        "" => format!(
+            "{column} cannot be computed, because {reason}; declare the field's type, so that the schema status lists the documents"
+        ),
+        id => format!(
+            "{column} cannot be computed for the document {id:?}, because {reason}; fix the document, the parameters or the expression"
+        ),
+    }
+}
+
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Groups {
     groups: BTreeMap<Key, Group>,
@@ -101,36 +117,68 @@ impl<'a> Grouper<'a> {
         }
     }
 
+    /// The keys that this stage computes, with their names.
+    fn keys_of(&self, is_related: bool) -> impl Iterator<Item = (&str, &Getter<'a>)> {
+        let named = self.aggregation.keys.iter().zip(&self.keys);
+        named
+            .filter(move |(_, (_, other))| *other == is_related)
+            .map(|((name, _), (getter, _))| (name.as_str(), getter))
+    }
+
     /// The distinct members of the key that is an array, if this stage has one.
-    fn members(&self, doc: &Doc<'_>, is_related: bool) -> Option<impl Iterator<Item = String> + use<>> {
-        let (array, _) = self
-            .keys
-            .iter()
-            .find(|(key, other)| key.path.is_multiple() && *other == is_related)?;
+    fn members(&self, doc: &Doc<'_>, is_related: bool) -> Result<Option<Vec<String>>, String> {
+        let Some((name, array)) = self.keys_of(is_related).find(|(_, key)| key.path.is_multiple()) else {
+            return Ok(None);
+        };
         let members = array
-            .values(doc)
+            .try_values(doc)
+            .map_err(|reason| failure(name, doc, &reason))?;
+        let members = members
             .into_iter()
             .map(|json| (key::of(&Value::of(&json), array.path.is_timestamp()), json));
-        Some(members.collect::<BTreeMap<_, _>>().into_values())
+        Ok(Some(members.collect::<BTreeMap<_, _>>().into_values().collect()))
     }
 
     /// Adds a document on its shard.
     pub(crate) fn add(&mut self, doc: &Doc<'_>) -> Result<(), Error> {
         match self.members(doc, false) {
-            Some(mut members) => members.try_for_each(|member| self.add_with(doc, &member)),
-            None => self.add_with(doc, ""),
+            Ok(Some(members)) => members.iter().try_for_each(|member| self.add_with(doc, member)),
+            Ok(None) => self.add_with(doc, ""),
+            Err(failure) => self.fail(doc, failure),
         }
+    }
+
+    /// Fails now, or adds a subgroup that makes the coordinator fail unless it is hidden.
+    fn fail(&mut self, doc: &Doc<'_>, failure: String) -> Result<(), Error> {
+        let Some(fields) = self.subgroup else {
+            return Err(Error::Invalid(failure));
+        };
+        let projected = doc.project(fields);
+        let create = || {
+            let mut body = Doc::new(doc.id, &projected).fields;
+            body.set(FAILURE_MEMBER, json::quote(&failure));
+            let values = self.keys.iter().map(|_| "null".to_owned());
+            (
+                values.chain([doc.id.to_owned(), body.to_json()]).collect(),
+                self.aggregation.empty_states(),
+            )
+        };
+        // No other key starts with this byte. Documents with the same lookups are hidden together.
+        let id = if fields.contains(ID) { doc.id } else { "" };
+        let key = [&[0xff], projected.as_bytes(), id.as_bytes()].concat();
+        self.groups.update(&key, create, |_| failure.len())
     }
 
     fn add_with(&mut self, doc: &Doc<'_>, member: &str) -> Result<(), Error> {
         self.buffer.clear();
-        for (getter, _) in self.keys.iter().filter(|(_, is_related)| !is_related) {
+        let keys = self.aggregation.keys.iter().zip(&self.keys);
+        for ((name, _), (getter, _)) in keys.filter(|(_, (_, is_related))| !is_related) {
             let mut encode =
                 |value: &Value<'_>| key::encode(value, getter.path.is_timestamp(), &mut self.buffer);
             if getter.path.is_multiple() {
                 encode(&Value::of(member));
-            } else {
-                getter.visit_value(doc, encode);
+            } else if let Err(reason) = getter.visit_value(doc, encode) {
+                return self.fail(doc, failure(name, doc, &reason));
             }
         }
         for name in self.subgroup.into_iter().flatten() {
@@ -157,6 +205,7 @@ impl<'a> Grouper<'a> {
                 .flat_map(|fields| [doc.id.to_owned(), doc.project(fields)]);
             (values.chain(example).collect(), self.aggregation.empty_states())
         };
+        let mut failed = None;
         self.groups.update(&self.buffer, create, |states| {
             let mut bytes = 0;
             for ((state, (getter, is_related)), measure) in states
@@ -167,36 +216,43 @@ impl<'a> Grouper<'a> {
                 if *is_related {
                     state.count += 1;
                 } else {
-                    bytes += state.add(measure.function, getter, doc, 1);
+                    match state.add(measure.function, getter, doc, 1) {
+                        Ok(more) => bytes += more,
+                        Err(reason) => failed = Some(failure(&measure.name, doc, &reason)),
+                    }
                 }
             }
             bytes
         })?;
+        failed.map_or(Ok(()), |failure| self.fail(doc, failure))?;
         self.check_count()
     }
 
     /// Adds a shard's group or subgroup. `doc` has the lookups of the related keys and measures.
     fn merge(&mut self, (values, partial): &Group, doc: &Doc<'_>) -> Result<(), Error> {
-        for member in self
-            .members(doc, true)
-            .map_or_else(|| vec![String::new()], Iterator::collect)
-        {
-            let values = self
-                .keys
-                .iter()
-                .zip(values)
-                .map(|((getter, is_related), json)| match () {
-                    () if !is_related => json.clone(),
-                    () if getter.path.is_multiple() => member.clone(),
-                    () => getter.json(doc),
-                });
-            let values: Vec<_> = values.collect();
+        if let Some(Value::String(failure)) = doc.fields.get(FAILURE_MEMBER).map(Value::of) {
+            return Err(Error::Invalid(failure.into_owned()));
+        }
+        let members = self.members(doc, true).map_err(Error::Invalid)?;
+        for member in members.unwrap_or_else(|| vec![String::new()]) {
+            let values = self.keys.iter().zip(&self.aggregation.keys).zip(values).map(
+                |(((getter, is_related), (name, _)), json)| match () {
+                    () if !is_related => Ok(json.clone()),
+                    () if getter.path.is_multiple() => Ok(member.clone()),
+                    () => match getter.try_values(doc) {
+                        Ok(mut values) => Ok(values.pop().unwrap_or_else(|| "null".to_owned())),
+                        Err(reason) => Err(Error::Invalid(failure(name, doc, &reason))),
+                    },
+                },
+            );
+            let values = values.collect::<Result<Vec<_>, _>>()?;
             let key: Key = self
                 .keys
                 .iter()
                 .zip(&values)
                 .flat_map(|((getter, _), json)| key::of(&Value::of(json), getter.path.is_timestamp()))
                 .collect();
+            let mut failed = None;
             self.groups.update(
                 &key,
                 || (values, self.aggregation.empty_states()),
@@ -207,15 +263,20 @@ impl<'a> Grouper<'a> {
                         .zip(partial)
                         .zip(measures)
                         .map(|((state, more), ((getter, is_related), measure))| {
-                            if *is_related {
+                            let grown = if *is_related {
                                 state.add(measure.function, getter, doc, more.count)
                             } else {
                                 state.merge(more, measure.function)
-                            }
+                            };
+                            grown.unwrap_or_else(|reason| {
+                                failed = Some(Error::Invalid(failure(&measure.name, doc, &reason)));
+                                0
+                            })
                         })
                         .sum()
                 },
             )?;
+            failed.map_or(Ok(()), Err)?;
         }
         self.check_count()
     }

@@ -1,8 +1,10 @@
 //! Executes calls and transactions against a declared schema.
 
 pub(crate) mod accumulator;
+mod added_references;
 pub(crate) mod aggregate;
 pub(crate) mod call;
+mod duplicates;
 pub(crate) mod evaluation;
 pub(crate) mod find;
 pub(crate) mod overlay;

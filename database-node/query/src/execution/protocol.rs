@@ -1,5 +1,6 @@
 //! What a coordinator requests from a shard, and what a shard needs from its storage.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use pliantdb_core::{CollectionName, Document, DocumentId, Error, Order, Revision, Subslot, ViewName};
@@ -117,6 +118,9 @@ pub(crate) enum ReadKind {
     /// A part of a query that the coordinator finishes. It and `Find` are sent only from apply version 9 on.
     Step(Selection, Strategy, Output),
     Find(Selection, CollectionName, Find),
+    /// Scans for this many documents that have one of the keys of an index that is not built. A row's order is the key. Sent only
+    /// from apply version 12 on.
+    Holders(CollectionName, ViewName, BTreeSet<Key>, usize),
     /// Executes a read, but responds with what it has examined. Sent only from apply version 12 on.
     Trace(Box<ReadKind>),
 }
@@ -127,7 +131,11 @@ impl ReadKind {
         match self {
             Self::Select(selection) => Some((selection, None)),
             Self::Step(selection, strategy, _) => Some((selection, Some(strategy))),
-            Self::Stored(..) | Self::SelectOwned(..) | Self::Find(..) | Self::Trace(_) => None,
+            Self::Stored(..)
+            | Self::SelectOwned(..)
+            | Self::Find(..)
+            | Self::Holders(..)
+            | Self::Trace(_) => None,
         }
     }
 }

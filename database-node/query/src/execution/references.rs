@@ -23,24 +23,29 @@ use crate::values::json::{self, Doc, Value};
 /// A reference, with the collection and the model that declare it.
 #[derive(Clone, Copy)]
 pub(crate) struct Referrer<'a> {
-    model: &'a Model,
-    collection: &'a Collection,
-    reference: &'a Reference,
+    pub(crate) model: &'a Model,
+    pub(crate) collection: &'a Collection,
+    pub(crate) reference: &'a Reference,
 }
 
 impl Schema {
     pub(crate) fn referrers<'a>(&'a self, target: &'a CollectionName) -> impl Iterator<Item = Referrer<'a>> {
-        self.owned_collections().flat_map(move |(model, collection)| {
-            let references = collection
-                .references
-                .iter()
-                .filter(move |reference| reference.target == *target);
-            references.map(move |reference| Referrer {
-                model,
-                collection,
-                reference,
+        self.owned_collections()
+            .flat_map(move |(model, collection)| {
+                let references = collection
+                    .references
+                    .iter()
+                    .filter(move |reference| reference.target == *target);
+                references.map(move |reference| Referrer {
+                    model,
+                    collection,
+                    reference,
+                })
             })
-        })
+            .chain(
+                self.added_referrers()
+                    .filter(move |referrer| referrer.reference.target == *target),
+            )
     }
 }
 
@@ -64,7 +69,7 @@ impl Reference {
     }
 
     /// The body without its references to these documents.
-    fn cleared(&self, body: &str, ids: &BTreeSet<DocumentId>) -> Body {
+    pub(super) fn cleared(&self, body: &str, ids: &BTreeSet<DocumentId>) -> Body {
         let mut fields = Doc::new("", body).fields;
         let is_kept = |member: &&str| {
             Value::of(member)
@@ -110,6 +115,7 @@ impl Rewrite<'_> {
                 links.extend(reference.ids(&doc).into_iter().map(|id| (address, reference, id)));
             }
         }
+        links.extend(self.added_links(written)?);
         let target = |reference: &Reference, id: &str| {
             Some((reference.target.clone(), id.parse::<DocumentId>().ok()?))
         };
@@ -204,6 +210,7 @@ impl Rewrite<'_> {
             for referrer in schema
                 .referrers(target)
                 .filter(|referrer| referrer.reference.on_delete != OnDelete::Cascade)
+                .filter(|referrer| !schema.clears_in_next_version(*referrer))
             {
                 self.restrict_or_clear(referrer, ids, &mut cleared)?;
             }
@@ -230,6 +237,7 @@ impl Rewrite<'_> {
                 },
             );
         }
+        self.clear_added_references(&deleted)?;
         self.check_size(own_count)?;
         for (target, ids) in deleted {
             let guards = schema.guard_collection(&target)?;
@@ -290,7 +298,7 @@ impl Rewrite<'_> {
     }
 
     /// Up to `limit` documents for each id.
-    fn referencing(
+    pub(super) fn referencing(
         &self,
         referrer: Referrer<'_>,
         ids: &BTreeSet<DocumentId>,

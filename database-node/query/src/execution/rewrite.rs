@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use pliantdb_core::{
     Body, Change, ChangeAction, CollectionName, Document, DocumentId, Error, Precondition, Rejection,
-    Response, Revision,
+    Response, Revision, ViewName,
 };
 
 use crate::error::{Violation, Violations};
@@ -186,6 +186,20 @@ impl Schema {
         new_id: &dyn Fn(u32) -> DocumentId,
         reader: Option<&dyn Reader>,
     ) -> Result<(Vec<Change>, Additions), Error> {
+        self.rewrite_with_failed(changes, new_id, reader, &[])
+    }
+
+    /// Like [`Schema::rewrite`], and also enforces the unique indexes whose build has `failed`. That needs a reader.
+    ///
+    /// # Errors
+    /// Also [`Rejection::NotUnique`].
+    pub fn rewrite_with_failed(
+        &self,
+        changes: Vec<Change>,
+        new_id: &dyn Fn(u32) -> DocumentId,
+        reader: Option<&dyn Reader>,
+        failed: &[(&CollectionName, &ViewName)],
+    ) -> Result<(Vec<Change>, Additions), Error> {
         let own_count = Some(changes.len());
         // Without a reader, an ambiguous rejection counts as a conflict, and the next attempt has one.
         let own = reader.map_or_else(Vec::new, |_| own_preconditions(&changes));
@@ -227,6 +241,9 @@ impl Schema {
             rewrite.changes.push(change);
         }
         rewrite.follow_deletes_and_check_references()?;
+        for (collection, view) in failed {
+            rewrite.refuse_duplicates(collection, view)?;
+        }
         let failing = rewrite.failing_among_added(own)?;
         Ok((
             rewrite.changes,

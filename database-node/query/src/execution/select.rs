@@ -83,6 +83,9 @@ impl Schema {
                     .compile(self, collection)?
                     .select(self, selection, None, store);
             }
+            ReadKind::Holders(collection, view, keys, limit) => {
+                return self.holders((collection, view), keys, *limit, store);
+            }
             ReadKind::Stored(collection, ids) => (collection, ids),
         };
         let mut rows = Vec::new();

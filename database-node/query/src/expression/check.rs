@@ -11,7 +11,8 @@ use cel::objects::Key;
 use cel::{Context, ExecutionError, IdedExpr, Value};
 use chrono::{DateTime, TimeDelta};
 
-use super::{ENV, functions, syntax, values};
+use super::corrections::ARITHMETIC;
+use super::{ENV, functions, syntax, tree, values};
 
 /// What is known about a value before a call.
 #[derive(Debug, Clone)]
@@ -34,6 +35,10 @@ impl Known {
 
     fn is_constant(&self) -> bool {
         matches!(self, Self::Constant(_))
+    }
+
+    fn is_double(&self) -> bool {
+        matches!(self.example(), Some(Value::Float(_)))
     }
 
     /// The type that all of the values have, apart from nulls.
@@ -120,9 +125,13 @@ fn context() -> Context<'static, 'static> {
     Context::with_env(Arc::clone(&ENV))
 }
 
-/// The variables in scope.
 #[derive(Clone)]
-pub(super) struct Checker<'a>(pub(super) HashMap<&'a str, Known>);
+pub(super) struct Checker<'a> {
+    /// Those in scope.
+    pub(super) variables: HashMap<&'a str, Known>,
+    /// Whether to refuse a division that truncates for some documents, and not for others.
+    pub(super) checks_division: bool,
+}
 
 impl<'a> Checker<'a> {
     pub(super) fn check(&self, tree: &'a IdedExpr) -> Result<Known, String> {
@@ -130,7 +139,7 @@ impl<'a> Checker<'a> {
             return self.comprehension(comprehension);
         }
         if let Expr::Ident(name) = &tree.expr
-            && let Some(known) = self.0.get(name.as_str())
+            && let Some(known) = self.variables.get(name.as_str())
         {
             return Ok(known.clone());
         }
@@ -143,6 +152,9 @@ impl<'a> Checker<'a> {
             (Expr::List(_), members) => Known::Like(list(Known::one_of(members).example())),
             _ => Known::Nothing,
         };
+        if self.checks_division {
+            self.check_division(tree, &operands)?;
+        }
         if !operands.iter().all(Known::is_constant) {
             return Ok(known);
         }
@@ -150,6 +162,34 @@ impl<'a> Checker<'a> {
             .resolve(tree)
             .map(Known::Constant)
             .map_err(|error| format!("it always fails: {}", reason(&error)))
+    }
+
+    fn check_division(&self, tree: &'a IdedExpr, operands: &[Known]) -> Result<(), String> {
+        let Some((operators::DIVIDE, sides)) = tree::operation(tree) else {
+            return Ok(());
+        };
+        let lenient = Self {
+            checks_division: false,
+            ..self.clone()
+        };
+        if operands.iter().any(Known::is_double) || !sides.iter().any(|side| lenient.varies(side)) {
+            return Ok(());
+        }
+        Err("/ truncates only if both operands are whole, and the type of one is not declared; declare it, or write double(x) / 2.0 or int(x) / 2".to_owned())
+    }
+
+    /// Whether a number can be an `int` in one document and a `double` in another.
+    fn varies(&self, tree: &'a IdedExpr) -> bool {
+        let is_double = |tree| self.check(tree).is_ok_and(|known| known.is_double());
+        match tree::operation(tree) {
+            Some((operators::CONDITIONAL, [_, then, otherwise])) => {
+                is_double(then) != is_double(otherwise) || self.varies(then) || self.varies(otherwise)
+            }
+            Some((name, operands)) if name == operators::NEGATE || ARITHMETIC.contains(&name) => {
+                operands.iter().any(|operand| self.varies(operand))
+            }
+            _ => matches!(self.check(tree), Ok(Known::Json)),
+        }
     }
 
     fn comprehension(&self, comprehension: &'a ComprehensionExpr) -> Result<Known, String> {
@@ -164,8 +204,8 @@ impl<'a> Checker<'a> {
             ));
         }
         let mut inner = self.clone();
-        inner.0.insert(&comprehension.iter_var, range.member());
-        inner.0.insert(
+        inner.variables.insert(&comprehension.iter_var, range.member());
+        inner.variables.insert(
             &comprehension.accu_var,
             Known::one_of(&[self.check(&comprehension.accu_init)?]),
         );

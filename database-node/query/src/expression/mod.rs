@@ -7,6 +7,8 @@ mod analysis;
 mod arithmetic;
 mod check;
 mod compiler;
+mod corrections;
+pub(crate) mod failure;
 pub(crate) mod functions;
 mod pattern;
 pub(crate) mod syntax;
@@ -30,7 +32,9 @@ use crate::values::path::{FieldPath, Shape};
 
 static ENV: LazyLock<Arc<Env>> = LazyLock::new(|| {
     let mut env = Env::stdlib();
-    let declared = time::declare(&mut env).and_then(|()| functions::declare(&mut env));
+    let declared = time::declare(&mut env)
+        .and_then(|()| functions::declare(&mut env))
+        .and_then(|()| corrections::declare(&mut env));
     debug_assert!(declared.is_ok(), "{declared:?}");
     Arc::new(env)
 });
@@ -80,6 +84,8 @@ pub(crate) enum Operand<'a> {
 #[derive(Debug, Clone)]
 pub(crate) struct Expression {
     tree: IdedExpr,
+    /// What is evaluated instead of `tree`, if that needs [`corrections`].
+    corrected: Option<IdedExpr>,
     /// The variables of `tree`.
     inputs: Vec<(String, Input)>,
     /// A value of the result's type, if the check found it.
@@ -100,31 +106,51 @@ impl Expression {
         } else {
             Known::Json
         };
-        expression.result = expression
-            .checker(&undeclared)
-            .check(&expression.tree)?
-            .example()
-            .cloned();
+        let checker = Checker {
+            // A stored index must always compile.
+            checks_division: variables.params.is_some(),
+            ..expression.checker(&undeclared)
+        };
+        expression.result = checker.check(&expression.tree)?.example().cloned();
         Ok(expression)
     }
 
     fn checker(&self, undeclared: &Known) -> Checker<'_> {
         let known = |input: &Input| input.example().map_or(undeclared.clone(), Known::Like);
-        Checker(
-            self.inputs
+        Checker {
+            variables: self
+                .inputs
                 .iter()
                 .map(|(name, input)| (name.as_str(), known(input)))
                 .collect(),
-        )
+            checks_division: false,
+        }
     }
 
     fn unchecked(mut tree: IdedExpr, variables: Variables<'_>) -> Result<Self, String> {
-        Ok(Self {
+        let mut expression = Self {
             inputs: compiler::rewrite(&mut tree, variables)?,
             tree,
+            corrected: None,
             result: None,
             migrated: None,
-        })
+        };
+        expression.corrected = corrections::apply(&expression.tree, &expression.checker(&Known::Json));
+        Ok(expression)
+    }
+
+    /// Whether [`Expression::remove_corrections`] can change a result.
+    pub(crate) fn has_corrections(&self) -> bool {
+        self.corrected.is_some()
+    }
+
+    /// Makes it compute what nodes before [`crate::CORRECTED_SCHEMA_VERSION`] do.
+    pub(crate) fn remove_corrections(&mut self) {
+        self.corrected = None;
+    }
+
+    fn program(&self) -> &IdedExpr {
+        self.corrected.as_ref().unwrap_or(&self.tree)
     }
 
     /// Compiles a step of a migration, without checking its types.
@@ -268,12 +294,9 @@ impl Expression {
     pub(crate) fn json(&self, arguments: &Arguments, doc: &Doc<'_>) -> Result<String, String> {
         let bound = self.bind_with(arguments, false);
         let context = bound.scope(doc);
-        // The library's messages can contain values, which the caller may not be allowed to read.
-        let value = context.resolve(&self.tree).map_err(|error| match error {
-            ExecutionError::DivisionByZero(_) | ExecutionError::RemainderByZero(_) => "it divides by zero",
-            ExecutionError::Overflow(..) => "a number overflows",
-            _ => "an operand is missing or has the wrong type",
-        })?;
+        let value = context
+            .resolve(self.program())
+            .map_err(|error| failure::describe(&error))?;
         let normalized = values::to_json(&value)?;
         if !Verbatim::can_differ(&value) {
             return Ok(normalized);
@@ -298,7 +321,10 @@ impl Expression {
                 values::to_cel(json, Some(field)) == values::to_cel(&normalized, Some(field))
             })
         };
-        Ok(verbatim.json(&self.tree).filter(keeps_keys).unwrap_or(normalized))
+        Ok(verbatim
+            .json(self.program())
+            .filter(keeps_keys)
+            .unwrap_or(normalized))
     }
 
     /// Checks that the result can be stored in a field.
@@ -328,7 +354,7 @@ pub(crate) struct Bound<'a> {
 
 impl Bound<'_> {
     pub(crate) fn evaluate(&self, doc: &Doc<'_>) -> Result<Value, ExecutionError> {
-        self.scope(doc).resolve(&self.expression.tree)
+        self.scope(doc).resolve(self.expression.program())
     }
 
     fn scope(&self, doc: &Doc<'_>) -> Context<'_, 'static> {

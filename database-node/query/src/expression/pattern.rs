@@ -37,6 +37,41 @@ pub(super) fn compile(source: &str) -> Result<Regex, String> {
         .map_err(|error| Pattern::try_from(source.to_owned()).err().unwrap_or(error))
 }
 
+/// Escapes what is literal in RE2, but an operator in the `regex` crate. `None` if the pattern has nothing of that kind.
+pub(super) fn escape_extensions(source: &str) -> Option<String> {
+    let (mut escaped, mut rest) = (String::new(), source.chars());
+    // The number of members so far, within a character class.
+    let mut class = None::<usize>;
+    while let Some(character) = rest.next() {
+        let (next, is_first) = (rest.clone().next(), class == Some(0));
+        class = class.map(|members| members + 1);
+        match (character, next) {
+            ('\\', Some('<' | '>')) => escaped.extend(rest.next()),
+            ('\\', _) => escaped.extend([character].into_iter().chain(rest.next())),
+            ('[', _) if class.is_none() => {
+                class = Some(0);
+                escaped.push(character);
+                escaped.extend(next.filter(|next| *next == '^').and_then(|_| rest.next()));
+            }
+            ('[', Some(':')) if let Some((name, tail)) = rest.as_str().split_once(":]") => {
+                escaped.extend(["[", name, ":]"]);
+                rest = tail.chars();
+            }
+            (']', _) if !is_first => {
+                class = None;
+                escaped.push(character);
+            }
+            ('[', _) | ('&', Some('&')) | ('~', Some('~')) if class.is_some() => {
+                escaped.extend(['\\', character]);
+            }
+            ('-', Some('-')) if is_first => escaped.push_str(r"\-"),
+            ('-', Some('-')) if class.is_some() => escaped.extend(['-', '\\'].into_iter().chain(rest.next())),
+            _ => escaped.push(character),
+        }
+    }
+    Some(escaped).filter(|escaped| escaped != source && compile(escaped).is_ok())
+}
+
 pub(super) fn matches(text: &CelString<'_>, source: &CelString<'_>) -> Result<CelBool, ExecutionError> {
     CACHE.with_borrow_mut(|cache| {
         if let Some(regex) = cache.get(source.inner()) {

@@ -89,6 +89,32 @@ pub(crate) fn children(tree: &IdedExpr) -> Vec<&IdedExpr> {
     }
 }
 
+/// The same nodes as [`children`].
+pub(super) fn children_mut(tree: &mut IdedExpr) -> Vec<&mut IdedExpr> {
+    match &mut tree.expr {
+        Expr::Call(call) => call
+            .target
+            .as_deref_mut()
+            .into_iter()
+            .chain(&mut call.args)
+            .collect(),
+        Expr::Select(select) => vec![&mut select.operand],
+        Expr::List(list) => list.elements.iter_mut().collect(),
+        Expr::Map(map) => map
+            .entries
+            .iter_mut()
+            .flat_map(|entry| match &mut entry.expr {
+                EntryExpr::MapEntry(entry) => vec![&mut entry.key, &mut entry.value],
+                EntryExpr::StructField(field) => vec![&mut field.value],
+            })
+            .collect(),
+        Expr::Comprehension(comprehension) => {
+            vec![&mut comprehension.iter_range, &mut comprehension.loop_step]
+        }
+        Expr::Ident(_) | Expr::Literal(_) | Expr::Struct(_) | Expr::Unspecified => Vec::new(),
+    }
+}
+
 /// The calls at any depth.
 pub(crate) fn calls(tree: &IdedExpr) -> Vec<&CallExpr> {
     let mut found: Vec<_> = children(tree).into_iter().flat_map(calls).collect();

@@ -9,10 +9,16 @@ use crate::values::json::parse_timestamp;
 
 /// The library cannot replace a function, so compiling prefixes these names with `@`.
 pub(super) const FUNCTIONS: [&str; 2] = ["duration", "timestamp"];
+/// The [corrections](super::corrections) call these.
+pub(super) const ROUNDED_DURATION: &str = "@roundedDuration";
+pub(super) const IN_UTC: &str = "@inUtc";
 
 pub(super) fn declare(env: &mut Env) -> Result<(), DeclarationError> {
     cel::add_overload!(env, fn duration: (CelString) -> Result<CelDuration>, name = "@duration", id = "string")?;
     cel::add_overload!(env, fn same: (CelDuration) -> CelDuration, name = "@duration", id = "same")?;
+    cel::add_overload!(env, fn rounded_duration: (CelString) -> Result<CelDuration>, name = "@roundedDuration", id = "string")?;
+    cel::add_overload!(env, fn same: (CelDuration) -> CelDuration, name = "@roundedDuration", id = "same")?;
+    cel::add_overload!(env, fn in_utc: (CelTimestamp) -> CelTimestamp, name = "@inUtc", id = "timestamp")?;
     cel::add_overload!(env, fn timestamp: (CelString) -> Result<CelTimestamp>, name = "@timestamp", id = "string")?;
     cel::add_overload!(env, fn unix_time: (CelInt) -> Result<CelTimestamp>, name = "@timestamp", id = "int")?;
     cel::add_overload!(env, fn same: (CelTimestamp) -> CelTimestamp, name = "@timestamp", id = "same")
@@ -23,7 +29,23 @@ fn same<T: Clone>(value: &T) -> T {
 }
 
 fn duration(text: &CelString<'_>) -> Result<CelDuration, ExecutionError> {
-    parse_duration(text.inner()).map(Into::into).ok_or_else(|| {
+    valid_duration(parse_duration(text.inner(), f64::trunc))
+}
+
+fn rounded_duration(text: &CelString<'_>) -> Result<CelDuration, ExecutionError> {
+    valid_duration(parse_duration(text.inner(), f64::round))
+}
+
+pub(super) fn needs_rounding(text: &str) -> bool {
+    parse_duration(text, f64::trunc) != parse_duration(text, f64::round)
+}
+
+fn in_utc(time: &CelTimestamp) -> CelTimestamp {
+    time.inner().to_utc().fixed_offset().into()
+}
+
+fn valid_duration(duration: Option<TimeDelta>) -> Result<CelDuration, ExecutionError> {
+    duration.map(Into::into).ok_or_else(|| {
         ExecutionError::function_error(
             "duration",
             "write up to 292 years in the units w, d, h, m, s, ms, us and ns, such as '7d' or '1h30m'",
@@ -64,7 +86,7 @@ fn nanoseconds_per(unit: &str) -> Option<f64> {
     })
 }
 
-fn parse_duration(text: &str) -> Option<TimeDelta> {
+fn parse_duration(text: &str, to_whole: fn(f64) -> f64) -> Option<TimeDelta> {
     let is_numeric = |character: char| character.is_ascii_digit() || character == '.';
     let (mut rest, mut total) = (text.strip_prefix(['-', '+']).unwrap_or(text), 0i128);
     if rest == "0" {
@@ -73,7 +95,8 @@ fn parse_duration(text: &str) -> Option<TimeDelta> {
     loop {
         let (number, tail) = rest.split_at_checked(rest.find(|character| !is_numeric(character))?)?;
         let (unit, tail) = tail.split_at_checked(tail.find(is_numeric).unwrap_or(tail.len()))?;
-        total = total.checked_add((number.parse::<f64>().ok()? * nanoseconds_per(unit.trim())?) as i128)?;
+        total = total
+            .checked_add(to_whole(number.parse::<f64>().ok()? * nanoseconds_per(unit.trim())?) as i128)?;
         if tail.is_empty() {
             let signed = if text.starts_with('-') { -total } else { total };
             return signed.try_into().ok().map(TimeDelta::nanoseconds);
@@ -96,12 +119,16 @@ mod tests {
             ("1h 30min", 5_400),
             ("2000ms", 2),
         ] {
-            assert_eq!(parse_duration(text), Some(TimeDelta::seconds(seconds)), "{text}");
+            assert_eq!(
+                parse_duration(text, f64::round),
+                Some(TimeDelta::seconds(seconds)),
+                "{text}"
+            );
         }
         for text in [
             "", "-", "7", "d", "1h30", "1month", "1y", "1..5h", "999999d", "1é",
         ] {
-            assert_eq!(parse_duration(text), None, "{text}");
+            assert_eq!(parse_duration(text, f64::round), None, "{text}");
         }
     }
 }

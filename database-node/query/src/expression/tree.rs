@@ -1,7 +1,7 @@
 //! Recognizes macros in syntax trees, replaces their variables, and prints them.
 
 use cel::IdedExpr;
-use cel::common::ast::{EntryExpr, Expr, LiteralValue, SelectExpr, operators};
+use cel::common::ast::{Expr, LiteralValue, SelectExpr, operators};
 
 use super::syntax;
 use crate::values::json;
@@ -95,27 +95,10 @@ pub(crate) fn substitute(
             );
             return substitute(tree, root, replace);
         }
-        Expr::Select(select) => vec![&mut select.operand],
-        Expr::Call(call) => call
-            .target
-            .as_deref_mut()
-            .into_iter()
-            .chain(&mut call.args)
-            .collect(),
-        Expr::List(list) => list.elements.iter_mut().collect(),
-        Expr::Map(map) => map
-            .entries
-            .iter_mut()
-            .flat_map(|entry| match &mut entry.expr {
-                EntryExpr::MapEntry(entry) => vec![&mut entry.key, &mut entry.value],
-                EntryExpr::StructField(field) => vec![&mut field.value],
-            })
-            .collect(),
-        Expr::Comprehension(inner) => {
-            let step = (inner.iter_var != root).then_some(&mut inner.loop_step);
-            [&mut inner.iter_range].into_iter().chain(step).collect()
+        Expr::Comprehension(inner) if inner.iter_var == root => {
+            return substitute(&mut inner.iter_range, root, replace);
         }
-        Expr::Ident(_) | Expr::Literal(_) | Expr::Struct(_) | Expr::Unspecified => Vec::new(),
+        _ => syntax::children_mut(tree),
     };
     children
         .into_iter()

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, HashMap};
 use cel::common::ast::{ComprehensionExpr, Expr, operators};
 use cel::{Context, IdedExpr, Value};
 
+use super::corrections::MIXED_ADD;
 use super::{syntax, values};
 use crate::values::json::{self, Object};
 
@@ -70,7 +71,9 @@ impl Verbatim<'_> {
                         otherwise
                     })
                 }
-                (operators::ADD, lists) if matches!(value, Value::List(_)) => Some(concatenate(&all(lists)?)),
+                (operators::ADD | MIXED_ADD, lists) if matches!(value, Value::List(_)) => {
+                    Some(concatenate(&all(lists)?))
+                }
                 (operators::INDEX, [container, index]) => match self.value(index)? {
                     Value::String(name) => field(container, &name),
                     Value::Int(position) => json::members(&self.json(container)?)

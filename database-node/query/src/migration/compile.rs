@@ -67,11 +67,27 @@ fn compile_steps(old: &Definition, new: &Definition, is_checked: bool) -> Result
             )?;
             steps.push(step);
         }
+        let sources: Vec<_> = steps.iter().filter_map(Step::source).map(str::to_owned).collect();
+        for step in &mut steps {
+            if let Step::Add {
+                field,
+                default: Some(default),
+            } = step
+                && old.fields.contains_key(field)
+                && !sources.contains(field)
+            {
+                *step = Step::Fill {
+                    field: field.clone(),
+                    default: default.clone(),
+                };
+            }
+        }
         for (position, step) in steps.iter().enumerate() {
             let at = format!("{at}[{position}]");
             if let Some(target) = step.target().filter(|target| old.fields.contains_key(*target)) {
                 ensure(
-                    steps.iter().any(|step| step.source() == Some(target)),
+                    matches!(step, Step::Fill { .. })
+                        || steps.iter().any(|step| step.source() == Some(target)),
                     &at,
                     format_args!(
                         "it would overwrite the field {target}; drop or rename that field, or use changeType"
@@ -252,7 +268,7 @@ impl Versions<'_> {
                     "down",
                     step.down.is_some() && !matches!(kind, "drop" | "changeType"),
                 ),
-                ("lossy", step.lossy && !matches!(kind, "compute" | "changeType")),
+                ("lossy", step.lossy && matches!(kind, "rename" | "add")),
             ],
         )?;
         ensure(
@@ -338,7 +354,12 @@ impl Versions<'_> {
                         "the old version requires {field}, so old clients need a value in new documents; set default or down"
                     ),
                 )?;
-                Step::Drop { field, down, default }
+                Step::Drop {
+                    field,
+                    down,
+                    default,
+                    lossy,
+                }
             }
             "add" => {
                 let default = default(Some(new()?))?;

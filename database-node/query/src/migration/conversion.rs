@@ -15,6 +15,19 @@ pub(super) enum Converter {
 }
 
 impl Converter {
+    pub(super) fn expression(&self) -> Option<&Expression> {
+        match self {
+            Self::Expression(expression) => Some(expression),
+            Self::Builtin(_) => None,
+        }
+    }
+
+    pub(super) fn remove_corrections(&mut self) {
+        if let Self::Expression(expression) = self {
+            expression.remove_corrections();
+        }
+    }
+
     /// Returns `None` if the field is missing or cannot be converted.
     pub(super) fn convert(&self, field: &str, doc: &Doc<'_>) -> Option<String> {
         let json = doc.fields.get(field)?;

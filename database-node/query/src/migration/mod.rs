@@ -6,11 +6,14 @@
 mod compile;
 mod constraints;
 mod conversion;
+mod omissions;
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 pub(crate) use self::compile::{check, check_compatible, compile};
 use self::conversion::Converter;
+pub(crate) use self::omissions::{check_defaults, check_drops};
 use crate::error::Violation;
 use crate::execution::call::Arguments;
 use crate::expression::Expression;
@@ -34,10 +37,16 @@ enum Step {
         field: String,
         down: Option<Expression>,
         default: Option<String>,
+        lossy: bool,
     },
     Add {
         field: String,
         default: Option<String>,
+    },
+    /// An `add` of a field that both versions declare, and so share. A null stays.
+    Fill {
+        field: String,
+        default: String,
     },
     Compute {
         field: String,
@@ -59,7 +68,7 @@ impl Step {
             Self::Rename { from: field, .. } | Self::Drop { field, .. } | Self::ChangeType { field, .. } => {
                 Some(field)
             }
-            Self::Add { .. } | Self::Compute { .. } => None,
+            Self::Add { .. } | Self::Fill { .. } | Self::Compute { .. } => None,
         }
     }
 
@@ -68,9 +77,20 @@ impl Step {
         match self {
             Self::Rename { to: field, .. }
             | Self::Add { field, .. }
+            | Self::Fill { field, .. }
             | Self::Compute { field, .. }
             | Self::ChangeType { field, .. } => Some(field),
             Self::Drop { .. } => None,
+        }
+    }
+
+    /// The expression over the old document, and that over the new one.
+    fn expressions(&self) -> [Option<&Expression>; 2] {
+        match self {
+            Self::Drop { down, .. } => [None, down.as_ref()],
+            Self::Compute { up, .. } => [Some(up), None],
+            Self::ChangeType { up, down, .. } => [up.expression(), down.expression()],
+            Self::Rename { .. } | Self::Add { .. } | Self::Fill { .. } => [None, None],
         }
     }
 }
@@ -107,7 +127,86 @@ pub(crate) fn strip(stored: &str) -> Cow<'_, str> {
         .map_or(stored.into(), Cow::Owned)
 }
 
+/// A stored body in the old version, with the values that new clients wrote to the fields in `kept`.
+pub(crate) fn strip_except<'a>(stored: &'a str, kept: &BTreeSet<String>) -> Cow<'a, str> {
+    let (mut old, next) = split("", stored);
+    if next == "{}" {
+        return strip(stored);
+    }
+    for (name, json) in Object::parse(&next).unwrap_or_default().iter() {
+        if kept.contains(name) && json != "null" && old.fields.get(name).is_none() {
+            old.fields.set(name, json.to_owned());
+        }
+    }
+    old.fields.to_json().into()
+}
+
 impl Migration {
+    pub(crate) fn has_corrections(&self) -> bool {
+        self.0
+            .iter()
+            .flat_map(Step::expressions)
+            .flatten()
+            .any(Expression::has_corrections)
+    }
+
+    /// See [`Expression::remove_corrections`].
+    pub(crate) fn remove_corrections(&mut self) {
+        for step in &mut self.0 {
+            match step {
+                Step::Compute { up: expression, .. }
+                | Step::Drop {
+                    down: Some(expression),
+                    ..
+                } => expression.remove_corrections(),
+                Step::ChangeType { up, down, .. } => {
+                    up.remove_corrections();
+                    down.remove_corrections();
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Whether it has a step that nodes before [`crate::CORRECTED_SCHEMA_VERSION`] refuse.
+    pub(crate) fn needs_corrected_version(&self) -> bool {
+        self.0
+            .iter()
+            .any(|step| matches!(step, Step::Fill { .. } | Step::Drop { lossy: true, .. }))
+    }
+
+    /// The fields that the old version does not declare, and that the new one takes as they are.
+    pub(crate) fn added(&self) -> impl Iterator<Item = &str> {
+        let added = self.0.iter().filter(|step| matches!(step, Step::Add { .. }));
+        added
+            .filter_map(Step::target)
+            .filter(|field| self.0.iter().all(|step| step.source() != Some(field)))
+    }
+
+    /// The dropped fields whose values another step converts, each with its `down`. Unless a step is `lossy`, `down` must restore
+    /// the value, which shows that the conversion has kept all of it.
+    fn converted_drops(&self) -> impl Iterator<Item = (&str, Option<&Expression>)> {
+        let is_converted = |field: &str| {
+            let exact = self
+                .0
+                .iter()
+                .filter(|step| step.target().is_some_and(|target| !self.is_lossy(target)));
+            exact
+                .filter_map(|step| step.expressions().into_iter().next().flatten())
+                .flat_map(Expression::fields)
+                .any(|path| path.top() == field)
+        };
+        self.0.iter().filter_map(move |step| match step {
+            Step::Drop {
+                field,
+                down,
+                lossy: false,
+                ..
+            } if is_converted(field) => Some((field.as_str(), down.as_ref())),
+            _ => None,
+        })
+    }
+
     pub(crate) fn targets(&self) -> impl Iterator<Item = &str> {
         self.0.iter().filter_map(Step::target)
     }
@@ -116,8 +215,8 @@ impl Migration {
     pub(crate) fn old_name<'a>(&'a self, field: &'a str) -> Option<&'a str> {
         match self.0.iter().find(|step| step.target() == Some(field)) {
             Some(Step::Rename { from, .. }) => Some(from),
+            Some(Step::Fill { .. }) | None => Some(field),
             Some(_) => None,
-            None => Some(field),
         }
     }
 
@@ -165,6 +264,7 @@ impl Migration {
                     _ => {}
                 },
                 Step::Add { default: Some(default), .. } if !is_taken => new.fields.set(target, default.clone()),
+                Step::Fill { default, .. } if new.fields.get_with_null(target).is_none() => new.fields.set(target, default.clone()),
                 Step::Compute { up, lossy, .. } => match up.json(&Arguments::default(), old) {
                     _ if is_taken && !lossy => lose("exists already, and would be overwritten; remove it, or set lossy: true".to_owned()),
                     Ok(json) => assign(&mut new.fields, target, (json != "null").then_some(json)),
@@ -176,7 +276,7 @@ impl Migration {
                     None if *lossy => drop(new.fields.remove(target)),
                     None => lose("cannot be converted; fix the value, give the step an expression in up, or set lossy: true".to_owned()),
                 },
-                Step::Add { .. } | Step::ChangeType { .. } | Step::Drop { .. } => {}
+                Step::Add { .. } | Step::Fill { .. } | Step::ChangeType { .. } | Step::Drop { .. } => {}
             }
         }
         (new, losses)
@@ -233,8 +333,20 @@ impl Migration {
                 ));
             }
         }
-        let next = Object::parse(&next).unwrap_or_default();
-        losses.retain(|loss| next.get_with_null(&loss.field).is_none());
+        let written = Object::parse(&next).unwrap_or_default();
+        losses.retain(|loss| written.get_with_null(&loss.field).is_none());
+        for (field, down) in self.converted_drops() {
+            let Some((original, down)) = old.fields.get(field).zip(down) else {
+                continue;
+            };
+            let restored = down.json(&Arguments::default(), &self.with_next(&old, &next));
+            if !restored.is_ok_and(|restored| is_equal(&restored, original)) {
+                losses.push(Violation::new(
+                    field,
+                    "is dropped, and down does not restore it; fix the value or the steps (int() truncates), or set lossy: true",
+                ));
+            }
+        }
         losses
     }
 
@@ -308,7 +420,9 @@ impl Migration {
         for step in &self.0 {
             let value = match step {
                 Step::Rename { to, .. } => new.fields.get_with_null(to).map(str::to_owned),
-                Step::Drop { field, down, default } => {
+                Step::Drop {
+                    field, down, default, ..
+                } => {
                     let down = |doc: &Doc<'_>| down.as_ref()?.json(&Arguments::default(), doc).ok();
                     restore(field, &down).or_else(|| default.clone().filter(|_| before.is_none()))
                 }
@@ -327,14 +441,17 @@ impl Migration {
                     stored(field)
                 }
                 Step::ChangeType { field, down, .. } => restore(field, &|doc| down.convert(field, doc)),
-                // Old clients already use it as an undeclared field, so both versions share it.
+                // If old clients already use it as an undeclared field, both versions share it.
                 Step::Add { field, .. }
-                    if stored(field).is_some() && self.0.iter().all(|step| step.source() != Some(field)) =>
+                    if stored(field).is_none() || self.added().all(|added| added != field) =>
                 {
+                    continue;
+                }
+                Step::Add { field, .. } | Step::Fill { field, .. } => {
                     assign(&mut old.fields, field, new.fields.get_with_null(field));
                     continue;
                 }
-                Step::Add { .. } | Step::Compute { .. } => continue,
+                Step::Compute { .. } => continue,
             };
             step.source()
                 .into_iter()
@@ -346,7 +463,13 @@ impl Migration {
             .iter()
             .flat_map(|step| step.source().into_iter().chain(step.target()))
         {
-            if new.fields.get(name) != computed.fields.get(name) {
+            // A rollback can keep an added field, but not the step that has its default.
+            let is_only_default = || {
+                new.fields.get(name).is_some()
+                    && old.fields.get(name).is_none()
+                    && self.added().any(|added| added == name)
+            };
+            if new.fields.get(name) != computed.fields.get(name) || is_only_default() {
                 next.set(name, new.fields.get(name).unwrap_or("null"));
             }
         }

@@ -23,7 +23,7 @@ pub(crate) struct Aggregation {
 
 #[derive(Debug)]
 pub(crate) struct Measure {
-    name: String,
+    pub(crate) name: String,
     pub(crate) function: Function,
     /// `count()` reads the id, which every document has.
     pub(crate) path: FieldPath,

@@ -106,7 +106,7 @@ impl Schema {
                     ids.clone(),
                 ));
             }
-            ReadKind::Find(..) => return Ok(Location::Anywhere),
+            ReadKind::Find(..) | ReadKind::Holders(..) => return Ok(Location::Anywhere),
             ReadKind::Select(selection) => (selection, None),
             ReadKind::Step(selection, strategy, _) => (selection, Some(strategy)),
         };
@@ -242,7 +242,7 @@ impl Schema {
         };
         let selection = match traced {
             ReadKind::Stored(..) => return true,
-            ReadKind::Find(..) | ReadKind::Trace(_) => return false,
+            ReadKind::Find(..) | ReadKind::Holders(..) | ReadKind::Trace(_) => return false,
             ReadKind::Select(selection)
             | ReadKind::SelectOwned(selection, _)
             | ReadKind::Step(selection, ..) => selection,

@@ -137,10 +137,19 @@ impl Collection {
 
     /// The fields of a stored document that do not match their declarations.
     pub(crate) fn violations(&self, body: &str) -> Vec<Violation> {
-        match Object::parse(body) {
-            Some(fields) => validation::validate(&self.definition.fields, self.definition.strict, &fields),
-            None => vec![not_an_object()],
-        }
+        let Some(fields) = Object::parse(body) else {
+            return vec![not_an_object()];
+        };
+        let mut violations = validation::validate(&self.definition.fields, self.definition.strict, &fields);
+        violations.extend(
+            validation::missing_default(&self.definition.fields, None, &fields).map(|path| {
+                Violation::new(
+                    path,
+                    "lacks its default; write the document again, or migrate with a step add",
+                )
+            }),
+        );
+        violations
     }
 
     /// Checks a document that is about to be written, after adding its defaults.

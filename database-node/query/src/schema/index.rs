@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 
 use pliantdb_core::ViewName;
 use pliantdb_core::key::encode_str;
@@ -13,6 +14,7 @@ use crate::limits::MAX_KEY_FIELDS;
 use crate::schema::definition;
 use crate::schema::shard_key::{COLOCATED_VIEW, ShardBy};
 use crate::schema::views::RESERVED_PREFIX;
+use crate::values::derived::Derived;
 use crate::values::json::Doc;
 use crate::values::key::{self, Key};
 use crate::values::path::{FieldPath, Shape};
@@ -61,6 +63,10 @@ fn signature(field: Option<&definition::Field>) -> String {
         format!("({}{} {members})", field.kind, signature(field.items.as_deref()))
     };
     field.map_or_else(|| "()".to_owned(), describe)
+}
+
+fn has_corrections(path: &FieldPath) -> bool {
+    path.expression().is_some_and(Expression::has_corrections)
 }
 
 impl Index {
@@ -147,6 +153,27 @@ impl Index {
         })
     }
 
+    pub(crate) fn has_corrections(&self) -> bool {
+        self.paths.iter().any(has_corrections)
+    }
+
+    /// See [`Expression::remove_corrections`].
+    pub(crate) fn remove_corrections(&mut self) {
+        for path in &mut self.paths {
+            if let Some(mut expression) = path.expression().cloned() {
+                expression.remove_corrections();
+                path.derived = Some(Arc::new(Derived::Expression(expression)));
+            }
+        }
+    }
+
+    /// Whether other documents can have this key too. One with a null ends in the document's id.
+    pub(crate) fn can_conflict(&self, key: &[u8]) -> bool {
+        std::iter::successors(key.get(1..), |rest| key::skip(rest))
+            .take(self.paths.len())
+            .all(|rest| !rest.starts_with(key::NULL))
+    }
+
     /// Changes whenever the keys of a document would.
     pub(crate) fn version(&self) -> u64 {
         let parts = self.paths.iter().map(|path| {
@@ -156,6 +183,7 @@ impl Index {
                 }),
                 None => path.to_string(),
             };
+            let name = name + if has_corrections(path) { ":corrected" } else { "" };
             format!("{name}:{}:{}\n", path.array_at.unwrap_or(0), path.is_timestamp())
         });
         xxh3_64(parts.collect::<String>().as_bytes())

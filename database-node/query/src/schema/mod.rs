@@ -3,6 +3,7 @@
 //! `definition` is the YAML format, and `model` is one compiled version of it.
 
 pub(crate) mod collection;
+pub(crate) mod corrected;
 pub mod definition;
 pub(crate) mod extended;
 pub(crate) mod group_keys;
@@ -16,7 +17,7 @@ pub(crate) mod validation;
 pub(crate) mod views;
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use pliantdb_core::{Body, CollectionName, Document, Error, Rejection, Revision};
 use serde::{Deserialize, Serialize};
@@ -43,6 +44,9 @@ pub struct Record {
     /// When the `shardBy` of a collection changed recently, in milliseconds since the Unix epoch. From apply version 12.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) resharded: BTreeMap<CollectionName, u64>,
+    /// Whether indexes and migrations evaluate their expressions with corrections. It is set only if that makes a difference.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_corrected: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -69,6 +73,9 @@ pub(crate) struct Conversion {
     pub(crate) since: Option<u64>,
     /// It pauses at this time, in milliseconds since the Unix epoch.
     pub(crate) until: Option<u64>,
+    /// The fields that a rollback keeps, because clients of the old version use them without a declaration.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) kept: BTreeMap<CollectionName, BTreeSet<String>>,
 }
 
 #[derive(Debug)]
@@ -94,17 +101,26 @@ impl Schema {
     /// Also accepts errors in endpoints and row rules, which an earlier release may have stored. They disable their endpoints.
     pub(crate) fn load(record: &Record, generation: u64) -> Result<Self, SchemaErrors> {
         with_large_stack(|| {
-            let compile =
-                |version: &Version| Model::compile(&version.definition, &version.epochs, version.is_extended);
+            let compile = |version: &Version| {
+                Model::compile_stored(
+                    &version.definition,
+                    &version.epochs,
+                    version.is_extended,
+                    record.is_corrected,
+                )
+            };
             let (current, next) = (
                 compile(&record.current)?,
                 record.next.as_ref().map(compile).transpose()?,
             );
-            let migrations = match (&record.next, &record.conversion) {
+            let mut migrations = match (&record.next, &record.conversion) {
                 (Some(next), _) => migration::compile(&record.current.definition, &next.definition)?,
                 (None, Some(conversion)) => migration::compile(&conversion.from, &conversion.to)?,
                 (None, None) => BTreeMap::new(),
             };
+            if !record.is_corrected {
+                migrations.values_mut().for_each(Migration::remove_corrections);
+            }
             Ok(Self {
                 generation,
                 record: record.clone(),
@@ -131,6 +147,7 @@ impl Schema {
                 next: None,
                 conversion: None,
                 resharded: BTreeMap::new(),
+                is_corrected: false,
             },
             current: Model::default(),
             next: None,
@@ -307,6 +324,9 @@ impl Schema {
         };
         let is_new = match (&self.next, self.unconverted(stored.revision)) {
             (Some(next), _) => version == next.version(),
+            (None, Some(conversion)) if let Some(kept) = conversion.kept.get(collection) => {
+                return migration::strip_except(stored.body, kept);
+            }
             (None, Some(conversion)) => conversion.is_confirmed,
             (None, None) => return stored.body.into(),
         };

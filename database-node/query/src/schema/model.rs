@@ -16,7 +16,7 @@ use crate::planning::lookup::Scope;
 use crate::planning::query::Query;
 use crate::schema::collection::{Collection, Reference};
 use crate::schema::definition::{Definition, Fields};
-use crate::schema::index::Epochs;
+use crate::schema::index::{Epochs, Index};
 use crate::schema::relation::Relation;
 use crate::values::path::{FieldPath, Warnings};
 
@@ -116,6 +116,16 @@ impl Model {
         epochs: &BTreeMap<CollectionName, Epochs>,
         is_extended: bool,
     ) -> Result<Self, SchemaErrors> {
+        Self::compile_stored(definition, epochs, is_extended, true)
+    }
+
+    /// Without `is_corrected`, indexes compute the keys that an earlier release has stored.
+    pub(crate) fn compile_stored(
+        definition: &Definition,
+        epochs: &BTreeMap<CollectionName, Epochs>,
+        is_extended: bool,
+        is_corrected: bool,
+    ) -> Result<Self, SchemaErrors> {
         ensure(definition.version > 0, "version", "versions start at 1")?;
         for (key, value, max) in [
             ("maxLength", definition.queue.max_length, MAX_QUEUE_LENGTH),
@@ -144,12 +154,15 @@ impl Model {
             )?;
         }
         let collections = all(definition.collections.iter().map(|(name, collection)| {
-            let compiled = Collection::compile(
+            let mut compiled = Collection::compile(
                 name,
                 collection,
                 definition,
                 epochs.get(name).unwrap_or(&Epochs::new()),
             )?;
+            if !is_corrected {
+                compiled.indexes.iter_mut().for_each(Index::remove_corrections);
+            }
             Ok((name.clone(), Arc::new(compiled)))
         }))?;
         let compiler = Compiler {
@@ -238,6 +251,18 @@ impl Model {
             .iter()
             .map(|error| (None, error))
             .chain(endpoints)
+    }
+
+    /// Whether a condition or a row rule of an endpoint reads this top-level field.
+    pub(crate) fn tests_field(&self, collection: &CollectionName, field: &str) -> bool {
+        let queries = self
+            .queries
+            .values()
+            .filter(|query| query.collection.name == *collection);
+        queries
+            .flat_map(|query| &query.conditions)
+            .flat_map(|condition| condition.expression.fields())
+            .any(|path| path.inputs().contains(field))
     }
 
     pub(crate) fn query(&self, name: &str) -> Result<&Arc<Query>, Error> {

@@ -232,6 +232,7 @@ impl Schema {
                 next: None,
                 conversion: None,
                 resharded: BTreeMap::new(),
+                is_corrected: false,
             },
             0,
         )

@@ -182,6 +182,44 @@ pub(crate) fn fill_defaults(fields: &Fields, object: &mut Object<'_>) -> bool {
     is_changed
 }
 
+/// The path of a default that an object lacks. The defaults that `known` declares too are ignored.
+pub(crate) fn missing_default(
+    fields: &Fields,
+    known: Option<&Fields>,
+    object: &Object<'_>,
+) -> Option<String> {
+    let mut fields = fields.iter().filter(|(_, field)| has_defaults(field));
+    fields.find_map(|(name, field)| {
+        let known = known.and_then(|known| known.get(name));
+        match object.get_with_null(name) {
+            Some(json) => missing_default_within(field, known, json).map(|rest| format!("{name}.{rest}")),
+            None => (field.default.is_some() && known.is_none_or(|known| known.default.is_none()))
+                .then(|| name.clone()),
+        }
+    })
+}
+
+fn has_defaults(field: &Field) -> bool {
+    field.default.is_some()
+        || field
+            .items
+            .as_deref()
+            .into_iter()
+            .chain(field.fields.values())
+            .any(has_defaults)
+}
+
+fn missing_default_within(field: &Field, known: Option<&Field>, json: &str) -> Option<String> {
+    if let Some(items) = &field.items {
+        let known = known.and_then(|known| known.items.as_deref());
+        return json::members(json)
+            .into_iter()
+            .find_map(|member| missing_default_within(items, known, member));
+    }
+    let object = (!field.fields.is_empty()).then(|| Object::parse(json))??;
+    missing_default(&field.fields, known.map(|known| &known.fields), &object)
+}
+
 fn filled(field: &Field, json: &str) -> Option<String> {
     if let Some(items) = field
         .items

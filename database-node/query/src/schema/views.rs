@@ -26,6 +26,8 @@ pub(crate) const INVALID_VIEW: &str = "pliantdb.invalid";
 const INDEX_VALUE: &[u8] = b"0";
 const GUARD_PREFIX: &str = "pliantdb.guards.";
 const COLOCATED_GUARD_PREFIX: &str = "pliantdb.guards.shardBy.";
+/// The guards of the keys of failed unique indexes.
+pub(crate) const UNIQUE_GUARDS: &str = "pliantdb.guards.unique";
 const QUEUE_PREFIX: &str = "pliantdb.queue.";
 
 #[must_use]

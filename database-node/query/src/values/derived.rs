@@ -6,7 +6,7 @@ use std::sync::Arc;
 use cel::IdedExpr;
 
 use crate::execution::call::Arguments;
-use crate::expression::{Bound, Expression, Variables, tree, values};
+use crate::expression::{Bound, Expression, Variables, failure, tree, values};
 use crate::planning::lookup::Lookup;
 use crate::schema::definition::{Field, FieldType};
 use crate::values::json::{self, Doc, Object, Value};
@@ -128,25 +128,36 @@ fn has_object_for_array(source: &str, field: &Field) -> bool {
     }
 }
 
-/// Reads a path in one call. An expression that cannot be evaluated is null.
+/// Reads a path in one call.
 pub(crate) struct Getter<'a> {
     pub(crate) path: &'a FieldPath,
     bound: Option<Bound<'a>>,
 }
 
 impl Getter<'_> {
-    /// As [`FieldPath::visit`].
+    /// As [`FieldPath::visit`]. An expression that cannot be evaluated is null.
     pub(crate) fn visit(&self, doc: &Doc<'_>, visit: &mut dyn FnMut(&str)) {
+        if self.try_visit(doc, visit).is_err() {
+            self.path.descend("null", 1, false, visit);
+        }
+    }
+
+    /// Like [`Getter::visit`], but only a null operand makes an expression null. The error quotes no value.
+    fn try_visit(&self, doc: &Doc<'_>, visit: &mut dyn FnMut(&str)) -> Result<(), String> {
         let Some(bound) = &self.bound else {
-            return self.path.visit(doc, visit);
+            self.path.visit(doc, visit);
+            return Ok(());
         };
-        let json = bound
-            .evaluate(doc)
-            .ok()
-            .filter(|_| !self.reads_object_as_array(doc))
-            .and_then(|value| values::to_json(&value).ok());
-        self.path
-            .descend(json.as_deref().unwrap_or("null"), 1, false, visit);
+        let json = match bound.evaluate(doc) {
+            Ok(_) if self.reads_object_as_array(doc) => {
+                return Err("a declared array is an object".to_owned());
+            }
+            Ok(value) => values::to_json(&value)?,
+            Err(error) if failure::is_caused_by_null(&error) => "null".to_owned(),
+            Err(error) => return Err(failure::describe(&error)),
+        };
+        self.path.descend(&json, 1, false, visit);
+        Ok(())
     }
 
     /// A document from before the schema can do that. A loop over an object has no fixed order, so replicas would index different keys.
@@ -161,8 +172,8 @@ impl Getter<'_> {
         })
     }
 
-    /// Spares the result of arithmetic the conversion to JSON and back.
-    pub(crate) fn visit_value(&self, doc: &Doc<'_>, mut visit: impl FnMut(&Value<'_>)) {
+    /// Like [`Getter::try_values`]. It spares the result of arithmetic the conversion to JSON and back.
+    pub(crate) fn visit_value(&self, doc: &Doc<'_>, mut visit: impl FnMut(&Value<'_>)) -> Result<(), String> {
         match self
             .path
             .expression()
@@ -170,8 +181,16 @@ impl Getter<'_> {
         {
             Some(number) => visit(&number),
             None if self.path.is_id => visit(&Value::String(doc.id.into())),
-            None => self.visit(doc, &mut |json| visit(&Value::of(json))),
+            None => return self.try_visit(doc, &mut |json| visit(&Value::of(json))),
         }
+        Ok(())
+    }
+
+    /// Like [`Getter::values`], but fails as [`Getter::try_visit`] does.
+    pub(crate) fn try_values(&self, doc: &Doc<'_>) -> Result<Vec<String>, String> {
+        let mut values = Vec::new();
+        self.try_visit(doc, &mut |json| values.push(json.to_owned()))?;
+        Ok(values)
     }
 
     /// The value, or each array member, as JSON.

@@ -63,15 +63,23 @@ pub(crate) fn successor(key: &[u8]) -> Key {
     prefix_end(key.to_vec()).unwrap_or_else(|| vec![0xff])
 }
 
+/// The range of the first bytes of all values that can be ordered against this one.
+fn comparable_tags(key: &[u8]) -> Option<(u8, u8)> {
+    match key.first()? {
+        0x06..=0x07 => Some((0x06, 0x08)),
+        0x0c..=0x1c => Some((0x0c, 0x1d)),
+        tag @ (0x21 | 0x30) => Some((*tag, tag + 1)),
+        _ => None,
+    }
+}
+
 /// The keys of all values that can be ordered against this one.
 pub(crate) fn comparable(key: &[u8]) -> Option<KeyRange> {
-    let (start, end) = match key.first()? {
-        0x06..=0x07 => (0x06, 0x08),
-        0x0c..=0x1c => (0x0c, 0x1d),
-        tag @ (0x21 | 0x30) => (*tag, tag + 1),
-        _ => return None,
-    };
-    Some((vec![start], vec![end]))
+    comparable_tags(key).map(|(start, end)| (vec![start], vec![end]))
+}
+
+pub(crate) fn are_comparable(one: &[u8], other: &[u8]) -> bool {
+    comparable_tags(one) == comparable_tags(other)
 }
 
 /// Disjoint ranges in ascending order.

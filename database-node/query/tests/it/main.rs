@@ -2,7 +2,9 @@
 
 #![allow(clippy::expect_used, clippy::panic, clippy::unwrap_used, reason = "tests")]
 
+mod aggregates;
 mod blog;
+mod corrections;
 mod definitions;
 mod expressions;
 mod find;

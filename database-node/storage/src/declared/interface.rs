@@ -9,7 +9,8 @@ use pliantdb_core::backoff::Backoff;
 use pliantdb_core::{ApiName, Body, CollectionName, DocumentId, Error, Rejection, Request, Response};
 use pliantdb_query::admin::{self, Command, Failure, Host, Report, SCHEMA_API, Status};
 use pliantdb_query::{
-    Call, CombinedWrites, Conflicts, CursorKey, CursorSeal, Parameters, Reader, Schema, User, Writes,
+    Call, CombinedWrites, Conflicts, CursorKey, CursorSeal, Parameters, Partial, Read, Reader, Schema, User,
+    Writes,
 };
 
 use super::local_reader::InlineReader;
@@ -247,6 +248,14 @@ impl Host for Admin<'_> {
         Ok(metadata
             .rust_views()
             .any(|view| view.definition.collection == *collection))
+    }
+
+    fn read(&self, read: &Read) -> Result<Vec<Partial>, Error> {
+        self.0.reader(None)?.read(read)
+    }
+
+    fn apply_version(&self) -> u16 {
+        self.0.engine.apply_version()
     }
 
     fn install(&self, base: u64, schema: &Schema) -> Result<(), Error> {

@@ -1,13 +1,15 @@
 //! Prepares writes by the database's Rust schema and its declared schema.
 
 use pliantdb_core::{
-    CollectionName, DatabaseName, DocumentId, Error, Operation, Rejection, Request, RequestId,
+    Change, CollectionName, DatabaseName, DocumentId, Error, Operation, Rejection, Request, RequestId,
+    ViewName,
 };
-use pliantdb_query::{Additions, Reader};
+use pliantdb_query::{Additions, CORRECTED_SCHEMA_VERSION, Reader};
 
 use super::local_reader::LocalReader;
 use crate::embedded::storage::generate_document_id;
 use crate::engine::{self, Engine};
+use crate::layout::catalog::DatabaseMetadata;
 use crate::sharding::cross_shard::ShardRouter;
 use crate::store::OrderedStore;
 
@@ -31,7 +33,25 @@ impl<S: OrderedStore> Engine<S> {
         let Request::Transact(changes) = request else {
             return false;
         };
-        has_conflicted || matches!(self.declared(name), Ok(Some(schema)) if schema.needs_reader(changes))
+        has_conflicted
+            || matches!(self.declared(name), Ok(Some(schema)) if schema.needs_reader(changes))
+            || self
+                .state(name)
+                .is_ok_and(|state| !self.failed_unique_indexes(&state.makeup, changes).is_empty())
+    }
+
+    /// The declared unique indexes of the changed collections that the state machine does not enforce.
+    fn failed_unique_indexes<'m>(
+        &self,
+        metadata: &'m DatabaseMetadata,
+        changes: &[Change],
+    ) -> Vec<(&'m CollectionName, &'m ViewName)> {
+        metadata
+            .failed_unique_indexes()
+            .map(|view| (&view.definition.collection, &view.definition.name))
+            .filter(|(collection, _)| changes.iter().any(|change| change.collection == **collection))
+            .filter(|_| self.apply_version() >= CORRECTED_SCHEMA_VERSION)
+            .collect()
     }
 
     /// Converts a write request into an operation. It blocks if [`Engine::prepare_reads`].
@@ -53,7 +73,8 @@ impl<S: OrderedStore> Engine<S> {
                     let now = self.log_clock.now_ms();
                     return Err(Rejection::RequestExpired { id, now }.into());
                 }
-                let reader = match (has_conflicted || schema.needs_reader(&changes))
+                let failed = self.failed_unique_indexes(&state.makeup, &changes);
+                let reader = match (has_conflicted || !failed.is_empty() || schema.needs_reader(&changes))
                     .then(|| self.reader(name, router, None))
                 {
                     // The schema changed after the caller had decided that it needs no router.
@@ -63,7 +84,8 @@ impl<S: OrderedStore> Engine<S> {
                     reader => reader.transpose()?,
                 };
                 let new_id = |position| id.map_or_else(generate_document_id, |id| id.document_id(position));
-                let (changes, additions) = schema.rewrite(changes, &new_id, reader.as_deref())?;
+                let (changes, additions) =
+                    schema.rewrite_with_failed(changes, &new_id, reader.as_deref(), &failed)?;
                 (Request::Transact(changes), additions)
             }
             (request, _) => (request, Additions::default()),

@@ -127,6 +127,15 @@ impl DatabaseMetadata {
             .filter(|view| view.is_declared() && view.state == ViewState::Building)
     }
 
+    /// The unique indexes of the declared schema whose build has failed.
+    pub(crate) fn failed_unique_indexes(&self) -> impl Iterator<Item = &ViewRecord> {
+        self.views.iter().filter(|view| {
+            matches!(view.state, ViewState::Failed(_))
+                && view.definition.policy == ViewPolicy::Unique
+                && view.is_declared()
+        })
+    }
+
     /// Returns the views of a collection that are updated with each write, except failed ones.
     pub fn eager_views(&self, collection: &CollectionName) -> impl Iterator<Item = &ViewRecord> {
         self.views.iter().filter(move |view| {

@@ -99,6 +99,9 @@ impl<S: OrderedStore> Applier<'_, S> {
             (DocumentAction::Put { .. } | DocumentAction::Create { .. }, None) => ChangeKind::Inserted,
             (DocumentAction::Put { .. } | DocumentAction::Create { .. }, Some(_)) => ChangeKind::Updated,
         };
+        if self.version >= pliantdb_query::CORRECTED_SCHEMA_VERSION {
+            check_not_failed(database, action)?;
+        }
         for view in database.makeup.eager_views(collection) {
             let entries = match action {
                 DocumentAction::Put { emitted, .. } | DocumentAction::Create { emitted, .. } => {
@@ -172,6 +175,28 @@ fn stored_size(change: &DocumentChange) -> usize {
         _ => 0,
     };
     body + 2 * change.collection.as_str().len() + 3 * change.id.as_str().len() + OVERHEAD
+}
+
+/// Rejects a write that was prepared before a unique index failed. Preparing it again checks its keys without the index.
+fn check_not_failed(database: &StoredDatabase, action: &DocumentAction) -> Result<(), Rejection> {
+    let (DocumentAction::Put { emitted, .. } | DocumentAction::Create { emitted, .. }) = action else {
+        return Ok(());
+    };
+    let has_keys = |view: &&ViewRecord| {
+        emitted
+            .iter()
+            .any(|emitted| emitted.view == view.id && !emitted.entries.is_empty())
+    };
+    database
+        .makeup
+        .failed_unique_indexes()
+        .find(has_keys)
+        .map_or(Ok(()), |view| {
+            Err(Rejection::SchemaMoved {
+                collection: view.definition.collection.clone(),
+                view: view.definition.name.clone(),
+            })
+        })
 }
 
 fn check(id: &DocumentId, wanted: Precondition, current: Option<Revision>) -> Result<(), Rejection> {

@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use pliantdb_core::access::Accounts;
 use pliantdb_core::{DatabaseName, GroupId, SEGMENTS_VERSION, Timestamp};
-use pliantdb_query::{EXTENDED_SCHEMA_VERSION, SHARD_BY_VERSION, SHARD_BY_VIEW};
+use pliantdb_query::{CORRECTED_SCHEMA_VERSION, EXTENDED_SCHEMA_VERSION, SHARD_BY_VERSION, SHARD_BY_VIEW};
 
 use super::{NodeDirectory, Opened, with_encryption};
 use crate::declared::record;
@@ -152,11 +152,11 @@ impl DirectoryConversion {
         (version < SEGMENTS_VERSION).then_some(name)
     }
 
-    /// A database whose schema needs apply version 9, if `version` is lower. An unreadable schema counts as one.
+    /// A database whose schema needs a higher apply version than `version`. An unreadable schema counts as one.
     #[doc(hidden)]
     #[must_use]
     pub fn extended_database(&self, version: u16) -> Option<&DatabaseName> {
-        if version >= EXTENDED_SCHEMA_VERSION {
+        if version >= CORRECTED_SCHEMA_VERSION {
             return None;
         }
         self.catalog.all_stored().find_map(|(name, state)| {
@@ -167,7 +167,10 @@ impl DirectoryConversion {
             );
             schema
                 .ok()
-                .is_none_or(|schema| schema.is_extended())
+                .is_none_or(|schema| {
+                    schema.corrected_part().is_some()
+                        || (version < EXTENDED_SCHEMA_VERSION && schema.is_extended())
+                })
                 .then_some(name)
         })
     }

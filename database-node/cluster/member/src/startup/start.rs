@@ -231,7 +231,8 @@ fn prepare_directory(
             }
             if let Some(database) = growth.extended_database(bootstrap.apply_version) {
                 let message = format!(
-                    "the schema of database {database} needs apply version 9; unset PLIANT_MAX_APPLY_VERSION"
+                    "the schema of database {database} needs a higher apply version than {}; unset PLIANT_MAX_APPLY_VERSION",
+                    bootstrap.apply_version
                 );
                 return Err(pliantdb_cluster::meta::MetaRejection::Invalid(message).into());
             }

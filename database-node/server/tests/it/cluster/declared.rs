@@ -285,7 +285,7 @@ fn held_back_node_does_not_convert_a_directory_with_an_extended_schema() {
     .output()
     .unwrap();
     assert!(
-        format!("{output:?}").contains("needs apply version 9"),
+        format!("{output:?}").contains("needs a higher apply version than 8"),
         "{output:?}"
     );
     ok(Node::start(data.path()).get("/counters/all"));

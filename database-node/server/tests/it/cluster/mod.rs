@@ -6,6 +6,7 @@ mod backup;
 mod bootstrap;
 mod cli;
 mod consistency;
+mod constraints;
 mod declared;
 mod embedded;
 mod forwarding;

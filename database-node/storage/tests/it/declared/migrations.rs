@@ -368,13 +368,8 @@ fn changes_to_an_open_migration_are_checked() {
     assert!(refusal(database.apply_schema(&other_default)).contains("types and defaults"));
 
     let restricted = NEW.replace("find: {", "find: {access: {roles: [staff]}, ");
-    let warnings = database.apply_schema(&restricted).unwrap().warnings;
-    assert!(
-        warnings
-            .iter()
-            .any(|warning| warning.contains("endpoints.find.access")),
-        "{warnings:?}"
-    );
+    assert!(refusal(database.apply_schema(&restricted)).starts_with("endpoints.find.access"));
+    assert!(refusal(database.apply_schema(OLD)).contains("deletes the values that only version 2 has"));
 
     // Ada's computed length would not fit, but a new client has replaced it.
     let short = NEW.replace("length: {type: integer}", "length: {type: integer, maximum: 2}");

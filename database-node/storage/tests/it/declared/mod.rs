@@ -2,8 +2,12 @@
 
 mod checks;
 mod cursors;
+mod edits;
+mod failed_indexes;
 mod lookups;
 mod migration_constraints;
+mod migration_losses;
+mod migration_references;
 mod migrations;
 mod references;
 mod shard_by;
@@ -117,7 +121,7 @@ fn index_build_spans_several_commands_and_short_reads_run_inline() {
         collection: "people".parse().unwrap(),
         action: ChangeAction::Insert {
             id: None,
-            body: Body::of(&json!({"name": "P", "age": number % 100})).unwrap(),
+            body: Body::of(&json!({"name": "P", "age": number % 100, "plan": "free"})).unwrap(),
         },
     };
     for first in (0..5000).step_by(1000) {
@@ -129,7 +133,7 @@ fn index_build_spans_several_commands_and_short_reads_run_inline() {
         &database,
         "people",
         "large",
-        &json!({"name": "x".repeat(100_000), "age": 200}),
+        &json!({"name": "x".repeat(100_000), "age": 200, "plan": "free"}),
     )
     .unwrap();
     database.apply_schema(PEOPLE).unwrap();
@@ -238,20 +242,26 @@ fn apply_reports_existing_documents_and_refuses_duplicates() {
         &database,
         "people",
         "old",
-        &json!({"age": "ten", "email": "same"}),
+        &json!({"age": "ten", "email": "same", "plan": "free"}),
     )
     .unwrap();
     put(
         &database,
         "people",
         "twin",
-        &json!({"name": "Twin", "age": 7, "email": "same"}),
+        &json!({"name": "Twin", "age": 7, "email": "same", "plan": "free"}),
     )
     .unwrap();
     assert!(refusal(database.apply_schema(PEOPLE)).contains("the same key in the unique index [email]"));
     assert!(database.declared_schema().unwrap().is_none());
 
-    put(&database, "people", "twin", &json!({"name": "Twin", "age": 7})).unwrap();
+    put(
+        &database,
+        "people",
+        "twin",
+        &json!({"name": "Twin", "age": 7, "plan": "free"}),
+    )
+    .unwrap();
     let dry_run = database
         .change_schema(&Command::Apply {
             source: PEOPLE.to_owned(),
