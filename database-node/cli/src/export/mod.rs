@@ -64,6 +64,10 @@ pub struct ExportArgs {
     #[arg(long, value_name = "BOOL", default_value_t = true, action = clap::ArgAction::Set)]
     escape_formulas: bool,
 
+    /// During a migration: accept the old version, which lacks the values that only the new one has
+    #[arg(long, value_name = "N")]
+    schema_version: Option<u32>,
+
     /// Export only documents whose id starts with this prefix
     #[arg(long, value_name = "TEXT", default_value = "")]
     prefix: String,
@@ -94,6 +98,7 @@ pub(crate) fn run(args: &ExportArgs, out: Output) -> Result<(), Failure> {
     let target = args.target.open()?;
     let database = target.open_database(args.database.as_str())?;
     let snapshot = database.snapshot()?;
+    crate::schema::check_exportable(&database, &args.collection, args.schema_version)?;
     let write_error = || format!("cannot write {}", args.to.display());
     let file: Option<File> = if is_stdout {
         None

@@ -3,10 +3,12 @@
 use std::io::{IsTerminal, stdin};
 use std::time::Duration;
 
+use pliantdb_core::CollectionName;
+use pliantdb_query::Schema;
 use pliantdb_query::admin::{Command, Report, State, Status};
 
 use super::{DatabaseArgs, render, wait};
-use crate::builtin::schema_command;
+use crate::builtin::{schema_command, schema_if_any};
 use crate::confirmation;
 use crate::failure::{Failure, Kind};
 use crate::output::Output;
@@ -94,6 +96,26 @@ pub(super) fn convert(
     schema_command::<Report>(database, &Command::Convert { until })?;
     let status = wait::status(database)?;
     out.untrusted_result(&render::status(&status, wait::now()), &status)
+}
+
+/// An export lists documents, which shows only the old version of an open migration. `version` is the one that the user asks for.
+pub(crate) fn check_exportable(
+    database: &TargetDatabase,
+    collection: &CollectionName,
+    version: Option<u32>,
+) -> Result<(), Failure> {
+    let schema = schema_if_any(database)?.unwrap_or_else(Schema::undeclared);
+    let (old, new) = (schema.current().version(), schema.newest().version());
+    let message = match version {
+        Some(version) if version != old => format!(
+            "an export has only the database's default version, which is not {version}; omit --schema-version"
+        ),
+        None if old != new && schema.is_migrating(collection) => format!(
+            "{collection} is being migrated, and the export would lack the values that only version {new} has; end the migration, use dump, or accept that with --schema-version {old}"
+        ),
+        _ => return Ok(()),
+    };
+    Err(Failure::usage(message))
 }
 
 #[cfg(test)]

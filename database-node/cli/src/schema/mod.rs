@@ -17,6 +17,7 @@ use crate::failure::Failure;
 use crate::output::Output;
 use crate::target::{Target, TargetArgs, TargetDatabase};
 use apply::Mode;
+pub(crate) use migration::check_exportable;
 
 #[derive(Debug, clap::Args)]
 pub struct DatabaseArgs {

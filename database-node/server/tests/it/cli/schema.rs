@@ -233,6 +233,18 @@ fn migration_can_be_rolled_back_or_confirmed() {
 }
 
 #[test]
+fn export_during_a_migration_must_name_the_old_version() {
+    let shop = Shop::with_customers();
+    ok(&shop.schema("apply", &version_2()));
+    let export = |flags: &[&str]| {
+        shop.run(&[&["export", "customers", "--to", "-", "--format", "jsonl"], flags].concat())
+    };
+    assert_contains(&failed(&export(&[]), 3)["message"], "--schema-version 1");
+    failed(&export(&["--schema-version", "2"]), 3);
+    assert_eq!(ok(&export(&["--schema-version", "1"]))[0]["name"], "Ana");
+}
+
+#[test]
 fn conversion_waits_for_its_maintenance_window() {
     let shop = Shop::with_customers();
     ok(&shop.schema("apply", &(version_2() + "  maintenanceWindow: true\n")));
