@@ -4,9 +4,11 @@
 //! - `history`: whether that change would skip a migration
 //! - `permit`: when stored documents may be converted
 //! - `report`: the `SchemaReady` condition and `status.schema`
+//! - `empty_keys`: the keys without a value that kubectl has removed
 //! - `attempts`: the last change of each resource
 
 mod attempts;
+mod empty_keys;
 pub(super) mod history;
 mod permit;
 mod planner;
@@ -60,7 +62,7 @@ async fn converge(
     target: &Target,
 ) -> Result<Report, NodeError> {
     let (Connection { client, node, .. }, name) = (&target.connection, &target.name);
-    let desired = Desired::of(schema);
+    let desired = Desired::of(&empty_keys::restored(database, schema));
     let mut last = context.state.get(database);
     let mut observed = observe(database, target).await?;
     let is_restored = target.cluster.is_from_backup() || database.spec.bootstrap.is_some();
@@ -115,8 +117,10 @@ async fn observe(database: &PliantDatabase, target: &Target) -> Result<Observed,
     let versions = BTreeSet::from_iter(status.nodes.iter().map(|node| &node.version));
     let stored = client.stored_schema(node, &target.name).await?;
     let metadata = &database.metadata;
+    let spec = (&metadata.uid, metadata.generation, empty_keys::manifest(database));
     Ok(Observed {
-        fingerprint: fingerprint(&(&metadata.uid, metadata.generation, stored, versions)),
+        // An apply at a higher apply version can rebuild indexes.
+        fingerprint: fingerprint(&(spec, stored, versions, status.apply_version)),
         status: client.schema_status(node, &target.name).await?,
     })
 }
