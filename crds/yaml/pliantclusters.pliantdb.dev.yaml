@@ -260,9 +260,7 @@ spec:
                     maxItems: 100
                     type: array
                   issuer:
-                    description: >-
-                      The required issuer (iss). Without it, tokens of other tenants that share the
-                      keys are accepted too.
+                    description: The issuer (iss) that a token must have. Required.
                     maxLength: 512
                     minLength: 1
                     nullable: true
@@ -284,6 +282,15 @@ spec:
                       numbers.
                     maxProperties: 32
                     type: object
+                  roleMapping:
+                    additionalProperties:
+                      maxLength: 63
+                      type: string
+                    description: >-
+                      The role that each of the provider's roles stands for. The provider's roles
+                      never grant administrator, writer or reader without an entry here.
+                    maxProperties: 100
+                    type: object
                   rolesClaim:
                     description: >-
                       The claim that holds a role or a list of roles, such as realm_access.roles.
@@ -300,6 +307,11 @@ spec:
                   rule: >-
                     has(self.jwksUrl) || (has(self.issuer) && self.issuer.matches('^https?://[^
                     @?#]+$'))
+                - message: >-
+                    set issuer to the iss claim of the tokens, because other tenants of the
+                    provider can share its keys
+                  optionalOldSelf: true
+                  rule: has(self.issuer) || (oldSelf.hasValue() && !has(oldSelf.value().issuer))
               maintenance:
                 description: >-
                   Maintenance windows for non-urgent operations. If unset, all operations start

@@ -32,7 +32,11 @@ fn default_key() -> String {
 #[serde(rename_all = "camelCase")]
 #[x_kube(
     validation = Rule::new("has(self.jwksUrl) || (has(self.issuer) && self.issuer.matches('^https?://[^ @?#]+$'))")
-        .message("set issuer to the URL of an OpenID Connect provider, or set jwksUrl")
+        .message("set issuer to the URL of an OpenID Connect provider, or set jwksUrl"),
+    // A cluster that has no issuer yet stays manageable until its nodes are upgraded.
+    validation = Rule::new("has(self.issuer) || (oldSelf.hasValue() && !has(oldSelf.value().issuer))")
+        .optional_old_self(true)
+        .message("set issuer to the iss claim of the tokens, because other tenants of the provider can share its keys")
 )]
 pub struct Jwt {
     /// The URL of the provider's public keys. By default, it is discovered from the issuer. Use https unless the network
@@ -45,7 +49,7 @@ pub struct Jwt {
     #[schemars(length(min = 1, max = 512))]
     pub audience: String,
 
-    /// The required issuer (iss). Without it, tokens of other tenants that share the keys are accepted too.
+    /// The issuer (iss) that a token must have. Required.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 512))]
     pub issuer: Option<String>,
@@ -59,6 +63,12 @@ pub struct Jwt {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 512), regex(pattern = r"^[^.]+([.][^.]+)*$"))]
     pub roles_claim: Option<String>,
+
+    /// The role that each of the provider's roles stands for. The provider's roles never grant administrator, writer or
+    /// reader without an entry here.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(extend("maxProperties" = 100, "additionalProperties" = {"type": "string", "maxLength": 63}))]
+    pub role_mapping: BTreeMap<String, String>,
 
     /// The roles that every accepted token has in addition to its own.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -1,6 +1,9 @@
 //! Checks the claims of a JWT whose signature is valid, and finds its roles. Pure.
 
+use std::collections::BTreeMap;
+
 use pliantdb_core::RoleName;
+use pliantdb_core::access::{administrator, reader, writer};
 use serde_json::{Map, Value};
 
 use crate::config::ClaimSettings;
@@ -31,7 +34,7 @@ impl Claims {
             require(&payload, path, expected, "jwtRequiredClaims")?;
         }
         let roles_claim = settings.roles_claim.as_deref().unwrap_or("roles");
-        let mut roles = roles(&payload, roles_claim)?;
+        let mut roles = roles(&payload, roles_claim, &settings.role_mapping)?;
         for role in &settings.default_roles {
             if !roles.contains(role) {
                 roles.push(role.clone());
@@ -101,13 +104,23 @@ fn require(payload: &Map<String, Value>, path: &str, expected: &str, setting: &s
     }
 }
 
-/// Ignores names that are not valid role names, which may be meant for other services.
-fn roles(payload: &Map<String, Value>, path: &str) -> Result<Vec<RoleName>, String> {
+/// The provider's names may be meant for other services. Without a mapping, this therefore ignores those that are not valid role
+/// names, and those of the built-in roles, which cover the whole server.
+fn roles(
+    payload: &Map<String, Value>,
+    path: &str,
+    mapping: &BTreeMap<String, RoleName>,
+) -> Result<Vec<RoleName>, String> {
     let names: Option<Vec<&str>> = values(payload, path).iter().map(Value::as_str).collect();
     let names = names.ok_or_else(|| {
         format!("its claim {path:?} is not a string or a list of strings; check jwtRolesClaim")
     })?;
-    Ok(names.into_iter().filter_map(|name| name.parse().ok()).collect())
+    let built_in = [administrator(), writer(), reader()];
+    let role = |name: &str| match mapping.get(name) {
+        Some(role) => Some(role.clone()),
+        None => name.parse().ok().filter(|role| !built_in.contains(role)),
+    };
+    Ok(names.into_iter().filter_map(role).collect())
 }
 
 #[cfg(test)]

@@ -23,7 +23,7 @@ pub(crate) struct JwtVerifier {
     /// Set when the keys may be outdated, so that a URL is fetched at the next reload.
     is_stale: AtomicBool,
     audience: String,
-    issuer: Option<String>,
+    issuer: String,
     claims: ClaimSettings,
     keys: RwLock<Arc<KeySet>>,
 }
@@ -34,31 +34,17 @@ impl JwtVerifier {
         settings: &Settings,
         claims: ClaimSettings,
     ) -> Result<Option<Self>, JwksError> {
-        let issuer = settings.jwt_issuer.as_deref();
-        let (source, audience) = match (&settings.jwks_file, issuer, &settings.jwt_audience) {
-            (Some(path), _, Some(audience)) => (Source::new(path), audience),
-            (None, Some(issuer), Some(audience)) => (Source::issuer(issuer), audience),
-            // Not an error, because released versions start with this configuration.
-            (_, Some(_), None) => {
-                tracing::warn!("jwtIssuer has no effect without jwtAudience; JWTs are not accepted");
-                return Ok(None);
-            }
-            _ => return Ok(None),
+        let (Some(issuer), Some(audience)) = (&settings.jwt_issuer, &settings.jwt_audience) else {
+            return Ok(None);
         };
-        if issuer.is_none() {
-            tracing::warn!(
-                "Accepting JWTs from any issuer, including other tenants that share the keys; set jwtIssuer"
-            );
-        }
+        let source = match &settings.jwks_file {
+            Some(path) => Source::new(path),
+            None => Source::issuer(issuer),
+        };
         Self::open(source, audience, issuer, claims).map(Some)
     }
 
-    fn open(
-        source: Source,
-        audience: &str,
-        issuer: Option<&str>,
-        claims: ClaimSettings,
-    ) -> Result<Self, JwksError> {
+    fn open(source: Source, audience: &str, issuer: &str, claims: ClaimSettings) -> Result<Self, JwksError> {
         // An embedding program may enable several crypto providers. If it has installed one, that one stays.
         let _ = jsonwebtoken::crypto::aws_lc::DEFAULT_PROVIDER.install_default();
         let name = source.name();
@@ -80,7 +66,7 @@ impl JwtVerifier {
             source,
             is_stale,
             audience: audience.to_owned(),
-            issuer: issuer.map(str::to_owned),
+            issuer: issuer.to_owned(),
             claims,
             keys: RwLock::new(Arc::new(keys)),
         })
@@ -99,11 +85,8 @@ impl JwtVerifier {
         validation.validate_nbf = true;
         // `Claims::check` checks the audience, which can be in another claim.
         validation.validate_aud = false;
-        validation.set_required_spec_claims(&["exp"]);
-        if let Some(issuer) = &self.issuer {
-            validation.set_issuer(&[issuer]);
-            validation.set_required_spec_claims(&["exp", "iss"]);
-        }
+        validation.set_issuer(&[&self.issuer]);
+        validation.set_required_spec_claims(&["exp", "iss"]);
         let token =
             decode::<Map<String, Value>>(token, key, &validation).map_err(|error| error.to_string())?;
         Claims::check(token.claims, &self.audience, &self.claims)

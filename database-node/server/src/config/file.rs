@@ -14,9 +14,10 @@ use super::{ConfigError, IdentityInputs, Inputs};
 /// In bytes.
 const MAX_FILE_SIZE: u64 = 1 << 20;
 
-pub(super) const IDENTITY_KEYS: [&str; 5] = [
+pub(super) const IDENTITY_KEYS: [&str; 6] = [
     "jwtAudienceClaim",
     "jwtRolesClaim",
+    "jwtRoleMapping",
     "jwtDefaultRoles",
     "jwtRequiredClaims",
     "trustedProxies",
@@ -105,6 +106,7 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for IdentityFilter<'_, A> {
             match key.as_str() {
                 "jwtAudienceClaim" => self.identity.jwt_audience_claim = self.map.next_value()?,
                 "jwtRolesClaim" => self.identity.jwt_roles_claim = self.map.next_value()?,
+                "jwtRoleMapping" => self.identity.jwt_role_mapping = self.map.next_value()?,
                 "jwtDefaultRoles" => self.identity.jwt_default_roles = self.map.next_value()?,
                 "jwtRequiredClaims" => self.identity.jwt_required_claims = self.map.next_value()?,
                 "trustedProxies" => self.identity.trusted_proxies = self.map.next_value()?,

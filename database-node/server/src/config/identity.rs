@@ -24,6 +24,11 @@ pub struct IdentityInputs {
     #[arg(long, env = "PLIANT_JWT_ROLES_CLAIM", value_name = "CLAIM")]
     pub jwt_roles_claim: Option<String>,
 
+    /// The role that each of the provider's roles stands for, such as '{ops: administrator}'. The provider's roles never
+    /// grant administrator, writer or reader without an entry here [default: none]
+    #[arg(long, env = "PLIANT_JWT_ROLE_MAPPING", value_name = "MAPPING", value_parser = parse_mapping)]
+    pub jwt_role_mapping: Option<BTreeMap<String, String>>,
+
     /// The roles that every accepted JWT has in addition to its own [default: none]
     #[arg(
         long,
@@ -59,6 +64,7 @@ pub struct IdentitySettings {
 pub(crate) struct ClaimSettings {
     pub(crate) audience_claim: Option<String>,
     pub(crate) roles_claim: Option<String>,
+    pub(crate) role_mapping: BTreeMap<String, RoleName>,
     pub(crate) default_roles: Vec<RoleName>,
     pub(crate) required: BTreeMap<String, String>,
 }
@@ -69,6 +75,7 @@ impl IdentityInputs {
         Self {
             jwt_audience_claim: self.jwt_audience_claim.or(other.jwt_audience_claim),
             jwt_roles_claim: self.jwt_roles_claim.or(other.jwt_roles_claim),
+            jwt_role_mapping: self.jwt_role_mapping.or(other.jwt_role_mapping),
             jwt_default_roles: self.jwt_default_roles.or(other.jwt_default_roles),
             jwt_required_claims: self.jwt_required_claims.or(other.jwt_required_claims),
             trusted_proxies: self.trusted_proxies.or(other.trusted_proxies),
@@ -79,6 +86,7 @@ impl IdentityInputs {
         for (given, is_set) in [
             ("jwtAudienceClaim", self.jwt_audience_claim.is_some()),
             ("jwtRolesClaim", self.jwt_roles_claim.is_some()),
+            ("jwtRoleMapping", self.jwt_role_mapping.is_some()),
             ("jwtDefaultRoles", self.jwt_default_roles.is_some()),
             ("jwtRequiredClaims", self.jwt_required_claims.is_some()),
         ] {
@@ -93,14 +101,18 @@ impl IdentityInputs {
         check_claims("jwtAudienceClaim", self.jwt_audience_claim.iter())?;
         check_claims("jwtRolesClaim", self.jwt_roles_claim.iter())?;
         check_claims("a claim of jwtRequiredClaims", required.keys())?;
+        let mapping = self.jwt_role_mapping.into_iter().flatten();
         let roles = self.jwt_default_roles.iter().flatten();
         let proxies = self.trusted_proxies.iter().flatten();
         Ok(IdentitySettings {
             claims: ClaimSettings {
                 audience_claim: self.jwt_audience_claim,
                 roles_claim: self.jwt_roles_claim,
+                role_mapping: mapping
+                    .map(|(name, role)| Ok((name, parse_role("a role of jwtRoleMapping", &role)?)))
+                    .collect::<Result<_, ConfigError>>()?,
                 default_roles: roles
-                    .map(|role| parse_role(role.trim()))
+                    .map(|role| parse_role("jwtDefaultRoles", role.trim()))
                     .collect::<Result<_, _>>()?,
                 required,
             },
@@ -111,12 +123,13 @@ impl IdentityInputs {
     }
 }
 
-/// JWTs need an audience and a source of keys.
-pub(super) fn check_provider(settings: &Settings) -> Result<(), ConfigError> {
+/// JWTs need an audience, a source of keys, and an issuer, because a provider's tenants can share keys.
+pub(crate) fn check_provider(settings: &Settings) -> Result<(), ConfigError> {
     let incomplete = |given, missing| Err(ConfigError::Half { given, missing });
     match (&settings.jwks_file, &settings.jwt_issuer, &settings.jwt_audience) {
         (Some(_), _, None) => incomplete("jwksFile", "jwtAudience"),
-        (None, None, Some(_)) => incomplete("jwtAudience", "jwtIssuer or jwksFile"),
+        (None, Some(_), None) => incomplete("jwtIssuer", "jwtAudience"),
+        (_, None, Some(_)) => incomplete("jwtAudience", "jwtIssuer"),
         (None, Some(issuer), Some(_)) if !is_discoverable(issuer) => {
             // The user information and the query may hold credentials.
             let shown = issuer.rsplit('@').next().unwrap_or_default();
@@ -149,12 +162,12 @@ fn parse_mapping(text: &str) -> Result<BTreeMap<String, String>, &'static str> {
     let mapping = serde_saphyr::from_str::<BTreeMap<String, String>>(text).ok();
     mapping
         .filter(|_| text.trim_start().starts_with('{'))
-        .ok_or("use a mapping with one value per claim, such as '{token_use: access, email_verified: true}'")
+        .ok_or("use a mapping with one value per name, such as '{name: value, other: value}'")
 }
 
-fn parse_role(text: &str) -> Result<RoleName, ConfigError> {
+fn parse_role(setting: &'static str, text: &str) -> Result<RoleName, ConfigError> {
     text.parse()
-        .map_err(|_| invalid_value("jwtDefaultRoles", text, "list the names of roles, such as reader"))
+        .map_err(|_| invalid_value(setting, text, "use the name of a role, such as customer"))
 }
 
 fn parse_proxy(text: &str) -> Result<IpNet, ConfigError> {
@@ -193,6 +206,7 @@ mod tests {
             jwtRolesClaim: cognito:groups
             jwtAudience: us
             listen: 0.0.0.0:1
+            jwtRoleMapping: {/ops: writer}
             jwtDefaultRoles: [reader]
             jwtRequiredClaims: {verified: true, group: 'cn=a,dc=b'}
             trustedProxies: [192.0.2.1, '2001:db8::/32']
@@ -201,6 +215,7 @@ mod tests {
             claims: ClaimSettings {
                 audience_claim: Some("client_id".to_owned()),
                 roles_claim: Some("cognito:groups".to_owned()),
+                role_mapping: [("/ops".to_owned(), "writer".parse().unwrap())].into(),
                 default_roles: vec!["reader".parse().unwrap()],
                 required: parse_mapping(r#"{"group":"cn=a,dc=b","verified":"true"}"#).unwrap(),
             },
@@ -223,7 +238,8 @@ mod tests {
                 "jwtRequiredClaims: {a: b}",
                 "jwtRequiredClaims is set and jwtAudience is not",
             ),
-            ("", "jwtAudience: us", "jwtIssuer or jwksFile"),
+            ("", "jwtAudience: us", "jwtIssuer is not"),
+            (PROVIDER, "jwtRoleMapping: {a: b c}", "jwtRoleMapping is b c"),
             ("", "{jwtAudience: us, jwtIssuer: them}", "jwtIssuer is them"),
             (
                 "",

@@ -65,7 +65,8 @@ pub struct Inputs {
     #[arg(long, env = "PLIANT_JWT_AUDIENCE", value_name = "TEXT")]
     pub jwt_audience: Option<String>,
 
-    /// The required JWT issuer (iss). Without a JWKS file, also the URL for OpenID Connect discovery [default: any]
+    /// The required JWT issuer (iss). Without a JWKS file, also the URL for OpenID Connect discovery [default: JWTs
+    /// are not accepted]
     #[arg(long, env = "PLIANT_JWT_ISSUER", value_name = "TEXT")]
     pub jwt_issuer: Option<String>,
 

@@ -23,7 +23,7 @@ pub use clustering::{
     Attribute, BootstrapMode, Clustering, Host, InvalidAttribute, InvalidHost, NodeCertificate,
 };
 pub(crate) use clustering::{SEED_HINT, parse_seed};
-pub(crate) use identity::ClaimSettings;
+pub(crate) use identity::{ClaimSettings, check_provider};
 pub use identity::{IdentityInputs, IdentitySettings};
 pub use inputs::{Inputs, LogFormat, LogLevel};
 pub use quantity::{InvalidQuantity, Quantity};
@@ -51,7 +51,7 @@ pub struct Settings {
     pub jwks_file: Option<PathBuf>,
     /// The required JWT audience. `None` disables JWT authentication.
     pub jwt_audience: Option<String>,
-    /// The required JWT issuer. `None` accepts any issuer.
+    /// The required JWT issuer. It must be set together with `jwt_audience`.
     pub jwt_issuer: Option<String>,
     /// The file that receives audit entries in addition to the regular log.
     pub audit_log: Option<PathBuf>,
@@ -223,7 +223,7 @@ impl Settings {
             request_timeout: duration("requestTimeout", inputs.request_timeout, 30)?,
             snapshot_lifetime: lifetime("snapshotLifetime", inputs.snapshot_lifetime, HOUR)?,
         };
-        identity::check_provider(&settings)?;
+        check_provider(&settings)?;
         // An existing data directory or the cluster being joined may have users, so those cases are checked later.
         let clustering = settings.clustering.as_ref();
         let joins = clustering.is_some_and(|clustering| matches!(clustering.forming, BootstrapMode::Join(_)));

@@ -18,7 +18,7 @@ use crate::backend::{Databases, Remote, Standalone};
 use crate::cluster::admin::{ClientEndpoints, MemberOptions};
 use crate::cluster::startup_progress::StartupProgress;
 use crate::config::role::Role;
-use crate::config::{Clustering, Settings};
+use crate::config::{Clustering, Settings, check_provider};
 use crate::execution::executor::Executor;
 use crate::execution::schemas::Schemas;
 use crate::limits::file_limit;
@@ -72,6 +72,8 @@ impl Prepared {
             metrics_listen: _,
         } = builder;
         role.check(&settings)?;
+        // An embedding program can change the settings after loading them.
+        check_provider(&settings)?;
         if let Role::Worker(_) = role {
             // A worker has no clients, so it takes no port that a server on the same host needs.
             settings.listen = (Ipv4Addr::LOCALHOST, 0).into();

@@ -60,13 +60,14 @@ fn servers_accept_jwts_signed_by_the_keys_at_the_url() {
         &namespace,
         "db",
         &json!({"trustedProxies": ["192.0.2.0/24"], "jwt": {
-            "jwksUrl": url, "audience": audience, "rolesClaim": "app.role", "requiredClaims": {"tenant": tenant},
+            "jwksUrl": url, "issuer": "them", "audience": audience, "rolesClaim": "app.role",
+            "roleMapping": {"staff": "reader"}, "requiredClaims": {"tenant": tenant},
         }}),
     );
 
     let read = |audience: &str, tenant: &str| {
         let expiry = jiff::Timestamp::now().as_second() + 600;
-        let claims = json!({"aud": audience, "exp": expiry, "tenant": tenant, "app": {"role": "reader"}});
+        let claims = json!({"iss": "them", "aud": audience, "exp": expiry, "tenant": tenant, "app": {"role": "staff"}});
         let signed = [json!({"alg": "EdDSA"}), claims]
             .map(|part| BASE64.encode(part.to_string()))
             .join(".");

@@ -9,12 +9,17 @@ use crate::rebalancing::apply;
 fn every_rule_rejects_with_its_message() {
     let _shared = TESTBED_LOCK.read();
     let namespace = Namespace::new("refusals");
-    let cases: [(&str, Value, &str); 33] = [
+    let cases: [(&str, Value, &str); 34] = [
         ("no nodes", json!({"nodes": 0}), "spec.nodes"),
         (
             "JWTs without keys",
             json!({"jwt": {"audience": "us", "issuer": "them"}}),
             "set issuer to the URL of an OpenID Connect provider",
+        ),
+        (
+            "JWTs of any issuer",
+            json!({"jwt": {"audience": "us", "jwksUrl": "https://login.test/keys"}}),
+            "set issuer to the iss claim",
         ),
         (
             "every client as a proxy",

@@ -8,8 +8,10 @@ use serde_json::{Value, json};
 
 use super::*;
 
-fn open(path: &Path, issuer: Option<&str>) -> Result<JwtVerifier, JwksError> {
-    JwtVerifier::open(Source::new(path), "pliantdb", issuer, ClaimSettings::default())
+const ISSUER: &str = "https://issuer";
+
+fn open(path: &Path) -> Result<JwtVerifier, JwksError> {
+    JwtVerifier::open(Source::new(path), "pliantdb", ISSUER, ClaimSettings::default())
 }
 
 /// Generates a private key and its public JWK.
@@ -45,11 +47,11 @@ fn verifies_signature_validity_audience_and_issuer() {
     let (key_b, public_b) = key("b");
     let (foreign, _) = key("a");
     write(file.path(), &[&public_a, &public_b]);
-    let jwt = open(file.path(), Some("https://issuer")).unwrap();
+    let jwt = open(file.path()).unwrap();
     let claims = |change: &dyn Fn(&mut Value)| {
         let mut claims = json!({
-            "sub": "ada", "aud": "pliantdb", "iss": "https://issuer", "exp": now() + 300,
-            "roles": ["reader", "not a role!"],
+            "sub": "ada", "aud": "pliantdb", "iss": ISSUER, "exp": now() + 300,
+            "roles": ["clerk", "not a role!"],
         });
         change(&mut claims);
         claims
@@ -59,7 +61,7 @@ fn verifies_signature_validity_audience_and_issuer() {
         let verified = jwt.verify(&sign(key, Algorithm::ES256, Some(id), &good)).unwrap();
         assert_eq!(
             (verified.sub.as_str(), verified.roles.clone()),
-            ("ada", vec!["reader".parse().unwrap()])
+            ("ada", vec!["clerk".parse().unwrap()])
         );
         assert!(verified.is_valid_at(now()) && !verified.is_valid_at(now() + 1000));
     }
@@ -131,10 +133,10 @@ async fn check_outage_and_rotation(source: fn(&str) -> Source) {
         Default::default(),
     ));
     let jwt =
-        Arc::new(JwtVerifier::open(source(&issuer), "pliantdb", None, ClaimSettings::default()).unwrap());
+        Arc::new(JwtVerifier::open(source(&issuer), "pliantdb", ISSUER, ClaimSettings::default()).unwrap());
     let watched = Arc::clone(&jwt);
     tokio::spawn(async move { watched.watch().await });
-    let claims = json!({"aud": "pliantdb", "exp": now() + 300});
+    let claims = json!({"aud": "pliantdb", "iss": ISSUER, "exp": now() + 300});
     let mut tokens = Vec::new();
     for id in ["first", "second"] {
         let (signing, public) = key(id);
@@ -161,8 +163,8 @@ fn rejects_algorithm_confusion_and_tampering() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let (signing, public) = key("a");
     write(file.path(), &[&public]);
-    let jwt = open(file.path(), None).unwrap();
-    let claims = json!({ "sub": "eve", "aud": "pliantdb", "exp": now() + 300, "roles": ["administrator"] });
+    let jwt = open(file.path()).unwrap();
+    let claims = json!({ "sub": "eve", "aud": "pliantdb", "iss": ISSUER, "exp": now() + 300, "roles": ["administrator"] });
     // Algorithm confusion: each encoding of the public key is tried as an HMAC secret.
     let texts = [public.to_string(), public["x"].as_str().unwrap().to_owned()];
     let point = [
@@ -206,7 +208,7 @@ fn rejects_algorithm_confusion_and_tampering() {
 }
 
 fn valid_claims() -> Value {
-    json!({ "aud": "pliantdb", "exp": now() + 300 })
+    json!({ "aud": "pliantdb", "iss": ISSUER, "exp": now() + 300 })
 }
 
 fn without_alg(mut key: Value) -> Value {
@@ -232,7 +234,7 @@ fn a_key_without_alg_allows_only_the_algorithms_of_its_type() {
     let hmac = EncodingKey::from_secret(rsa_public["n"].as_str().unwrap().as_bytes());
     let file = tempfile::NamedTempFile::new().unwrap();
     write(file.path(), &[&without_alg(ec_public), &rsa_public, &pinned]);
-    let jwt = open(file.path(), None).unwrap();
+    let jwt = open(file.path()).unwrap();
     for (key, algorithm, id, is_accepted) in [
         (&ec, Algorithm::ES256, "ec", true),
         (&rsa, Algorithm::RS256, "rsa", true),
@@ -253,7 +255,7 @@ fn a_rotation_with_unsupported_keys_takes_effect() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let ((old, old_public), (new, new_public)) = (key("old"), key("new"));
     write(file.path(), &[&old_public]);
-    let jwt = open(file.path(), None).unwrap();
+    let jwt = open(file.path()).unwrap();
     let accepted = || {
         [(&old, "old"), (&new, "new")].map(|(key, id)| {
             jwt.verify(&sign(key, Algorithm::ES256, Some(id), &valid_claims()))
@@ -276,9 +278,10 @@ fn dates_may_have_fractions() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let (signing, public) = key("a");
     write(file.path(), &[&public]);
-    let jwt = open(file.path(), None).unwrap();
+    let jwt = open(file.path()).unwrap();
     let verify = |nbf: f64, exp: f64| {
-        let claims = json!({ "aud": "pliantdb", "nbf": now() as f64 + nbf, "exp": now() as f64 + exp });
+        let claims =
+            json!({ "aud": "pliantdb", "iss": ISSUER, "nbf": now() as f64 + nbf, "exp": now() as f64 + exp });
         jwt.verify(&sign(&signing, Algorithm::ES256, None, &claims))
     };
     let claims = verify(-0.5, 300.25).unwrap();
@@ -292,7 +295,7 @@ fn startup_needs_one_usable_key() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let refused = |text: String| {
         std::fs::write(file.path(), text).unwrap();
-        open(file.path(), None).err().unwrap().to_string()
+        open(file.path()).err().unwrap().to_string()
     };
     let changed = |field: &str, value: Value| {
         let (_, mut key) = key("a");
@@ -314,5 +317,5 @@ fn startup_needs_one_usable_key() {
     }
     assert!(refused("{".to_owned()).contains("not a JSON Web Key Set"));
     assert!(refused(" ".repeat(2 << 20)).contains("larger than"));
-    assert!(open(Path::new("/not/there"), None).is_err());
+    assert!(open(Path::new("/not/there")).is_err());
 }

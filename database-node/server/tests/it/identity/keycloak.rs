@@ -60,7 +60,12 @@ fn recipe_accepts_only_the_access_tokens_of_its_client() {
     std::fs::write(&config, recipe).unwrap();
     let node = processes.start(
         "data",
-        &["--config", config.to_str().unwrap(), "--jwt-default-roles=member"],
+        &[
+            "--config",
+            config.to_str().unwrap(),
+            "--jwt-default-roles=member",
+            "--jwt-role-mapping={writer: writer}",
+        ],
     );
     ok(send(&node, "POST /v1/default/_schema/apply", SCHEMA));
 

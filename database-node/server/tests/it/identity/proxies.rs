@@ -6,6 +6,7 @@ use tokio_tungstenite::tungstenite::client::IntoClientRequest;
 use tokio_tungstenite::tungstenite::{Message, connect};
 
 use crate::declared::ok;
+use crate::node::Node;
 use crate::queue::{Processes, TOKEN, send};
 
 const SCHEMA: &str = "
@@ -92,4 +93,37 @@ fn websocket_login_is_attributed_to_the_forwarded_client() {
         .send(Message::Binary(encode(&hello).unwrap().into()))
         .unwrap();
     node.wait_for_log("203.0.113.1:0");
+}
+
+#[test]
+fn node_without_authentication_refuses_proxied_requests() {
+    let data = tempfile::tempdir().unwrap();
+    let node = Node::start(data.path());
+    ok(node.send("POST", "/v1/default/_schema/apply", &[], SCHEMA));
+    let proxied = ("X-Forwarded-For", "203.0.113.1");
+    for header in [
+        proxied,
+        ("Forwarded", "for=203.0.113.1"),
+        ("X-Real-IP", "203.0.113.1"),
+    ] {
+        for path in ["/v1/default/notes", "/v1/default/notes/a", "/public"] {
+            node.send("GET", path, &[header], "")
+                .problem(403, "proxied-request");
+        }
+    }
+    node.admin_get("/v1/_users", &[proxied])
+        .problem(403, "proxied-request");
+    let mut upgrade = format!("ws://{}{WEBSOCKET_PATH}", node.address)
+        .into_client_request()
+        .unwrap();
+    upgrade
+        .headers_mut()
+        .insert(proxied.0, proxied.1.parse().unwrap());
+    let refused = connect(upgrade).map(drop).unwrap_err().to_string();
+    assert!(refused.contains("403"), "{refused}");
+    assert_eq!(node.send("GET", "/readyz", &[proxied], "").status, 200);
+
+    let user = r#"{"password": "correct horse battery", "roles": ["administrator"]}"#;
+    assert!(node.put("/v1/_users/ada", user).status < 300);
+    ok(node.send("GET", "/public", &[proxied], ""));
 }

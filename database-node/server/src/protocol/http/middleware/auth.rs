@@ -1,9 +1,11 @@
 //! `Authorization: Bearer TOKEN`, or `Basic` with a user's name and password.
 
+use std::net::SocketAddr;
+
 use axum::extract::{Request, State};
 use axum::http::header::AUTHORIZATION;
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, HeaderValue};
+use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use base64::Engine;
@@ -18,6 +20,38 @@ use crate::access::{Access, Caller};
 use crate::protocol::http::Problem;
 
 pub(crate) const CHALLENGE: &str = "Bearer realm=\"pliantdb\"";
+
+/// The headers that reverse proxies and tunnels add.
+const PROXY_HEADERS: [&str; 6] = [
+    "X-Forwarded-For",
+    "X-Forwarded-Host",
+    "X-Forwarded-Proto",
+    "X-Real-IP",
+    "Forwarded",
+    "Via",
+];
+
+/// The address that a request is attributed to. Without authentication, it refuses a proxied request, because the node trusts
+/// only local callers.
+pub(crate) fn client_address(
+    access: &Access,
+    peer: Peer,
+    headers: &HeaderMap,
+) -> Result<SocketAddr, Problem> {
+    if access.is_open()
+        && let Some(name) = PROXY_HEADERS.into_iter().find(|name| headers.contains_key(*name))
+    {
+        let detail = format!(
+            "the request has the header {name}, so it came through a proxy, but this node has no authentication and \
+             serves only local callers: set tokenFile, configure JWTs, or create a user"
+        );
+        let title = "A node without authentication refuses proxied requests";
+        return Err(
+            Problem::new(StatusCode::FORBIDDEN, "proxied-request", title, detail).with("field", name),
+        );
+    }
+    Ok(access.client_address(peer, headers))
+}
 
 /// Authenticates a request and attaches the [`Caller`] as an extension.
 pub(crate) async fn authenticate(State(access): State<Access>, request: Request, next: Next) -> Response {
@@ -37,7 +71,7 @@ pub(crate) async fn authenticate(State(access): State<Access>, request: Request,
 
 pub(crate) async fn caller(access: &Access, headers: &HeaderMap, peer: Peer) -> Result<Caller, Problem> {
     let credentials = parse_credentials(headers);
-    let client = access.client_address(peer, headers);
+    let client = client_address(access, peer, headers)?;
     access.authenticate(credentials.as_ref(), client).await.map_err(|error| match error {
   Error::Unauthenticated(_) if credentials.is_none() => Problem::unauthorized(
    "authentication is required: send the header \"Authorization: Bearer TOKEN\", or Basic credentials",
@@ -57,7 +91,7 @@ pub(crate) async fn caller_or_anonymous(
     if parts.headers.contains_key(AUTHORIZATION) {
         caller(access, &parts.headers, peer).await
     } else {
-        Ok(access.unauthenticated_caller(access.client_address(peer, &parts.headers)))
+        Ok(access.unauthenticated_caller(client_address(access, peer, &parts.headers)?))
     }
 }
 

@@ -24,6 +24,7 @@ use crate::access::Peer;
 use crate::execution::work::RequestOptions;
 use crate::protocol::app::App;
 use crate::protocol::http::Problem;
+use crate::protocol::http::middleware::auth;
 use crate::protocol::http::openapi::schema::{self, Name};
 use crate::protocol::http::openapi::{OpenApiRouter, bodies};
 use crate::protocol::http::request::body;
@@ -111,7 +112,7 @@ async fn log_in(
     request: Request,
 ) -> Result<Response, Problem> {
     let peer = peer.map_or(Peer::UNKNOWN, |Extension(peer)| peer);
-    let client = app.access().client_address(peer, request.headers());
+    let client = auth::client_address(app.access(), peer, request.headers())?;
     let Login { user, password } = read(&app, request).await?;
     let credentials = Credentials::Password { user, password };
     let (caller, session) = app.access().log_in(Some(&credentials), client).await?;

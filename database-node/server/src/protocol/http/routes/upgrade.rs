@@ -11,6 +11,7 @@ use crate::access::Peer;
 use crate::limits::read_budget::ReadBudget;
 use crate::protocol::app::App;
 use crate::protocol::http::Problem;
+use crate::protocol::http::middleware::auth;
 use crate::protocol::session::Audience;
 use crate::protocol::websocket;
 use crate::telemetry::metrics::Protocol;
@@ -25,7 +26,10 @@ pub(crate) async fn to_websocket(
     upgrade: WebSocketUpgrade,
 ) -> Response {
     let peer = peer.map_or(Peer::UNKNOWN, |Extension(peer)| peer);
-    let client = Peer(app.access().client_address(peer, &headers));
+    let client = match auth::client_address(app.access(), peer, &headers) {
+        Ok(client) => Peer(client),
+        Err(problem) => return problem.into_response(),
+    };
     let budget = budget.map_or_else(ReadBudget::default, |Extension(budget)| budget);
     let Some(guard) = app.websockets.open() else {
         app.metrics.connection_refused(Protocol::WebSocket);

@@ -1,5 +1,7 @@
 //! The command line of nodes, servers and workers.
 
+use std::collections::BTreeMap;
+
 use super::ValidCluster;
 
 /// `serve`, followed by `own` and the claim and proxy settings.
@@ -10,13 +12,15 @@ pub(super) fn serve(cluster: &ValidCluster, own: &[&str]) -> Vec<String> {
     let list = |items: &[String]| (!items.is_empty()).then(|| items.join(","));
     let mut flags = vec![("trusted-proxies", list(&cluster.trusted_proxies))];
     if let Some(jwt) = &cluster.jwt {
-        let required =
-            (!jwt.required_claims.is_empty()).then(|| serde_json::json!(jwt.required_claims).to_string());
+        let mapping = |entries: &BTreeMap<String, String>| {
+            (!entries.is_empty()).then(|| serde_json::json!(entries).to_string())
+        };
         flags.extend([
             ("jwt-audience-claim", jwt.audience_claim.clone()),
             ("jwt-roles-claim", jwt.roles_claim.clone()),
+            ("jwt-role-mapping", mapping(&jwt.role_mapping)),
             ("jwt-default-roles", list(&jwt.default_roles)),
-            ("jwt-required-claims", required),
+            ("jwt-required-claims", mapping(&jwt.required_claims)),
         ]);
     }
     // The kubelet would expand `$(NAME)`.

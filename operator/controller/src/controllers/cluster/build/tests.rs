@@ -98,11 +98,12 @@ fn claim_and_proxy_settings_are_flags_of_every_role() {
         "trustedProxies": ["192.0.2.0/24", "::1"],
         "jwt": {
             "issuer": "https://login.test", "audience": "us", "audienceClaim": "azp", "rolesClaim": "a.b",
-            "defaultRoles": ["c", "d"], "requiredClaims": {"e": "$(F),g"},
+            "roleMapping": {"ops": "writer"}, "defaultRoles": ["c", "d"], "requiredClaims": {"e": "$(F),g"},
         },
     });
     let flags = concat!(
         " --trusted-proxies=192.0.2.0/24,::1 --jwt-audience-claim=azp --jwt-roles-claim=a.b",
+        r#" --jwt-role-mapping={"ops":"writer"}"#,
         r#" --jwt-default-roles=c,d --jwt-required-claims={"e":"$$(F),g"}"#
     );
     for line in command_lines(spec.clone()) {

@@ -27,6 +27,11 @@ pub(super) fn check(spec: &PliantClusterSpec, errors: &mut Errors) {
             errors.add(&format!("spec.jwt.defaultRoles[{index}]"), error.to_string());
         }
     }
+    for (name, role) in &jwt.role_mapping {
+        if let Err(error) = role.parse::<RoleName>() {
+            errors.add(&format!("spec.jwt.roleMapping[{name}]"), error.to_string());
+        }
+    }
     let audience = jwt
         .audience_claim
         .iter()
@@ -59,7 +64,10 @@ mod tests {
         let spec = json!({
             "storage": {"size": "1Gi"},
             "trustedProxies": ["192.0.2.1", "2001:db8::/32", "192.0.2.0/33", "::/0"],
-            "jwt": {"audience": "a", "issuer": "them", "defaultRoles": ["a b"], "requiredClaims": {"a.": "b"}},
+            "jwt": {
+                "audience": "a", "issuer": "them", "defaultRoles": ["a b"], "roleMapping": {"a b": "c d"},
+                "requiredClaims": {"a.": "b"},
+            },
         });
         let spec: PliantClusterSpec = serde_json::from_value(spec).expect("a spec");
         let mut errors = Errors::default();
@@ -71,6 +79,7 @@ mod tests {
                 "spec.trustedProxies[3]",
                 "spec.jwt.issuer",
                 "spec.jwt.defaultRoles[0]",
+                "spec.jwt.roleMapping[a b]",
                 "spec.jwt.requiredClaims"
             ]
         );
