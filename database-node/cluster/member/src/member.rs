@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use pliantdb_cluster::log::{LostWriteId, discard_lost, read_lost};
-use pliantdb_cluster::meta::{Consent, MetaCommand, MetaOutcome};
+use pliantdb_cluster::meta::{Consent, MetaCommand, MetaOutcome, MetaRejection};
 use pliantdb_cluster::node::{NodeRequest, NodeResponse, RebalanceProgress, ShardUsage};
 use pliantdb_cluster::wire::MESSAGE_LEVEL_ATTRIBUTE;
 use pliantdb_cluster::{Meta, NodeId};
@@ -51,6 +51,8 @@ pub struct Member {
     /// Declared after `driver`, so that the directory lock is released after the driver stops.
     pub(crate) directory: Mutex<Option<NodeDirectory>>,
     pub(crate) events: Arc<AtomicCounters>,
+    /// Why the cluster will never admit this node.
+    pub(crate) join_refusal: watch::Receiver<Option<String>>,
     pub(crate) credentials: Credentials,
     /// The attributes to publish to the cluster.
     pub(crate) attributes: watch::Sender<BTreeMap<String, String>>,
@@ -136,6 +138,20 @@ impl Member {
                     return Err(self.handle().failure().unwrap_or_else(stopped_failure));
                 }
             }
+        }
+    }
+
+    /// Resolves if the cluster rejects this node's settings, so that [`Member::joined`] would wait forever.
+    pub async fn refused(&self) -> MetaRejection {
+        let mut refusal = self.join_refusal.clone();
+        let reason = refusal
+            .wait_for(Option::is_some)
+            .await
+            .ok()
+            .and_then(|reason| reason.clone());
+        match reason {
+            Some(reason) => MetaRejection::Invalid(reason),
+            None => std::future::pending().await,
         }
     }
 

@@ -50,6 +50,28 @@ pub(crate) struct ServeArgs {
     )]
     dual_stack: Option<bool>,
 
+    /// Join an encrypted cluster without a master key, and store its data in plain text [default: false]
+    #[arg(
+        long,
+        env = "PLIANT_ALLOW_UNENCRYPTED",
+        value_name = "BOOL",
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "true"
+    )]
+    allow_unencrypted: Option<bool>,
+
+    /// Give every local caller full access, although other nodes require authentication [default: false]
+    #[arg(
+        long,
+        env = "PLIANT_ALLOW_UNAUTHENTICATED",
+        value_name = "BOOL",
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "true"
+    )]
+    allow_unauthenticated: Option<bool>,
+
     /// What this process does [default: all]
     #[arg(long, env = "PLIANT_ROLE", value_name = "ROLE")]
     role: Option<RoleName>,
@@ -165,6 +187,8 @@ pub(crate) fn serve(args: ServeArgs, configure: impl FnOnce(Builder) -> Builder)
         let mut builder = Server::builder(settings)
             .identity(identity)
             .role(role)
+            .allow_unencrypted(args.allow_unencrypted.unwrap_or_default())
+            .allow_unauthenticated(args.allow_unauthenticated.unwrap_or_default())
             .dual_stack(args.dual_stack.unwrap_or_default())
             .transfer_on_shutdown(args.transfer_on_shutdown.unwrap_or_default());
         if let Some(tasks) = args.worker_concurrency {

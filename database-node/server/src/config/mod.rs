@@ -227,11 +227,15 @@ impl Settings {
         // An existing data directory or the cluster being joined may have users, so those cases are checked later.
         let clustering = settings.clustering.as_ref();
         let joins = clustering.is_some_and(|clustering| matches!(clustering.forming, BootstrapMode::Join(_)));
-        let has_authentication = settings.token_file.is_some() || settings.jwt_audience.is_some();
-        if !has_authentication && !joins && !settings.data.exists() {
+        if !settings.has_authentication() && !joins && !settings.data.exists() {
             settings.check_loopback()?;
         }
         Ok(settings)
+    }
+
+    /// Whether callers need credentials even if there are no users.
+    pub(crate) fn has_authentication(&self) -> bool {
+        self.token_file.is_some() || self.jwt_audience.is_some()
     }
 
     /// Checks that all listeners are on loopback, as required when authentication is off.

@@ -179,6 +179,20 @@ impl Builder {
         self
     }
 
+    /// Lets the node join a cluster with encrypted nodes although it has no master key. It stores their data in plain text.
+    #[must_use]
+    pub fn allow_unencrypted(mut self, allowed: bool) -> Self {
+        self.member_options.allows_unencrypted = allowed;
+        self
+    }
+
+    /// Lets the node run without authentication although other nodes require it. Its local callers get full access.
+    #[must_use]
+    pub fn allow_unauthenticated(mut self, allowed: bool) -> Self {
+        self.member_options.allows_unauthenticated = allowed;
+        self
+    }
+
     /// Makes every listener that is configured as `0.0.0.0` serve IPv6 too, if the host supports it.
     #[must_use]
     pub fn dual_stack(mut self, enabled: bool) -> Self {

@@ -18,7 +18,7 @@ use crate::backend::{Databases, Remote, Standalone};
 use crate::cluster::admin::{ClientEndpoints, MemberOptions};
 use crate::cluster::startup_progress::StartupProgress;
 use crate::config::role::Role;
-use crate::config::{Clustering, Settings, check_provider};
+use crate::config::{Clustering, ConfigError, Settings, check_provider};
 use crate::execution::executor::Executor;
 use crate::execution::schemas::Schemas;
 use crate::limits::file_limit;
@@ -161,6 +161,7 @@ impl Prepared {
         let endpoint = quic::bind(settings.quic_listen, &certificate, &instance_name(&settings))
             .map_err(listen_failed)?;
         let address = endpoint.local_addr().map_err(listen_failed)?;
+        let allows_unauthenticated = member_options.allows_unauthenticated;
         let databases = match backend {
             Backend::Remote(remote) => {
                 watchers.push(spawn_background(Arc::clone(&remote).maintain()));
@@ -209,6 +210,9 @@ impl Prepared {
         access.attach(databases.clone());
         if access.is_open() {
             settings.check_loopback()?;
+            if !allows_unauthenticated {
+                check_no_peer_authenticates(&databases)?;
+            }
         }
         let app = Arc::new(App::new(
             databases, schemas, metrics, access, capacity, stopping, &settings,
@@ -226,6 +230,23 @@ impl Prepared {
             watchers,
         })
     }
+}
+
+/// A member that restarts without its token file would give local callers the data that the other nodes protect.
+fn check_no_peer_authenticates(databases: &Databases) -> Result<(), ConfigError> {
+    let is_exposing = databases.cluster_node().is_some_and(|node| {
+        let catalog = node.router.catalog();
+        catalog.is_ok_and(|catalog| catalog.meta.needs_node_credentials(Some(node.router.node)))
+    });
+    if is_exposing {
+        return Err(ConfigError::Impossible {
+            setting: "tokenFile",
+            value: "unset".to_owned(),
+            right: "other nodes require authentication, so start this one with their --token-file or JWT settings. To \
+                    give every local caller full access, pass --allow-unauthenticated",
+        });
+    }
+    Ok(())
 }
 
 fn listen_dual_stack(settings: &mut Settings) {

@@ -5,6 +5,7 @@
 //! advances the epoch when those change. The supervisor reconciles the groups towards that state. Everything it needs
 //! after a crash is stored here.
 
+mod admission;
 mod apply;
 mod command;
 mod desired_state;
@@ -25,6 +26,7 @@ use pliantdb_core::access::Accounts;
 use pliantdb_storage::group::Shard;
 use serde::{Deserialize, Serialize};
 
+pub use admission::{ALLOWS_UNENCRYPTED, AUTHENTICATES, JOIN_REFUSED};
 pub use command::{Consent, Force, MetaCommand, MetaOutcome, MetaRejection};
 pub use placement::{MACHINE, Policy, Rule, ZONE};
 pub use rebalancing::{

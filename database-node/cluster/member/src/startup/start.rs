@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use pliantdb_cluster::Settings;
 use pliantdb_cluster::log::{Identity, read_identity};
-use pliantdb_cluster::meta::KERNEL;
+use pliantdb_cluster::meta::{JOIN_REFUSED, KERNEL};
 use pliantdb_cluster::node::{BootstrapNode, Event};
 use pliantdb_cluster::wire::{MESSAGE_LEVEL, MESSAGE_LEVEL_ATTRIBUTE};
 use pliantdb_cluster_driver::{Driver, Handle, Options as DriverOptions};
@@ -110,9 +110,14 @@ impl PendingMember {
         let notify_joined = Arc::clone(&joined);
         let events = Arc::new(AtomicCounters::default());
         let counters = Arc::clone(&events);
+        let (refuse, join_refusal) = watch::channel(None);
         let on_event = move |event: Event| {
-            if let Event::Joined(_) = event {
-                notify_joined.notify_one();
+            match &event {
+                Event::Joined(_) => notify_joined.notify_one(),
+                Event::CannotJoin(reason) if reason.starts_with(JOIN_REFUSED) => {
+                    refuse.send_replace(Some(reason.clone()));
+                }
+                _ => {}
             }
             counters.count(&event);
             log_event(event);
@@ -195,6 +200,7 @@ impl PendingMember {
             directory: Mutex::new(Some(directory)),
             attributes: desired_attributes,
             events,
+            join_refusal,
             credentials,
             backups,
             transfer_requested: AtomicBool::new(false),

@@ -16,11 +16,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use pliantdb_cluster::Timing;
 use pliantdb_cluster::applier::StateObserver;
-use pliantdb_cluster::meta::{KERNEL, MANAGED};
+use pliantdb_cluster::meta::{ALLOWS_UNENCRYPTED, AUTHENTICATES, KERNEL, MANAGED};
 use pliantdb_cluster::node::Limits;
 use pliantdb_cluster::wire::MESSAGE_LEVEL_ATTRIBUTE;
-use pliantdb_cluster::{Meta, Timing};
 use pliantdb_cluster_driver::Failure;
 use pliantdb_cluster_member::{
     ADDRESS, Certificates, Member, Options, PendingMember, Services, StartError, Startup,
@@ -55,8 +55,10 @@ const VERSION: &str = "version";
 /// Node attribute: the fingerprint of the registered schemas.
 pub(crate) const SCHEMAS: &str = "schemas";
 /// The attributes that a node sets itself.
-const INTERNAL_ATTRIBUTES: [&str; 10] = [
+const INTERNAL_ATTRIBUTES: [&str; 12] = [
     ADDRESS,
+    ALLOWS_UNENCRYPTED,
+    AUTHENTICATES,
     ENCRYPTED,
     FINGERPRINT,
     HTTP,
@@ -73,6 +75,8 @@ const INTERNAL_ATTRIBUTES: [&str; 10] = [
 pub(crate) struct MemberOptions {
     pub(crate) placement_rule: Option<Arc<dyn PlacementRule>>,
     pub(crate) max_apply_version: Option<u16>,
+    pub(crate) allows_unencrypted: bool,
+    pub(crate) allows_unauthenticated: bool,
 }
 
 /// The node cannot start as a cluster member.
@@ -121,7 +125,7 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     /// Opens the data directory and bootstraps or joins a cluster. Waits for the bootstrap instruction if one is
-    /// required. A joining node also waits until it is issued a certificate.
+    /// required. A joining node also waits until it is admitted.
     pub(crate) async fn start(
         settings: &Settings,
         clustering: &Clustering,
@@ -161,6 +165,12 @@ impl Cluster {
         let vault = encryption.clone();
         if vault.is_some() {
             attributes.insert(ENCRYPTED.to_owned(), "yes".to_owned());
+        } else if member_options.allows_unencrypted {
+            attributes.insert(ALLOWS_UNENCRYPTED.to_owned(), "true".to_owned());
+        }
+        let authenticates = settings.has_authentication();
+        if authenticates || !member_options.allows_unauthenticated {
+            attributes.insert(AUTHENTICATES.to_owned(), authenticates.to_string());
         }
         let options = Options {
             directory: settings.data.clone(),
@@ -189,22 +199,23 @@ impl Cluster {
         if !opening.is_member() {
             resolve_bootstrap(&mut opening, &clustering.forming, startup).await;
         }
-        Ok(Self {
-            member: Arc::new(opening.start().await?),
-            vault,
-            placement_rule: member_options.placement_rule,
-        })
-    }
-
-    /// Warns if other nodes encrypt their data and this node does not. Each node needs its own master key.
-    pub(crate) fn warn_if_unencrypted(&self, meta: &Meta) {
-        let mut nodes = meta.nodes().values();
-        if self.vault.is_none() && nodes.any(|node| node.attributes.contains_key(ENCRYPTED)) {
+        let member = opening.start().await?;
+        let meta = tokio::select! {
+            joined = member.joined() => joined?.1,
+            refusal = member.refused() => return Err(StartError::from(refusal).into()),
+        };
+        // Refusing to restart could stop most of a cluster that is being encrypted node by node.
+        if vault.is_none() && !member_options.allows_unencrypted && meta.has_encrypted_node() {
             tracing::warn!(
                 "Other nodes encrypt data at rest, but this node does not. To enable encryption, remove the \
                  node and rejoin it with an empty data directory and a master key"
             );
         }
+        Ok(Self {
+            member: Arc::new(member),
+            vault,
+            placement_rule: member_options.placement_rule,
+        })
     }
 
     pub(crate) fn member(&self) -> &Member {

@@ -54,6 +54,8 @@ pub(super) fn to_admin_status(status: Status, disk_full: bool) -> admin::Cluster
         node.attributes.remove(SCHEMAS);
         node.attributes.remove(meta::MANAGED);
         node.attributes.remove(meta::KERNEL);
+        node.attributes.remove(meta::AUTHENTICATES);
+        node.attributes.remove(meta::ALLOWS_UNENCRYPTED);
         let [http, quic, fingerprint, version] =
             [HTTP, QUIC, FINGERPRINT, VERSION].map(|name| node.attributes.remove(name));
         admin::NodeStatus {

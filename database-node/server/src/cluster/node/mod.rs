@@ -93,7 +93,6 @@ impl ClusterNode {
     ) -> Result<Arc<Self>, Failure> {
         let member = cluster.member();
         let (node, meta) = member.joined().await?;
-        cluster.warn_if_unencrypted(&meta);
         let router = Router::new(
             node,
             Arc::clone(&cluster),

@@ -284,7 +284,11 @@ fn nodes_with_different_master_keys_or_none_write_one_encrypted_backup() {
     // The key comes from the first encrypted node, and the blocks from the first follower.
     let a = cluster.start("a", &[&first_key]);
     let _b = cluster.join("b", &token(&a), &[&second_key]);
-    let c = cluster.join("c", &token(&a), &["--backup-places", &backups]);
+    let c = cluster.join(
+        "c",
+        &token(&a),
+        &["--backup-places", &backups, "--allow-unencrypted"],
+    );
     until(&a, |status| names(status).len() == 3 && is_settled(status));
     assert_eq!(a.put("/v1/default/items/1", "7").status, 201);
     let output = run(&["backup", "--to", &backups, "--server", &c.quic_url()]);

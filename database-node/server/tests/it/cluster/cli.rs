@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use super::nodes::{TestCluster, is_settled, names, send, token, until};
+use super::nodes::{TestCluster, is_settled, names, send, until};
 use crate::node::{Node, command};
 
 pub(super) fn command_at(node: &Node, arguments: &[&str]) -> Command {
@@ -115,21 +115,6 @@ fn printed_join_command_then_switch_and_remove() {
     assert_eq!(text(&a, &["undrain", "c"]), "undrained c\n");
     assert_eq!(json(&a, &["remove", "c"])["done"], "removed");
     until(&b, |status| names(status) == ["a", "b"]);
-}
-
-#[test]
-fn unencrypted_node_in_encrypted_cluster_warns() {
-    let cluster = TestCluster::new();
-    let key = cluster.path("key");
-    std::fs::write(&key, "ab".repeat(32)).unwrap();
-    std::fs::set_permissions(&key, Permissions::from_mode(0o400)).unwrap();
-    let a = cluster.start("a", &["--master-key-file", key.to_str().unwrap()]);
-    let join_token = token(&a);
-    let printed = command_at(&a, &["join"]).output().unwrap();
-    let notes = String::from_utf8(printed.stderr).unwrap();
-    assert!(notes.contains("--master-key-file"), "{notes}");
-    let b = cluster.join("b", &join_token, &[]);
-    b.wait_for_log("Other nodes encrypt data at rest, but this node does not");
 }
 
 #[test]

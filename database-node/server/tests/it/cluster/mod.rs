@@ -2,6 +2,7 @@
 
 mod abandoned_writes;
 mod administration;
+mod admission;
 mod backup;
 mod bootstrap;
 mod cli;

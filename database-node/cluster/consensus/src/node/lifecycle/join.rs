@@ -82,6 +82,9 @@ impl<L: OrderedStore> Node<L> {
         if let Some(node) = known {
             return self.reply_to_join(joiner, Ok(node));
         }
+        if let Some(reason) = self.meta().and_then(|meta| meta.join_refusal(&join.attributes)) {
+            return self.reply_to_join(joiner, Err(reason));
+        }
         let command = MetaCommand::AddNode {
             name: join.name,
             token: join.token,
