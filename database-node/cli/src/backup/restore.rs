@@ -11,6 +11,7 @@ use pliantdb_storage::backup::{self, BackupTarget, Lock};
 use pliantdb_storage::encryption::KeyVault;
 use pliantdb_storage::encryption::key_source::master_key;
 use pliantdb_storage::recovery::archive::Inventory;
+use pliantdb_storage::recovery::protocol::Describe;
 use pliantdb_storage::recovery::{self, Client};
 use serde_json::{Value, json};
 
@@ -43,6 +44,10 @@ pub struct RestoreArgs {
     /// With --into: also add the users, roles and API keys whose names are unused, even those revoked since
     #[arg(long)]
     accounts: bool,
+
+    /// With --into: restore an encrypted backup although the cluster stores its data in plain text
+    #[arg(long, requires = "into")]
+    allow_unencrypted: bool,
 
     /// Verify everything that the restore would read, without restoring it
     #[arg(long)]
@@ -254,6 +259,9 @@ impl Restore<'_> {
             .ok_or_else(|| source.lacks_support_for("--into"))?;
         let transport = HttpTransport::new(&self.args.into, "--into", self.args.access.load()?)?;
         transport.connect(self.out)?;
+        if plan.master_key().is_some() && !self.args.allow_unencrypted {
+            check_encrypted(Client::new(&transport), source)?;
+        }
         // The latest state moves, so a plain repetition would start another restore.
         self.out.note(&format!(
             "restoring {}; to resume after an interruption, select it with {}",
@@ -315,6 +323,17 @@ fn revoke(data: &Path, args: &RestoreArgs, out: Output) -> Result<(), Failure> {
         out.note(&format!("revoked the API key {name}"));
     }
     Ok(storage.close().map_err(Error::from)?)
+}
+
+fn check_encrypted(client: Client<'_>, source: &Source) -> Result<(), Failure> {
+    let (cluster, _) = client.call(None, &Describe::default(), &[]).map_err(failed)?;
+    cluster.key.map(drop).ok_or_else(|| {
+        Failure::usage(format!(
+            "the {} is encrypted, but the cluster of --into is not; restore it into a cluster with a master key, or pass \
+             --allow-unencrypted to store it in plain text",
+            source.title
+        ))
+    })
 }
 
 fn check_master_key(source: &Source, own: Option<&dyn KeyVault>) -> Result<(), Failure> {

@@ -167,6 +167,27 @@ fn revealed(store: &Store, cluster: &Cluster) -> [bool; 4] {
 }
 
 #[test]
+fn encrypted_backup_restores_into_a_plain_cluster_only_if_allowed() {
+    let store = Store::directory();
+    let key = master_key(&store, "a1");
+    let (source, plain) = (
+        Cluster::start_in(TestCluster::new(), 1, &[&key]),
+        Cluster::start(1),
+    );
+    source.create("shop", 1);
+    fill(source.http(), "shop", 0..4);
+    store.backup(&source.urls(), &[]).succeeds();
+    store
+        .restore_copy(&plain.urls(), &[&key])
+        .fails("--allow-unencrypted");
+    assert_eq!(plain.nodes[0].get("/v1/copy").status, 404);
+    assert_eq!(
+        store.restored(&plain, &[&key, "--allow-unencrypted"]),
+        contents(source.http(), "shop")
+    );
+}
+
+#[test]
 fn encrypted_cluster_stores_no_plaintext_and_needs_its_key() {
     assert_eq!(revealed(&Store::directory(), &Cluster::start(1)), [true; 4]);
     let store = Store::directory();
