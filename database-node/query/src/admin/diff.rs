@@ -70,6 +70,12 @@ fn parts(model: &Model) -> BTreeMap<String, String> {
                 .iter()
                 .map(|field| (format!("{at}.shardBy"), json(field))),
         );
+        parts.extend(
+            definition
+                .plaintext
+                .iter()
+                .map(|field| (format!("{at}.plaintext {field}"), String::new())),
+        );
         parts.extend(definition.strict.then(|| (format!("{at}.strict"), String::new())));
     }
     parts

@@ -100,6 +100,11 @@ pub trait Host {
         APPLY_VERSION
     }
 
+    /// Whether the database's store encrypts its values.
+    fn is_encrypted(&self) -> bool {
+        false
+    }
+
     /// Replaces the schema of generation `base`, which is 0 if there is none. Fails with [`Schema::moved`] if it is another.
     fn install(&self, base: u64, schema: &Schema) -> Result<(), Error>;
 }
@@ -208,6 +213,9 @@ fn try_change(host: &dyn Host, command: &Command) -> Result<Report, Failure> {
     new.refuse_new_faults(old)?;
     let stored_gaps = access::refuse_new_gaps(old, &new)?;
     new.check_shard_fields()?;
+    if host.is_encrypted() {
+        new.refuse_new_plaintext(old)?;
+    }
     inspection::check_resharded_are_empty(host, old, &new)?;
     for collection in new.migrations.keys().filter(|_| is_migrating) {
         ensure(

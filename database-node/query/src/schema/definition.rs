@@ -61,6 +61,9 @@ pub struct Collection {
     pub fields: Fields,
     #[serde(default, skip_serializing_if = "is_default")]
     pub indexes: Vec<Index>,
+    /// The fields whose values an encrypted store may keep in index keys and ids, which it does not encrypt.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub plaintext: Vec<String>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub relations: BTreeMap<String, Relation>,
     /// A row rule for every endpoint that reads or writes the collection.

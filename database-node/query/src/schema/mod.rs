@@ -10,6 +10,7 @@ pub(crate) mod group_keys;
 pub(crate) mod index;
 pub(crate) mod infer;
 pub(crate) mod model;
+pub(crate) mod plaintext;
 pub(crate) mod relation;
 pub(crate) mod shard_key;
 mod source;

@@ -258,6 +258,10 @@ impl Host for Admin<'_> {
         self.0.engine.apply_version()
     }
 
+    fn is_encrypted(&self) -> bool {
+        self.0.engine.store.is_encrypted()
+    }
+
     fn install(&self, base: u64, schema: &Schema) -> Result<(), Error> {
         let install = || record::install(self.0, base, schema);
         match self.schema()? {

@@ -7,6 +7,7 @@ pub(crate) mod cursors;
 pub(crate) mod find;
 pub(crate) mod guide;
 pub(crate) mod live;
+mod plaintext;
 pub(crate) mod serializability;
 mod tenants;
 pub(crate) mod writes;
