@@ -70,10 +70,11 @@ pub enum Error {
         /// The cause.
         reason: String,
     },
-    /// The changes after a feed cursor are past their retention.
+    /// The changes after a feed cursor are past their retention, or the cursor is from another history of the database.
     #[error(
-        "the changes after this cursor have expired; read the documents again and follow the feed from now, \
-         or increase the change retention"
+        "the changes after this cursor are not available: they are past the change retention, or the cursor is from \
+         another database or from before a restore or a forced failover; read the documents again, and follow the \
+         feed from now"
     )]
     CursorExpired,
     /// This many messages were dropped because the subscriber was too slow. If the client's connection or one between

@@ -115,6 +115,8 @@ pub use pliantdb_core::{
 pub use pliantdb_core::{Answer, REQUEST_MEMORY};
 /// Declared schemas: see [`Database::apply_schema`].
 pub use pliantdb_query as query;
+#[doc(hidden)]
+pub use reads::feed_history::FeedHistory;
 pub use reads::reading::Found;
 pub use resources::disk_space::DiskSpace;
 

@@ -37,7 +37,7 @@ impl FeedCursor {
         Self { database, after }
     }
 
-    /// The database's number, which distinguishes it from earlier databases of the same name.
+    /// Identifies the database and its history. A restore or a forced failover starts another history.
     #[must_use]
     pub fn database(self) -> u32 {
         self.database

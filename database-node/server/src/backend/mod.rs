@@ -24,7 +24,7 @@ use pliantdb_core::{
 use pliantdb_query::{Call, Writes};
 use pliantdb_storage::backup::PreparedBackup;
 use pliantdb_storage::recovery::protocol::RECOVERY_VERSION;
-use pliantdb_storage::{AsyncDatabaseSnapshot, Found, SharedAccounts, StorageError};
+use pliantdb_storage::{AsyncDatabaseSnapshot, FeedHistory, Found, SharedAccounts, StorageError};
 
 pub(crate) use crate::STORAGE_API;
 pub(crate) use messages::Messages;
@@ -515,6 +515,8 @@ pub(crate) enum HeldSnapshot {
     /// Held by another node.
     Remote(Arc<RemoteSnapshot>),
     Sharded(Arc<ClusterSnapshot>),
+    /// One of the above, with the history that its feed cursors belong to.
+    Clustered(Box<Self>, FeedHistory),
     /// Held for a stateless server.
     OfStorageNode(AsyncRemoteSnapshot),
 }
@@ -525,6 +527,9 @@ impl HeldSnapshot {
             Self::Local(snapshot) => read_snapshot(snapshot, request).await,
             Self::Remote(remote) => remote.read(request).await,
             Self::Sharded(snapshot) => Ok(Box::pin(snapshot.read(request)).await?),
+            Self::Clustered(snapshot, history) => {
+                Ok(history.export(Box::pin(snapshot.read(history.import(request)?)).await?))
+            }
             Self::OfStorageNode(snapshot) => Box::pin(snapshot.execute(request)).await,
         }
     }

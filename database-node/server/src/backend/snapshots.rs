@@ -17,6 +17,16 @@ impl ClusterNode {
         database: &DatabaseHandle,
         consistency: Consistency,
     ) -> Result<HeldSnapshot, Error> {
+        let history = self.feed_history(database, self.find(database).await?.first)?;
+        let snapshot = self.snapshot_any_layout(database, consistency).await?;
+        Ok(HeldSnapshot::Clustered(Box::new(snapshot), history))
+    }
+
+    async fn snapshot_any_layout(
+        self: &Arc<Self>,
+        database: &DatabaseHandle,
+        consistency: Consistency,
+    ) -> Result<HeldSnapshot, Error> {
         let map = self.find(database).await?;
         if !map.is_sharded() {
             let taken = self.snapshot_single_shard(database, map.first, consistency).await;

@@ -102,6 +102,6 @@ fn rejects_invalid_parameters() {
     .invalid("Last-Event-ID", "x");
     node.put("/v1/other", "");
     node.get(&format!("/v1/other/_changes?after={next}"))
-        .problem(422, "unfit-request");
+        .problem(410, "cursor-expired");
     node.get("/v1/nope/_changes").problem(404, "unknown-database");
 }

@@ -13,9 +13,9 @@ pub(super) const FILE_PREFIX: &str = "ORIGIN.";
 /// No backup contains this file, so a restored directory gets a new id.
 const DIRECTORY_ID_FILE: &str = "ID";
 
-/// The id of a standalone data directory, which its first backup assigns. The file is not synced, because a new id only
-/// exempts the earlier backups from retention.
-pub(super) fn directory_id(directory: &Path) -> Result<u128, StorageError> {
+/// The id of a standalone data directory, which its first backup or feed read assigns. The file is not synced, because a new
+/// id only exempts the earlier backups from retention, and expires the feed cursors.
+pub(crate) fn directory_id(directory: &Path) -> Result<u128, StorageError> {
     let file = directory.join(DIRECTORY_ID_FILE);
     let stored = match fs::read(&file) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),

@@ -29,7 +29,7 @@ fn open<S: OrderedStore, T: Snapshot>(
     let is_current = engine.catalog.read().is_current(name, &state);
     let point = if is_current {
         // Only lazy views need the snapshot's exact timestamp, and declared schemas have none.
-        PointInTime::with_state(&snapshot, name, (state, captured.synced), captured)
+        PointInTime::with_state(&snapshot, (state, captured.synced), captured)
     } else {
         PointInTime::new(&snapshot, name, state.entry.id, captured)
     };

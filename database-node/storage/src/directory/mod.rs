@@ -7,7 +7,7 @@
 //! ENCRYPTION  if encrypted: the master key's id, and the wrapped directory key
 //! state/      RocksDB, plus our SYNCED (the synced length of the WAL) and torn/ (WAL tails torn by crashes)
 //! log/        on a cluster node: RocksDB with the groups' Raft logs
-//! ID          once a standalone directory has been backed up: the origin of its backups
+//! ID          once a standalone directory has been backed up or followed: the origin of its backups and feed cursors
 //! ORIGIN.*    after a restore: the origin of that backup
 //! SEED        after a restore of only the accounts and the database names: the report of that restore
 //! unpacking/  after a restore without the master key: the objects that the first open turns into ENCRYPTION and state/

@@ -6,7 +6,7 @@
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use pliantdb_core::{
     Change, ChangeAction, CollectionName, Connection, DatabaseName, Document, DocumentId, Error, FeedStart,
@@ -206,6 +206,34 @@ impl AsyncDatabase {
         blocking(move || Ok(database.get_multiple_within(&collection, &ids, max_bytes)?)).await
     }
 
+    /// Reads the feed, and waits for a change without occupying a thread.
+    async fn poll_changes(
+        &self,
+        mut from: FeedStart,
+        limit: usize,
+        wait: Duration,
+    ) -> Result<Response, Error> {
+        let (engine, start) = (&self.0.engine, Instant::now());
+        let mut watch = engine.progress.watch(self.0.name());
+        loop {
+            let request = Request::Changes {
+                from,
+                limit,
+                wait: Duration::ZERO,
+            };
+            let Response::Changes(page) = self.run(move |database| database.execute(request)).await? else {
+                return Err(Error::unexpected_response());
+            };
+            let remaining = wait.saturating_sub(start.elapsed());
+            // The applied commands may not have changed any document.
+            if !page.transactions.is_empty() || !watch.wait_async(remaining).await {
+                engine.check_open()?;
+                return Ok(Response::Changes(page));
+            }
+            from = FeedStart::After(page.next);
+        }
+    }
+
     async fn dispatch(&self, request: Request, id: Option<RequestId>) -> Result<Response, Error> {
         let engine = &self.0.engine;
         if self.0.router.is_some() {
@@ -230,25 +258,7 @@ impl AsyncDatabase {
             }
             Request::Transact(_) | Request::ChangeKey { .. } => self.write(request, id).await,
             Request::Publish(message) => Ok(Response::Count(engine.publish(self.0.name(), &message)?)),
-            Request::Changes { from, limit, wait } => {
-                let read = |from: FeedStart| {
-                    let database = self.0.clone();
-                    blocking(move || database.engine.changes(database.name(), &from, limit))
-                };
-                let start = Instant::now();
-                let mut from = from;
-                let mut watch = engine.progress.watch(self.0.name());
-                loop {
-                    let page = read(from).await?;
-                    let remaining = wait.saturating_sub(start.elapsed());
-                    // The applied commands may not have changed any document.
-                    if !page.transactions.is_empty() || !watch.wait_async(remaining).await {
-                        engine.check_open()?;
-                        return Ok(Response::Changes(page));
-                    }
-                    from = FeedStart::After(page.next);
-                }
-            }
+            Request::Changes { from, limit, wait } => self.poll_changes(from, limit, wait).await,
             Request::Query { .. }
             | Request::Reduce(_)
             | Request::ReduceGrouped(_)

@@ -15,6 +15,7 @@ use crate::embedded::storage::{Inner, Options, StateStore, Storage};
 use crate::engine::Engine;
 use crate::error::StorageError;
 use crate::layout::catalog::{DatabaseEntry, DatabaseId, StoredDatabase};
+use crate::reads::feed_history::FeedHistory;
 use crate::reads::reading::{self, Found};
 use crate::sharding::cross_shard::{self, ShardReplica, ShardRouter, storage_error};
 use crate::views::delete_matching;
@@ -195,7 +196,24 @@ impl Database {
         self.dispatch(request, Some(id))
     }
 
+    /// `None` for a bare replica, whose node translates the cursors.
+    pub(crate) fn feed_history(&self) -> Option<FeedHistory> {
+        match (&self.owner, &self.router) {
+            (Some(owner), _) => Some(owner.feed_history(self.id)),
+            (None, router) => router.as_ref().map(|router| router.feed_history()),
+        }
+    }
+
     pub(crate) fn dispatch(&self, request: Request, id: Option<RequestId>) -> Result<Response, Error> {
+        if matches!(request, Request::Changes { .. })
+            && let Some(history) = self.feed_history()
+        {
+            return Ok(history.export(self.route(history.import(request)?, id)?));
+        }
+        self.route(request, id)
+    }
+
+    fn route(&self, request: Request, id: Option<RequestId>) -> Result<Response, Error> {
         if self.router.is_none() {
             return self.dispatch_locally(request, id);
         }

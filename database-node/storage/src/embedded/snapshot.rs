@@ -74,9 +74,15 @@ impl DatabaseSnapshot {
     /// [`Error::ReadOnlySnapshot`] for any other request, and any read error.
     pub fn execute(&self, request: &Request) -> Result<Response, Error> {
         match &self.0 {
-            Source::Local(shared) => shared
-                .owned
-                .with_dependent(|_, snapshot| shared.point_in_time.handle_read(snapshot, request)),
+            Source::Local(shared) => shared.owned.with_dependent(|database, snapshot| {
+                let read = |request: &Request| shared.point_in_time.handle_read(snapshot, request);
+                if matches!(request, Request::Changes { .. })
+                    && let Some(history) = database.feed_history()
+                {
+                    return Ok(history.export(read(&history.import(request.clone())?)?));
+                }
+                read(request)
+            }),
             Source::Routed(read) => read(request.clone()),
         }
     }

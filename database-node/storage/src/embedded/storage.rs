@@ -1,7 +1,7 @@
 //! The embedded storage: a directory of databases.
 
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use pliantdb_core::protocol::SchemaOffer;
@@ -9,6 +9,7 @@ use pliantdb_core::{
     DatabaseName, DocumentId, Error, Operation, Outcome, Schema, SlotCount, StorageConnection,
 };
 
+use crate::backup::directory_id;
 use crate::directory::DataDirectory;
 use crate::embedded::apis::Apis;
 use crate::embedded::database::Database;
@@ -21,6 +22,8 @@ use crate::engine::proposer::Proposer;
 use crate::engine::standalone::Standalone;
 pub use crate::engine::writer::Commit;
 use crate::error::StorageError;
+use crate::layout::catalog::DatabaseId;
+use crate::reads::feed_history::FeedHistory;
 use crate::resources::disk_space::DiskSpace;
 use crate::resources::memory::{self, MemoryPlan};
 use crate::store::{EncryptedStore, OrderedStore, RocksStats, RocksStore, TornLog};
@@ -69,6 +72,8 @@ pub(crate) struct Inner {
     pub(crate) apis: Arc<Apis>,
     housekeeper: Housekeeper,
     tuner: Tuner,
+    /// The directory's id, once a feed has been read.
+    origin: OnceLock<u128>,
     /// Declared last, so that the directory lock outlives the store.
     directory: DataDirectory,
 }
@@ -77,6 +82,13 @@ impl Inner {
     /// Wakes the housekeeper to check for views to build.
     pub(crate) fn wake_housekeeper(&self) {
         self.housekeeper.wake();
+    }
+
+    /// The first call blocks on the disk.
+    pub(crate) fn feed_history(&self, database: DatabaseId) -> FeedHistory {
+        // A full disk must not stop reads. Without a stored id, the cursors expire when the storage is reopened.
+        let read = || directory_id(self.directory.path()).unwrap_or_else(|_| rand::random());
+        FeedHistory::new(database, *self.origin.get_or_init(read), 0)
     }
 
     fn close(&self) {
@@ -179,6 +191,7 @@ impl Storage {
                 apis: Arc::new(options.apis),
                 housekeeper,
                 tuner,
+                origin: OnceLock::new(),
                 directory,
             }),
         })

@@ -569,7 +569,7 @@ impl<S: OrderedStore> Engine<S> {
             .scope
             .metadata_at(&snapshot, state.entry)
             .map_err(StorageError::from)?;
-        feed::read(&snapshot, name, &state.segments, &metadata, from, now, limit)
+        feed::read(&snapshot, &state.segments, &metadata, from, now, limit)
     }
 
     /// Like [`Engine::prepare`], for a caller that does not retry.

@@ -1,8 +1,7 @@
 //! Reads the change feed in commit order.
 
 use pliantdb_core::{
-    ChangedDocument, ChangesPage, CommittedTransaction, DatabaseName, Error, FeedCursor, FeedStart, Order,
-    Timestamp,
+    ChangedDocument, ChangesPage, CommittedTransaction, Error, FeedCursor, FeedStart, Order, Timestamp,
 };
 
 use crate::layout::catalog::DatabaseMetadata;
@@ -69,14 +68,13 @@ fn without_numbers((timestamp, changes): NumberedTransaction) -> CommittedTransa
 /// Reads up to `limit` transactions starting at `from`. The snapshot includes all commits up to `now`.
 pub(crate) fn read(
     snapshot: &impl Snapshot,
-    name: &DatabaseName,
     segments: &SegmentMap,
     metadata: &DatabaseMetadata,
     from: &FeedStart,
     now: Timestamp,
     limit: usize,
 ) -> Result<ChangesPage, Error> {
-    let transactions = read_numbered(snapshot, name, segments, metadata, from, limit)?;
+    let transactions = read_numbered(snapshot, segments, metadata, from, limit)?;
     let after = start(from, metadata.changes_from).unwrap_or(now);
     Ok(page(
         segments.database().get(),
@@ -97,7 +95,6 @@ pub(crate) fn start(from: &FeedStart, changes_from: Timestamp) -> Option<Timesta
 
 pub(crate) fn read_numbered(
     snapshot: &impl Snapshot,
-    name: &DatabaseName,
     segments: &SegmentMap,
     metadata: &DatabaseMetadata,
     from: &FeedStart,
@@ -106,9 +103,7 @@ pub(crate) fn read_numbered(
     if let FeedStart::After(cursor) = from
         && cursor.database() != segments.database().get()
     {
-        return Err(Error::invalid(format_args!(
-            "the cursor {cursor} belongs to another database, or to an earlier database named {name:?}"
-        )));
+        return Err(Error::CursorExpired);
     }
     let Some(after) = start(from, metadata.changes_from) else {
         return Ok(Vec::new());

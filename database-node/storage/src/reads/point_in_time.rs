@@ -20,7 +20,6 @@ use crate::views::ViewsAt;
 
 /// The context needed to serve reads from a store snapshot.
 pub(crate) struct PointInTime {
-    pub(crate) name: DatabaseName,
     pub(crate) state: StoredDatabase,
     pub(crate) extent: Extent,
     pub(crate) views: ViewsAt,
@@ -98,19 +97,17 @@ impl PointInTime {
         };
         let found = read()?.filter(|(state, _)| state.entry.id == database);
         let (state, applied) = found.ok_or_else(|| Error::UnknownDatabase(name.clone()))?;
-        Self::with_state(snapshot, name, (state, applied), captured)
+        Self::with_state(snapshot, (state, applied), captured)
     }
 
     /// Like [`PointInTime::new`], for a caller that knows the snapshot's state and the timestamp of its last command.
     pub(crate) fn with_state(
         snapshot: &impl Snapshot,
-        name: &DatabaseName,
         (state, applied): (StoredDatabase, Timestamp),
         captured: CapturedState,
     ) -> Result<Self, Error> {
         let (scope, entry) = (captured.scope, state.entry);
         Ok(Self {
-            name: name.clone(),
             extent: scope.extent(entry),
             declared: captured.declared.get(&SnapshotReader(snapshot), &state)?,
             views: ViewsAt::new(state.clone(), captured.known.resolve(&state.makeup), applied),
@@ -171,8 +168,7 @@ impl PointInTime {
                 values::list(snapshot, segments, namespace, listing, self.now_ms).map(Response::Keys)
             }
             Request::Changes { from, limit, .. } => {
-                let (name, metadata) = (&self.name, &self.state.makeup);
-                let page = feed::read(snapshot, name, segments, metadata, from, self.synced, *limit);
+                let page = feed::read(snapshot, segments, &self.state.makeup, from, self.synced, *limit);
                 return page.map(Response::Changes);
             }
             Request::Query { .. }

@@ -104,7 +104,7 @@ pub fn resumes_from_a_cursor<D: Backend>() {
     let error = backend
         .wait(other.changes(cursor, 7, Duration::ZERO))
         .unwrap_err();
-    assert!(error.to_string().contains("another database"), "{error}");
+    assert_eq!(error, Error::CursorExpired);
 }
 
 /// A read waits for the next change, up to its timeout.

@@ -21,6 +21,8 @@ const PAGE_SIZE: usize = 500;
 const WAIT: Duration = Duration::from_secs(1);
 const PAGE_TIMEOUT: Duration = Duration::from_secs(8);
 const BACKOFF: Duration = Duration::from_millis(100);
+/// Every release starts the message for an expired cursor with this.
+const EXPIRED: &str = "the changes after this cursor";
 
 /// The names of the followers for these protocols.
 #[must_use]
@@ -51,8 +53,8 @@ async fn follow(shared: Arc<Shared>, protocol: Protocol, first: usize) {
             Err(error) => {
                 failures += 1;
                 let is_over = shared.state.borrow().is_over;
-                // An expired cursor means that the node reports a gap. Every release starts the message with this.
-                if error.to_string().contains("the changes after this cursor") || is_over && failures > 50 {
+                // An expired cursor means that the node reports a gap.
+                if error.to_string().contains(EXPIRED) || is_over && failures > 50 {
                     return shared
                         .recorder
                         .failure(&format!("feed: {name} could not resume: {error}"));
@@ -80,7 +82,7 @@ async fn follow_node(
     };
     loop {
         let (is_over, requested_at) = (shared.state.borrow().is_over, shared.recorder.now());
-        let page = timeout(PAGE_TIMEOUT, source.page(*cursor)).await??;
+        let page = timeout(PAGE_TIMEOUT, source.page_in_any_history(*cursor)).await??;
         shared.last_contact.record(name, requested_at);
         let is_caught_up = page.transactions.is_empty();
         for (revision, changes) in page.transactions {
@@ -113,6 +115,23 @@ enum Source {
 }
 
 impl Source {
+    /// A forced failover expires the cursor. The follower then continues at the same time in the new history, so that the
+    /// checker still finds gaps among the writes that survived.
+    async fn page_in_any_history(&mut self, cursor: Option<FeedCursor>) -> Result<Page, Failure> {
+        let mut cursor = cursor;
+        loop {
+            let (error, old) = match (self.page(cursor).await, cursor) {
+                (Err(error), Some(old)) if error.to_string().contains(EXPIRED) => (error.to_string(), old),
+                (result, _) => return result,
+            };
+            let history = self.page(None).await?.next.database();
+            if history == old.database() {
+                return Err(error.into());
+            }
+            cursor = Some(FeedCursor::new(history, old.after()));
+        }
+    }
+
     async fn page(&mut self, cursor: Option<FeedCursor>) -> Result<Page, Failure> {
         match self {
             Self::Http(connection) => http_page(connection, cursor).await,

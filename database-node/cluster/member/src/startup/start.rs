@@ -18,7 +18,7 @@ use pliantdb_core::{DatabaseName, SlotCount};
 use pliantdb_storage::node::{NodeDirectory, Opened};
 use pliantdb_storage::recovery::protocol::RECOVERY_VERSION;
 use pliantdb_storage::store::{Durability, OrderedStore};
-use pliantdb_storage::{StateStore, StorageError};
+use pliantdb_storage::{FeedHistory, StateStore, StorageError};
 use tokio::sync::{Notify, watch};
 use tokio::task::spawn_blocking;
 use tokio_util::task::AbortOnDropHandle;
@@ -227,7 +227,8 @@ fn prepare_directory(
             directory
         }
         (Opened::Node(directory), _) => return Ok((directory, identity)),
-        (Opened::Growing(growth), Some(bootstrap)) => {
+        (Opened::Growing(growth), Some(mut bootstrap)) => {
+            bootstrap.cluster = FeedHistory::continuing_cluster_id(path, bootstrap.cluster)?;
             if let Some(database) = growth.unsupported_database(bootstrap.apply_version) {
                 let message = format!(
                     "database {database} uses shardBy, which apply version {} lacks; unset PLIANT_MAX_APPLY_VERSION",

@@ -105,7 +105,13 @@ struct Contents {
 const KEYS: [&str; 4] = ["stays", "stays-long", "is-gone", "counted"];
 
 fn read_contents(database: &Database, cursor: FeedCursor) -> Contents {
-    let changes = |from| database.changes(from, 1000, Duration::ZERO).unwrap();
+    // A bare replica neither issues nor accepts cursors that name a history.
+    let bare = |cursor: FeedCursor| FeedCursor::new(database.number(), cursor.after());
+    let changes = |from| {
+        let mut page = database.changes(from, 1000, Duration::ZERO).unwrap();
+        page.next = bare(page.next);
+        page
+    };
     let all = database.collection::<Shape>().list().all().unwrap();
     let values = database.key_value("things");
     Contents {
@@ -129,7 +135,7 @@ fn read_contents(database: &Database, cursor: FeedCursor) -> Contents {
             .map(|key| ((*key).to_owned(), values.get(key).unwrap()))
             .collect(),
         feed: changes(FeedStart::Oldest),
-        rest_of_feed: changes(FeedStart::After(cursor)),
+        rest_of_feed: changes(FeedStart::After(bare(cursor))),
     }
 }
 

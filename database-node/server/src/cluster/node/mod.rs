@@ -5,6 +5,7 @@
 //! - `replicas`: opens each local replica as a database
 //! - `rpc_handler`: serves requests from other nodes
 //! - `pubsub`: delivers messages to subscribers on every node; `sessions`: shares logins between nodes
+//! - `feed`: keeps change feed cursors within one history
 //! - `maintenance`: background work on views and expiry
 //! - `recovery`: backups, the archive and restores; `backup`, `backup_source`: backups for older nodes and clients
 //! - `readiness`: tracks whether the local replicas have caught up since startup
@@ -12,6 +13,7 @@
 
 mod backup;
 mod backup_source;
+mod feed;
 mod maintenance;
 mod metadata;
 mod pubsub;
@@ -33,7 +35,7 @@ use pliantdb_cluster_driver::Failure;
 use pliantdb_cluster_member::Member;
 use pliantdb_core::protocol::{DatabaseHandle, NodeAddress, Nodes};
 use pliantdb_core::sync::Mutex;
-use pliantdb_core::{DatabaseName, Error, Request, Response};
+use pliantdb_core::{DatabaseName, Error, GroupId, Request, Response};
 use pliantdb_storage::group::GroupSnapshot;
 use pliantdb_storage::store::StoreError;
 use pliantdb_storage::{SharedAccounts, StateStore, Stats, StorageError};
@@ -194,17 +196,30 @@ impl ClusterNode {
         options: RequestOptions,
     ) -> Result<Served, Error> {
         let map = self.find(database).await?;
-
-        if let Work::Request(Request::Publish(message)) = work {
-            let receivers = Box::pin(self.publish(map.first, message)).await;
-            return Ok((Output::Response(Response::Count(receivers)), None));
+        match work {
+            Work::Request(Request::Publish(message)) => {
+                let receivers = Box::pin(self.publish(map.first, message)).await;
+                Ok((Output::Response(Response::Count(receivers)), None))
+            }
+            Work::Request(request @ Request::Changes { .. }) => {
+                Box::pin(self.read_feed((database, map.first), request, options)).await
+            }
+            work => self.route((database, map.first), work, options).await,
         }
+    }
+
+    async fn route(
+        &self,
+        (database, first): (&DatabaseHandle, GroupId),
+        work: Work,
+        options: RequestOptions,
+    ) -> Result<Served, Error> {
         self.router
-            .execute(map.first, work, options)
+            .execute(first, work, options)
             .await
             .or_else(|failure| match failure {
                 routing::Failure::Rejected(error) => Err(error),
-                _ if self.catalog()?.shard(map.first).is_none() => {
+                _ if self.catalog()?.shard(first).is_none() => {
                     Err(Error::UnknownDatabase(database.name.clone()))
                 }
                 failure => Err(failure.into()),

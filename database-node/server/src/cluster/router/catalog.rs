@@ -10,8 +10,8 @@ use pliantdb_cluster_driver::MetaView;
 use pliantdb_core::protocol::DatabaseHandle;
 use pliantdb_core::sync::Mutex;
 use pliantdb_core::{DatabaseName, Error, GroupId};
-use pliantdb_storage::DatabaseId;
 use pliantdb_storage::group::Shard;
+use pliantdb_storage::{DatabaseId, FeedHistory};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -90,6 +90,12 @@ impl Catalog {
 
     pub(crate) fn shard(&self, group: GroupId) -> Option<&Shard> {
         self.meta.group(group)?.shard.as_ref()
+    }
+
+    /// The history of a group's database.
+    pub(crate) fn feed_history(&self, group: GroupId) -> Option<FeedHistory> {
+        let shard = self.shard(group)?;
+        Some(self.meta.feed_history(&shard.database, shard.entry.id))
     }
 
     /// The node that the meta group wants to lead a group. An election may have chosen another.

@@ -10,6 +10,7 @@ mod consistency;
 mod constraints;
 mod declared;
 mod embedded;
+mod feed_cursors;
 mod forwarding;
 mod full_disk;
 mod guide;

@@ -92,16 +92,9 @@ impl PointInTime {
                     ShardResponse::Response(Response::Documents(found))
                 })
             }
-            ShardRead::Request(Request::Changes { from, limit, .. }) => {
-                ShardResponse::Changes(feed::read_numbered(
-                    snapshot,
-                    &self.name,
-                    &self.state.segments,
-                    &self.state.makeup,
-                    &from,
-                    limit,
-                )?)
-            }
+            ShardRead::Request(Request::Changes { from, limit, .. }) => ShardResponse::Changes(
+                feed::read_numbered(snapshot, &self.state.segments, &self.state.makeup, &from, limit)?,
+            ),
             ShardRead::Request(request @ Request::Query { .. }) => {
                 let mut cursors = Vec::new();
                 let mut response = self

@@ -183,12 +183,7 @@ impl<'d> ShardReplica<'d> {
                 .at(&snapshot)
                 .map_err(|error| Error::from(StorageError::from(error)))
                 .and_then(|state| {
-                    PointInTime::with_state(
-                        &snapshot,
-                        self.0.name(),
-                        (state.into_owned(), captured.synced),
-                        captured,
-                    )
+                    PointInTime::with_state(&snapshot, (state.into_owned(), captured.synced), captured)
                 });
             // A replica that was removed meanwhile has no records.
             self.0.entry()?;

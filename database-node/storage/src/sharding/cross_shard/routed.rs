@@ -5,6 +5,7 @@ use std::sync::Arc;
 use pliantdb_core::{CollectionName, Document, DocumentId, Error, Request, RequestId, Response};
 
 use crate::error::StorageError;
+use crate::reads::feed_history::FeedHistory;
 use crate::store::StoreError;
 
 /// Reads from a snapshot of all shards. It blocks.
@@ -16,7 +17,11 @@ pub trait ShardRouter: Send + Sync {
 
     fn collections(&self) -> Result<Vec<CollectionName>, Error>;
 
+    /// A snapshot that translates feed cursors itself.
     fn snapshot(&self) -> Result<RoutedSnapshot, Error>;
+
+    /// The database's history when the router was created.
+    fn feed_history(&self) -> FeedHistory;
 
     /// A snapshot for declared queries, of all shards or of those that have `documents`.
     fn reader(

@@ -17,11 +17,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use pliantdb_core::access::Accounts;
 use pliantdb_core::{DatabaseName, GroupId, SEGMENTS_VERSION, SlotCount, Subslot};
 use pliantdb_storage::recovery::protocol::RECOVERY_VERSION;
+use pliantdb_storage::{DatabaseId, FeedHistory};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{GroupRecord, Meta, MetaRejection, Policy};
-use crate::ids::{EntryId, Epoch, NodeId};
+use crate::ids::{EntryId, Epoch, Incarnation, NodeId};
+
+/// The apply version from which every node accepts feed cursors that name a history.
+const FEED_HISTORY_VERSION: u16 = 12;
 
 /// Its field order is the storage format.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -192,7 +196,25 @@ impl Meta {
     #[must_use]
     pub fn lineage(&self, name: &DatabaseName) -> u64 {
         let failover = self.recovery.failovers.get(name).copied().unwrap_or_default();
-        let incarnation = self.meta_incarnation().to_parts().map(u32::to_le_bytes);
-        xxh3_64_with_seed(incarnation.as_flattened(), failover.get())
+        lineage_of(self.meta_incarnation(), failover)
     }
+
+    /// The history that a database's feed cursors belong to.
+    #[must_use]
+    pub fn feed_history(&self, name: &DatabaseName, database: DatabaseId) -> FeedHistory {
+        let failovers = self.lineage(name) ^ lineage_of(Incarnation::FIRST, Epoch::default());
+        let history = FeedHistory::new(database, self.cluster, failovers);
+        if self.apply_version < FEED_HISTORY_VERSION {
+            history.for_earlier_releases()
+        } else {
+            history
+        }
+    }
+}
+
+fn lineage_of(meta: Incarnation, failover: Epoch) -> u64 {
+    xxh3_64_with_seed(
+        meta.to_parts().map(u32::to_le_bytes).as_flattened(),
+        failover.get(),
+    )
 }

@@ -7,8 +7,8 @@ use futures::future::try_join_all;
 use pliantdb_cluster::routing::Failure;
 use pliantdb_core::{CollectionName, Consistency, DocumentId, Error, GroupId, Request, RequestId, Response};
 use pliantdb_query::{Partial, Read, Reader};
-use pliantdb_storage::AsyncDatabase;
 use pliantdb_storage::shard::{RoutedSnapshot, ShardRead, ShardResponse, ShardRouter};
+use pliantdb_storage::{AsyncDatabase, FeedHistory};
 use tokio::runtime::Handle;
 
 use super::{ClusterSnapshot, Purpose};
@@ -19,6 +19,7 @@ struct BlockingRouter {
     router: Arc<Router>,
     /// The database's first group.
     first: GroupId,
+    history: FeedHistory,
     runtime: Handle,
 }
 
@@ -27,9 +28,11 @@ impl Replica<'_> {
         self,
         shard: &AsyncDatabase,
     ) -> Result<AsyncDatabase, Failure> {
+        let history = self.router.catalog()?.feed_history(self.group.id);
         let router = BlockingRouter {
             router: Arc::clone(self.router),
             first: self.shard_map()?.first,
+            history: history.ok_or(Failure::NotLeader(None))?,
             runtime: Handle::current(),
         };
         Ok(shard.blocking().with_router(Arc::new(router)).into())
@@ -86,11 +89,15 @@ impl ShardRouter for BlockingRouter {
                 )
                 .await
         };
-        let snapshot = Arc::new(wait(&runtime, taking)?);
+        let (snapshot, history) = (Arc::new(wait(&runtime, taking)?), self.history);
         Ok(Arc::new(move |request| {
-            let snapshot = Arc::clone(&snapshot);
-            wait(&runtime, async move { snapshot.read(request).await })
+            let (snapshot, request) = (Arc::clone(&snapshot), history.import(request)?);
+            Ok(history.export(wait(&runtime, async move { snapshot.read(request).await })?))
         }))
+    }
+
+    fn feed_history(&self) -> FeedHistory {
+        self.history
     }
 
     fn reader(&self, documents: Option<(CollectionName, Vec<DocumentId>)>) -> Result<Box<dyn Reader>, Error> {
