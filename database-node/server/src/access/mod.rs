@@ -5,6 +5,7 @@ pub(crate) mod audit;
 mod caller;
 mod claims;
 mod delegation;
+mod freshness;
 mod jwks;
 mod jwks_source;
 mod jwt;
@@ -187,12 +188,14 @@ impl Access {
     /// Authenticates a caller.
     ///
     /// # Errors
-    /// [`Error::Unauthenticated`] if the credentials are missing, invalid or throttled; [`Error::Busy`].
+    /// [`Error::Unauthenticated`] if the credentials are missing, invalid or throttled; [`Error::Busy`];
+    /// [`Error::Unavailable`] if the accounts may be outdated.
     pub(crate) async fn authenticate(
         &self,
         credentials: Option<&Credentials>,
         peer: SocketAddr,
     ) -> Result<Caller, Error> {
+        self.await_accounts_for(credentials).await?;
         match credentials {
             None => self.anonymous_caller(peer),
             Some(Credentials::Token(token)) => self.authenticate_bearer(token, peer).await,
@@ -222,6 +225,7 @@ impl Access {
             }
             return Ok((caller, None));
         };
+        self.await_accounts_for(credentials).await?;
         let (user, hash) = self.verify_password(user, password, peer).await?;
         let (session, token) = self.0.sessions.create(user.clone(), hash.clone())?;
         self.store_session(session.hash(), session.shared()).await?;

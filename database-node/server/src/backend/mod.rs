@@ -41,6 +41,7 @@ use crate::backend::queue::{Broker, QueueRequest, QueueResponse};
 use crate::cluster::router::{self, ClusterSnapshot, RemoteSnapshot};
 use crate::execution::patch::Patch;
 use crate::execution::work::{DeclaredWork, Output, RequestOptions, Served, Work};
+use crate::security::accounts_lease::{AccountsLease, GrantedLeases};
 
 /// The served databases. Clones share state.
 #[derive(Clone)]
@@ -416,7 +417,10 @@ impl Databases {
         match self {
             Self::Standalone(standalone) => standalone.change_accounts(change).await,
             Self::Clustered(cluster, _) => cluster.change_accounts(change).await,
-            Self::Remote(remote) => remote.change_accounts(change).await,
+            Self::Remote(remote) => remote
+                .call(StorageRequest::ChangeAccounts(change))
+                .await
+                .map(drop),
         }
     }
 
@@ -459,6 +463,24 @@ impl Databases {
             Self::Standalone(standalone) => standalone.storage().accounts(),
             Self::Clustered(cluster, _) => Arc::clone(&cluster.accounts),
             Self::Remote(remote) => Arc::clone(&remote.accounts),
+        }
+    }
+
+    /// `None` if this process has the only copy of the accounts.
+    pub(crate) fn accounts_lease(&self) -> Option<&AccountsLease> {
+        match self {
+            Self::Standalone(_) => None,
+            Self::Clustered(node, _) => Some(&node.router.accounts_lease),
+            Self::Remote(remote) => Some(&remote.accounts_lease),
+        }
+    }
+
+    /// `None` on a stateless process.
+    pub(crate) fn granted_leases(&self) -> Option<&GrantedLeases> {
+        match self {
+            Self::Standalone(standalone) => Some(&standalone.granted_leases),
+            Self::Clustered(node, _) => Some(&node.granted_leases),
+            Self::Remote(_) => None,
         }
     }
 

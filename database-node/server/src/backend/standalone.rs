@@ -12,11 +12,13 @@ use pliantdb_storage::{AsyncDatabase, AsyncStorage, Operation, Storage};
 use crate::backend::queue::Broker;
 use crate::backup_place::backup_error;
 use crate::execution::executor::Executor;
+use crate::security::accounts_lease::GrantedLeases;
 
 pub(crate) struct Standalone {
     storage: AsyncStorage,
     pub(super) executor: Arc<Executor>,
     pub(super) broker: Arc<Broker>,
+    pub(super) granted_leases: GrantedLeases,
 }
 
 impl Standalone {
@@ -25,6 +27,7 @@ impl Standalone {
             storage: AsyncStorage::from(storage),
             broker: Arc::new(Broker::new(executor.metrics.queue.clone())),
             executor,
+            granted_leases: GrantedLeases::default(),
         }
     }
 
@@ -65,7 +68,11 @@ impl Standalone {
     pub(super) async fn change_accounts(&self, change: AccountsChange) -> Result<(), Error> {
         let operation = Operation::ChangeAccounts(change);
         let change = move |storage: &Storage| Ok(storage.execute(operation).map(drop)?);
-        self.storage.run(change).await
+        self.storage.run(change).await?;
+        self.granted_leases
+            .wait_for(self.storage().accounts().version())
+            .await;
+        Ok(())
     }
 
     pub(super) async fn with_backup<T: Send + 'static>(

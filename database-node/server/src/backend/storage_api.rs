@@ -19,9 +19,6 @@ use crate::execution::work::{RequestOptions, Served, Work};
 use crate::security::login_sessions::SharedSession;
 use crate::security::secrets::TokenHash;
 
-/// How often a waiting heartbeat checks the accounts.
-pub(crate) const ACCOUNTS_POLL_INTERVAL: Duration = Duration::from_millis(50);
-
 #[derive(Debug, Serialize, Deserialize)]
 #[allow(clippy::large_enum_variant, reason = "it is encoded at once")]
 pub(crate) enum StorageRequest {
@@ -64,7 +61,7 @@ pub(crate) struct Heartbeat {
     pub(crate) ended_sessions: Vec<TokenHash>,
     pub(crate) apply_version: u16,
     pub(crate) now_ms: u64,
-    /// Whether the node knows no meta leader, so that another node may serve better.
+    /// Whether the node is out of contact with the meta leader, so that another node may serve better.
     pub(crate) is_isolated: bool,
 }
 

@@ -12,7 +12,6 @@ use pliantdb_queue::{Invocation, Outcome};
 use super::endpoints::conceal;
 use super::{Dispatcher, EndpointRequest, sanitize_error};
 use crate::access::{Access, Caller};
-use crate::backend::Databases;
 use crate::backend::queue::{CompiledFunctions, Lease, QueueRequest};
 
 /// How long a call is repeated while it fails on the same precondition. Any other conflict means that another write has
@@ -20,9 +19,6 @@ use crate::backend::queue::{CompiledFunctions, Lease, QueueRequest};
 const CONFLICT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Frees the worker of a call that always loses to faster writers.
 const STARVATION_TIMEOUT: Duration = Duration::from_secs(120);
-
-/// How long a change of the accounts can take to reach a connected worker.
-const ACCOUNTS_LAG: Duration = Duration::from_secs(1);
 
 /// What a call wants to commit.
 pub(super) struct Plan {
@@ -71,15 +67,7 @@ fn is_conflict(error: &Error, is_optimistic: bool, conflicts: &mut Conflicts) ->
 
 impl Dispatcher {
     pub(crate) async fn attempt(&self, access: &Access, functions: &CompiledFunctions, lease: Lease) {
-        let mut result = Box::pin(self.run_as_caller(access, functions, &lease)).await;
-        let age = Duration::from_millis(self.databases.now_ms().saturating_sub(lease.task.due_at));
-        // A stateless worker's copy of the accounts can lack what the caller was granted a moment ago.
-        if let (Err(Error::Denied(_)), Databases::Remote(_), Some(lag)) =
-            (&result, &self.databases, ACCOUNTS_LAG.checked_sub(age))
-        {
-            tokio::time::sleep(lag).await;
-            result = Box::pin(self.run_as_caller(access, functions, &lease)).await;
-        }
+        let result = Box::pin(self.run_as_caller(access, functions, &lease)).await;
         let Err(error) = result else { return };
         if let Err(error) = self.commit(&lease, Outcome::from(error).into()).await {
             tracing::warn!(database = %lease.database, task = %lease.task.id, %error, "Failed to store a task's outcome; it will run again");
@@ -92,6 +80,7 @@ impl Dispatcher {
         functions: &CompiledFunctions,
         lease: &Lease,
     ) -> Result<(), Error> {
+        access.await_accounts(false).await?;
         let caller = access.resume(&lease.task.invocation.caller);
         let caller =
             caller.map_err(|error| Error::Denied(format!("the task's caller has lost access: {error}")))?;

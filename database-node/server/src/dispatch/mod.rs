@@ -253,6 +253,7 @@ impl Dispatcher {
         }
         if is_long_poll {
             // The permission may have been revoked during the long poll.
+            caller.await_accounts().await?;
             caller.check_need(&Need::Action(Action::Read, Resource::Database(&database.name)))?;
         }
         Ok(Outcome {
@@ -412,9 +413,11 @@ impl Subscription {
     ///
     /// # Errors
     /// [`Error::Lagged`] if messages were dropped. All other errors are final: [`Error::Closed`] if the database was
-    /// closed, [`Error::Denied`] or [`Error::Unauthenticated`] if the subscriber lost access.
+    /// closed, [`Error::Denied`] or [`Error::Unauthenticated`] if the subscriber lost access,
+    /// [`Error::Unavailable`] if this node cannot tell.
     pub(crate) async fn receive(&self) -> Result<Message, Error> {
         let message = self.messages.inbox.receive_async().await;
+        self.caller.await_accounts().await?;
         self.caller.check(&self.command)?;
         message
     }

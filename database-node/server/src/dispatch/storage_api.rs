@@ -1,35 +1,36 @@
 //! Serves the stateless servers and workers, which have authorized their requests themselves.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use pliantdb_cluster::routing;
 use pliantdb_core::{Body, Error};
+use tokio::time::Instant;
 
 use super::{Dispatcher, sanitize_error};
-use crate::access::{Access, Caller};
-use crate::backend::storage_api::{self, ACCOUNTS_POLL_INTERVAL, Heartbeat, StorageRequest, StorageResponse};
+use crate::access::Caller;
+use crate::backend::storage_api::{self, Heartbeat, StorageRequest, StorageResponse};
 use crate::execution::detach::DetachOnDrop;
 use crate::security::secrets::{TokenHash, hash};
 
 /// How long a heartbeat waits for a change of the accounts.
 const HEARTBEAT_WAIT: Duration = Duration::from_secs(1);
+/// How often a waiting heartbeat checks the accounts.
+const ACCOUNTS_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Dispatcher {
     /// The outer error is that of the encoding, and so tells the sender that nothing was executed.
     pub(super) async fn serve_storage(&self, caller: &Caller, request: &Body) -> Result<Body, Error> {
         caller.check_authenticated()?;
-        let result = self
-            .execute_storage(caller.access(), storage_api::decode(request)?)
-            .await;
+        let result = self.execute_storage(caller, storage_api::decode(request)?).await;
         storage_api::encode(&result.map_err(sanitize_error))
     }
 
     async fn execute_storage(
         &self,
-        access: &Access,
+        caller: &Caller,
         request: StorageRequest,
     ) -> Result<StorageResponse, Error> {
-        let (databases, done) = (&self.databases, |()| StorageResponse::Done);
+        let (databases, access, done) = (&self.databases, caller.access(), |()| StorageResponse::Done);
         match request {
             StorageRequest::Execute(database, work, options)
                 if work.access(options.id) != routing::Access::Read =>
@@ -69,22 +70,32 @@ impl Dispatcher {
                 Ok(StorageResponse::Done)
             }
             StorageRequest::Heartbeat { accounts, since_last } => self
-                .heartbeat(access, accounts, since_last)
+                .heartbeat(caller, accounts, since_last)
                 .await
                 .map(StorageResponse::Heartbeat),
         }
     }
 
+    /// Its response grants the caller a lease on the accounts.
     async fn heartbeat(
         &self,
-        access: &Access,
+        caller: &Caller,
         known: Option<TokenHash>,
         since_last: Duration,
     ) -> Result<Heartbeat, Error> {
-        let started = Instant::now();
+        let (access, started) = (caller.access(), Instant::now());
+        access.await_accounts(false).await?;
+        let record_lease = |version| {
+            if let Some(granted) = self.databases.granted_leases() {
+                granted.record(caller.peer(), started, version);
+            }
+        };
+        // Before reading the accounts, so that a concurrent change waits for this caller.
+        record_lease(None);
         let (accounts_hash, accounts) = loop {
             let (version, accounts) = access.accounts();
             let current = hash(&postcard::to_stdvec(&*accounts).map_err(Error::invalid)?);
+            record_lease((known == Some(current)).then_some(version));
             let is_over = || started.elapsed() >= HEARTBEAT_WAIT;
             if known != Some(current) || is_over() {
                 break (current, accounts);
@@ -99,10 +110,9 @@ impl Dispatcher {
                 .sessions_ended_within(since_last.saturating_add(started.elapsed() + HEARTBEAT_WAIT)),
             apply_version: self.databases.apply_version()?,
             now_ms: self.databases.now_ms(),
-            is_isolated: self
-                .databases
-                .cluster_node()
-                .is_some_and(|node| node.meta_leader().is_none()),
+            is_isolated: self.databases.cluster_node().is_some_and(|node| {
+                node.meta_leader().is_none() || !node.router.accounts_lease.is_confirmed()
+            }),
         })
     }
 }

@@ -357,6 +357,7 @@ impl Session {
                 ServerRequest::Subscribe { .. } | ServerRequest::Snapshot { .. }
             );
             let execution = async {
+                caller.await_accounts().await?;
                 match command {
                     ServerRequest::Subscribe { database, patterns } => {
                         lock(&operations).begin(number, Audience::of(&caller))?;

@@ -187,6 +187,10 @@ impl Sessions {
         Some(session)
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.sessions().is_empty()
+    }
+
     /// The sessions that were logged out in this period.
     pub(crate) fn ended_within(&self, period: Duration) -> Vec<TokenHash> {
         self.ended()

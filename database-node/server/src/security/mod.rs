@@ -1,5 +1,6 @@
 //! Certificates, keys, tokens and login sessions.
 
+pub(crate) mod accounts_lease;
 pub mod certificate;
 pub mod encryption;
 pub(crate) mod login_sessions;

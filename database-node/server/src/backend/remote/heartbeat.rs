@@ -67,7 +67,7 @@ impl Remote {
 
     /// Returns whether the node is isolated.
     async fn heartbeat(&self, link: &Link, waits: bool) -> Result<bool, Error> {
-        let last = *self.last_heartbeat.lock();
+        let (last, sent) = (*self.last_heartbeat.lock(), Instant::now());
         let request = storage_api::encode(&StorageRequest::Heartbeat {
             accounts: last.filter(|_| waits).map(|(_, hash)| hash),
             since_last: last.map_or(Duration::ZERO, |(at, _)| at.elapsed()),
@@ -92,6 +92,7 @@ impl Remote {
         for session in ended_sessions {
             self.sessions.end_by_hash(session);
         }
+        self.accounts_lease.renew(sent.into(), !is_isolated);
         self.apply_version.store(apply_version, Ordering::Relaxed);
         self.clock_offset_ms
             .store(storage_now.wrapping_sub(now_ms()), Ordering::Relaxed);

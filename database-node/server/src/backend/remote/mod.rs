@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use futures::future::BoxFuture;
 use pliantdb_client::{AsyncRemoteDatabase, AsyncRemoteSnapshot};
 use pliantdb_cluster::routing::{Access, Failure};
-use pliantdb_core::access::{Accounts, AccountsChange};
+use pliantdb_core::access::Accounts;
 use pliantdb_core::protocol::DatabaseHandle;
 use pliantdb_core::sync::Mutex;
 use pliantdb_core::{
@@ -23,11 +23,12 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::Messages;
-use super::storage_api::{self, ACCOUNTS_POLL_INTERVAL, StorageRequest, StorageResponse};
+use super::storage_api::{self, StorageRequest, StorageResponse};
 use crate::cluster::router::now_ms;
 use crate::config::role::StorageNodes;
 use crate::execution::schemas::Schemas;
 use crate::execution::work::{RequestOptions, Served, Work};
+use crate::security::accounts_lease::AccountsLease;
 use crate::security::login_sessions::Sessions;
 use crate::security::secrets::TokenHash;
 use crate::security::token::TokenFile;
@@ -50,6 +51,7 @@ pub(crate) struct Remote {
     clock_offset_ms: AtomicU64,
     sessions: Arc<Sessions>,
     pub(super) accounts: Arc<SharedAccounts>,
+    pub(super) accounts_lease: AccountsLease,
     pub(super) schemas: Arc<Schemas>,
 }
 
@@ -72,6 +74,7 @@ impl Remote {
             clock_offset_ms: AtomicU64::new(0),
             sessions,
             accounts: Arc::new(SharedAccounts::new(Accounts::default())),
+            accounts_lease: AccountsLease::new(retry_timeout),
             schemas,
         }
     }
@@ -158,21 +161,6 @@ impl Remote {
             StorageResponse::Served(served) => Ok(served),
             _ => Err(Error::unexpected_response()),
         }
-    }
-
-    /// Gives the heartbeats of this server and the others time to deliver the change, so that the caller's next request sees it.
-    pub(super) async fn change_accounts(&self, change: AccountsChange) -> Result<(), Error> {
-        let before = self.accounts.version();
-        self.call(StorageRequest::ChangeAccounts(change)).await?;
-        // A change without an effect never arrives.
-        for _ in 0..20 {
-            let has_arrived = self.accounts.version() != before;
-            sleep(ACCOUNTS_POLL_INTERVAL * if has_arrived { 2 } else { 1 }).await;
-            if has_arrived {
-                break;
-            }
-        }
-        Ok(())
     }
 
     /// For the operations that belong to a connection.

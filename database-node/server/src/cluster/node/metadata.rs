@@ -8,16 +8,17 @@ use pliantdb_cluster::NodeId;
 use pliantdb_cluster::meta::{Layout, MetaCommand, MetaRejection};
 use pliantdb_cluster_driver::MetaView;
 use pliantdb_cluster_member::ChangeError;
-use pliantdb_core::access::AccountsChange;
+use pliantdb_core::access::{Accounts, AccountsChange};
 use pliantdb_core::protocol::SchemaOffer;
 
 use pliantdb_core::{DatabaseName, Error, Rejection};
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::ClusterNode;
 use crate::cluster::admin::AdminError;
 use crate::cluster::router::rpc;
+use crate::security::accounts_lease::LEASE;
 
 /// How long a node waits to apply changes that other nodes already have.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -32,6 +33,18 @@ pub(super) async fn watch_meta(cluster: Weak<ClusterNode>, mut known: watch::Rec
     while known.changed().await.is_ok() {
         let Some(cluster) = cluster.upgrade() else { return };
         cluster.sync_from_meta();
+    }
+}
+
+/// Whether a change can take a right away. Any other only fails some requests on a node that lacks it.
+fn may_revoke(change: &AccountsChange, accounts: &Accounts) -> bool {
+    match change {
+        AccountsChange::AddApiKey { .. } => false,
+        AccountsChange::SetUser { name, .. } => accounts.user(name).is_some(),
+        AccountsChange::SetRole { name, .. } => accounts.role(name).is_some(),
+        AccountsChange::DeleteUser { .. }
+        | AccountsChange::DeleteRole { .. }
+        | AccountsChange::DeleteApiKey { .. } => true,
     }
 }
 
@@ -83,7 +96,8 @@ impl ClusterNode {
         self.change(MetaCommand::DeleteDatabase { name }).await
     }
 
-    /// Changes users, roles or API keys. Returns once every reachable node has applied the change.
+    /// Changes users, roles or API keys. Returns once every reachable node has applied the change. A revocation also waits
+    /// until the other nodes have lost their lease.
     ///
     /// # Errors
     /// [`Rejection`]s of such changes, [`Error::Unavailable`] and [`Error::UnknownOutcome`].
@@ -92,9 +106,20 @@ impl ClusterNode {
     }
 
     async fn change(&self, command: MetaCommand) -> Result<(), Error> {
+        if let Some(before) = self.router.unconfirmed_catalog() {
+            self.catch_up_accounts().await?;
+            self.router.check_accounts(&before)?;
+        }
+        let (_, accounts) = self.accounts.current();
+        let is_revocation =
+            matches!(&command, MetaCommand::ChangeAccounts(change) if may_revoke(change, &accounts));
         match self.member().change_with_index(command).await {
             Ok((_, at)) => {
-                self.wait_for_propagation(at).await;
+                // A stateless server's lease can begin at the end of its storage node's.
+                let leases_end = Instant::now() + 2 * LEASE;
+                if !self.wait_for_propagation(at).await && is_revocation {
+                    sleep_until(leases_end).await;
+                }
                 Ok(())
             }
             Err(ChangeError::Refused(rejection)) => Err(match *rejection {
@@ -133,8 +158,8 @@ impl ClusterNode {
     }
 
     /// Waits until every reachable node has applied the meta log up to `at`, so that the client's next request sees the
-    /// change on any node.
-    pub(super) async fn wait_for_propagation(&self, at: u64) {
+    /// change on any node. Returns whether all nodes have confirmed that.
+    pub(super) async fn wait_for_propagation(&self, at: u64) -> bool {
         let index = match at {
             0 => self.highest_meta_index().await,
             at => at,
@@ -144,13 +169,23 @@ impl ClusterNode {
             .peers
             .others()
             .map(|(node, is_connected)| self.wait_for_node(node, is_connected, index));
-        let local = timeout(PROPAGATION_TIMEOUT, self.wait_until_applied(index));
-        let _ = tokio::join!(join_all(others), local);
+        let local = timeout(PROPAGATION_TIMEOUT, async {
+            self.wait_until_applied(index).await;
+            self.wait_for_stateless().await;
+        });
+        let (others, local) = tokio::join!(join_all(others), local);
+        local.is_ok() && !others.contains(&false)
+    }
+
+    /// Waits until this node's stateless servers and workers have its accounts, or have lost their lease.
+    pub(super) async fn wait_for_stateless(&self) {
+        self.sync_accounts();
+        self.granted_leases.wait_for(self.accounts.version()).await;
     }
 
     /// Polls a node until it has applied `index`. Each request returns at that index, or with the node's current one
     /// after a timeout.
-    async fn wait_for_node(&self, node: NodeId, is_connected: bool, index: u64) {
+    async fn wait_for_node(&self, node: NodeId, is_connected: bool, index: u64) -> bool {
         let (peers, request) = (&self.router.peers, rpc::AwaitMeta { index });
         let polling = async {
             loop {
@@ -173,6 +208,7 @@ impl ClusterNode {
         if !is_confirmed {
             tracing::warn!(%node, index, "A node did not confirm a metadata change in time; it will apply the change later");
         }
+        is_confirmed
     }
 
     async fn highest_meta_index(&self) -> u64 {
@@ -193,7 +229,7 @@ impl ClusterNode {
         result.ok().and_then(Result::ok).unwrap_or_default()
     }
 
-    pub(super) fn sync_from_meta(&self) {
+    pub(super) fn sync_accounts(&self) {
         // Held throughout, so that a slower caller cannot overwrite newer accounts with older ones.
         let _guard = self.sync_lock.lock();
         let Ok(catalog) = self.catalog() else { return };
@@ -201,6 +237,12 @@ impl ClusterNode {
         if *accounts != *catalog.meta.accounts() {
             self.accounts.replace(catalog.meta.accounts().clone());
         }
+    }
+
+    pub(super) fn sync_from_meta(&self) {
+        self.sync_accounts();
+        let _guard = self.sync_lock.lock();
+        let Ok(catalog) = self.catalog() else { return };
         self.router
             .groups
             .retain(|group| catalog.meta.group(group).is_some());

@@ -2,6 +2,7 @@
 //! request.
 //!
 //! - `metadata`: changes to the database catalog and the accounts, which the meta group replicates to every node
+//! - `accounts`: renews the lease on this node's copy of the accounts
 //! - `replicas`: opens each local replica as a database
 //! - `rpc_handler`: serves requests from other nodes
 //! - `pubsub`: delivers messages to subscribers on every node; `sessions`: shares logins between nodes
@@ -11,6 +12,7 @@
 //! - `readiness`: tracks whether the local replicas have caught up since startup
 //! - `shard_leaders`: the shard map for clients; `queue`: the route to the task queue's broker
 
+mod accounts;
 mod backup;
 mod backup_source;
 mod feed;
@@ -48,6 +50,7 @@ use crate::cluster::router::{Catalog, Router, SnapshotRegistry};
 use crate::execution::executor::Executor;
 use crate::execution::schemas::Schemas;
 use crate::execution::work::{Output, RequestOptions, Served, Work};
+use crate::security::accounts_lease::GrantedLeases;
 use crate::security::login_sessions::Sessions;
 
 use pubsub::{Subscribers, Undelivered};
@@ -65,6 +68,7 @@ pub(crate) struct ClusterNode {
     broker: QueueHandler,
     schemas: Arc<Schemas>,
     pub(crate) accounts: Arc<SharedAccounts>,
+    pub(crate) granted_leases: GrantedLeases,
     sessions: Arc<Sessions>,
     /// Held while updating the state that is derived from the meta group.
     sync_lock: Mutex<()>,
@@ -108,6 +112,7 @@ impl ClusterNode {
             broker,
             schemas: Arc::clone(&context.schemas),
             accounts: Arc::new(SharedAccounts::new(meta.accounts().clone())),
+            granted_leases: GrantedLeases::default(),
             sessions,
             sync_lock: Mutex::default(),
             subscribers: Subscribers::default(),
@@ -131,6 +136,7 @@ impl ClusterNode {
             Arc::downgrade(&clustered),
             clustered.router.handle.meta_view(),
         ));
+        clustered.renew_accounts_lease();
         maintenance::start(&clustered, retention);
         clustered.track_catch_up();
         clustered.guard_archive_space();

@@ -59,6 +59,7 @@ impl ClusterNode {
                 self.sessions.end_by_hash(hash);
                 1
             },
+            EndedSessions { within } => self.sessions.ended_within(within),
             ReadSnapshot { number, request } => {
                 let snapshot = router.snapshots.get(number, Duration::ZERO)?;
                 (Output::Response(read_snapshot(&snapshot, request).await?), None)
@@ -79,7 +80,11 @@ impl ClusterNode {
             AwaitMeta { index } => {
                 // The sender polls again after a timeout.
                 let _ = timeout(AWAIT_META_TIMEOUT, self.wait_until_applied(index)).await;
-                self.applied()
+                let applied = self.applied();
+                if (1..=applied).contains(&index) {
+                    self.wait_for_stateless().await;
+                }
+                applied
             },
         }
     }

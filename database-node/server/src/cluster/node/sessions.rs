@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::ClusterNode;
 use crate::cluster::router::rpc;
+use crate::security::accounts_lease::LEASE;
 use crate::security::login_sessions::SharedSession;
 
 impl ClusterNode {
@@ -28,8 +29,8 @@ impl ClusterNode {
             .spawn(async move { router.peers.broadcast(&rpc::StoreSession { hash, session }).await });
     }
 
-    /// Ends a session on the other reachable nodes.
+    /// Ends a session on the other nodes. One that does not respond loses its lease meanwhile, and then fetches the logouts.
     pub(crate) async fn end_session(&self, hash: [u8; 32]) {
-        self.router.peers.broadcast(&rpc::EndSession { hash }).await;
+        self.router.peers.poll_all(&rpc::EndSession { hash }, LEASE).await;
     }
 }

@@ -18,6 +18,7 @@ mod peer;
 mod peers;
 mod remote_snapshot;
 mod replica;
+mod revocation;
 pub(crate) mod rpc;
 mod shards;
 mod snapshot_registry;
@@ -31,7 +32,7 @@ use futures::future::BoxFuture;
 use pliantdb_cluster::NodeId;
 use pliantdb_cluster::meta::ShardMap;
 use pliantdb_cluster::node::{Freshness, LogPosition, PROMISES_VERSION};
-use pliantdb_cluster::routing::{Access, Attempt, Failure, LeaderCache, Route};
+use pliantdb_cluster::routing::{Access, Attempt, Failure, LeaderCache, RETRY_TIMEOUT, Route};
 use pliantdb_cluster_driver::Handle;
 use pliantdb_core::{
     CollectionName, Consistency, DocumentId, Error, GroupId, LatestPosition, Operation, Outcome, Position,
@@ -45,6 +46,7 @@ use crate::execution::detach;
 use crate::execution::executor::Executor;
 use crate::execution::patch::Patch;
 use crate::execution::work::{DeclaredWork, Output, RequestOptions, Served, Work, outdated_node};
+use crate::security::accounts_lease::AccountsLease;
 pub(crate) use batch::serve_batch;
 pub(crate) use catalog::Catalog;
 use catalog::CatalogCache;
@@ -69,6 +71,7 @@ pub(crate) struct Router {
     pub(crate) snapshots: SnapshotRegistry<AsyncDatabaseSnapshot>,
     pub(crate) shard_snapshots: SnapshotRegistry<Arc<OpenSnapshot>>,
     pub(crate) snapshot_lifetime: Duration,
+    pub(crate) accounts_lease: AccountsLease,
     coordinating: Coordinating,
     catalog: CatalogCache,
     executor: Arc<Executor>,
@@ -120,6 +123,7 @@ impl Router {
             peers: Peers::new(node, cluster),
             snapshots: SnapshotRegistry::new(),
             shard_snapshots: SnapshotRegistry::with_limit(MAX_SHARD_SNAPSHOTS),
+            accounts_lease: AccountsLease::new(RETRY_TIMEOUT),
             coordinating: Coordinating::default(),
             snapshot_lifetime,
             executor,
@@ -247,6 +251,10 @@ impl Router {
         options: RequestOptions,
     ) -> Result<Served, Failure> {
         let (access, generated) = (work.access(options.id), OnceLock::new());
+        let unconfirmed = (access != Access::Read)
+            .then(|| self.unconfirmed_catalog())
+            .flatten();
+        let unconfirmed = unconfirmed.as_deref();
         let request_id = || {
             options
                 .id
@@ -274,6 +282,9 @@ impl Router {
             let sharded = catalog.map_of(first).filter(|map| map.is_sharded());
             let partitioner = sharded.map(|map| self.partitioner(map));
             async move {
+                if let Some(before) = unconfirmed.filter(|_| attempt.target != self.node) {
+                    Box::pin(self.check_accounts_with(attempt.target, before)).await?;
+                }
                 let mut work = original.clone();
                 if let Some(partitioner) = &partitioner {
                     if target::reads_several(&work) {

@@ -12,7 +12,7 @@ use pliantdb_cluster_transport::{MAX_RESPONSE, Pool, RequestError};
 use pliantdb_core::Error;
 use pliantdb_core::sync::Mutex;
 use serde_bytes::ByteBuf;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::rpc::{self, Rpc};
 use crate::cluster::admin::Cluster;
@@ -23,6 +23,8 @@ const BROADCAST_TIMEOUT: Duration = Duration::from_secs(2);
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long broadcasts skip a disconnected node after a failed request.
 const UNREACHABLE_TTL: Duration = Duration::from_secs(1);
+/// The delay before a poll repeats a failed request.
+const POLL_BACKOFF: Duration = Duration::from_millis(100);
 
 pub(crate) struct Peers {
     node: NodeId,
@@ -89,6 +91,21 @@ impl Peers {
         let call =
             |(node, is_connected)| async move { (node, self.try_call(node, is_connected, request).await) };
         join_all(self.others().map(call)).await
+    }
+
+    /// Repeats a request to each other node until it responds. Returns the responses that arrive within `time_limit`.
+    pub(crate) async fn poll_all<R: Rpc>(&self, request: &R, time_limit: Duration) -> Vec<R::Response> {
+        let poll = |node| async move {
+            loop {
+                match self.call(node, request).await {
+                    Ok(response) => return Some(response),
+                    Err(failure) if rpc::is_unknown_request(&failure) => return None,
+                    Err(_) => sleep(POLL_BACKOFF).await,
+                }
+            }
+        };
+        let responses = join_all(self.others().map(|(node, _)| timeout(time_limit, poll(node)))).await;
+        responses.into_iter().flatten().flatten().collect()
     }
 
     /// Sends a request with a short timeout. A disconnected node that failed recently is skipped.

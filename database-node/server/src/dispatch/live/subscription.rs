@@ -62,6 +62,7 @@ impl LiveSubscription {
     pub(crate) async fn changed(&mut self) -> Result<Arc<LiveBody>, NotCalled> {
         let delivered = self.delivered.clone();
         loop {
+            self.caller.await_accounts().await?;
             let membership = self.authorize()?;
             if let Some(new) = membership
                 .latest()

@@ -3,3 +3,4 @@
 mod keycloak;
 mod providers;
 mod proxies;
+mod revocation;

@@ -70,7 +70,8 @@ rpcs! {
     2, Bulk: Publish { group: GroupId, message: Message } -> [2] u64;
     /// Gets the last index of the node's meta log, whether applied or not.
     3, Control: LastMetaIndex {} -> [3] u64;
-    /// Waits briefly until the node has applied the meta log up to `index`, and returns its applied index.
+    /// Waits briefly until the node has applied the meta log up to `index`, and until its stateless servers have its
+    /// accounts. Returns its applied index, at once for index 0.
     4, Bulk: AwaitMeta { index: u64 } -> [3] u64;
     /// Proposes an operation that was prepared on the sender.
     5, Bulk: Propose { group: GroupId, operation: Operation } -> [7] Result<Outcome, Rejection>;
@@ -119,6 +120,8 @@ rpcs! {
     29, Control: GenerateBackupKey {} -> [21] Option<WrappedKey>;
     /// Returns the secret of a backup key, if the node has its master key.
     30, Control: UnwrapBackupKey { key: WrappedKey } -> [22] Option<Vec<u8>>;
+    /// Lists the sessions that were logged out recently, for a node that may have missed that.
+    31, Control: EndedSessions { within: Duration } -> [23] Vec<[u8; 32]>;
 }
 
 /// The tags of failures.

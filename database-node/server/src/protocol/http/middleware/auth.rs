@@ -91,6 +91,7 @@ pub(crate) async fn caller_or_anonymous(
     if parts.headers.contains_key(AUTHORIZATION) {
         caller(access, &parts.headers, peer).await
     } else {
+        access.await_accounts(false).await?;
         Ok(access.unauthenticated_caller(client_address(access, peer, &parts.headers)?))
     }
 }

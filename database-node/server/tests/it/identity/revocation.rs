@@ -1,0 +1,147 @@
+//! Revocation on processes that are paused or cut off.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::time::Duration;
+
+use pliantdb_client::{Client, Credentials, Error, Options, Secret, StorageConnection};
+use rustix::process::Signal;
+use serde_json::json;
+
+use crate::cluster::nodes::{TestCluster, is_settled, names, token, until};
+use crate::declared::ok;
+use crate::node::Node;
+use crate::queue::{Processes, TOKEN, eventually, send, send_as};
+
+fn three_nodes(cluster: &TestCluster) -> [Node; 3] {
+    std::fs::write(cluster.path("token"), TOKEN).unwrap();
+    let token_file = format!("--token-file={}", cluster.path("token").display());
+    let mut a = cluster.start("a", &[&token_file]);
+    a.token = Some(TOKEN);
+    let [b, c] = ["b", "c"].map(|name| cluster.join(name, &token(&a), &[&token_file]));
+    until(&a, |status| names(status).len() == 3 && is_settled(status));
+    [a, b, c]
+}
+
+fn succeed(node: &Node, request: &str, body: &str) -> String {
+    let response = send(node, request, body);
+    assert!(response.status < 300, "{request}: {response:?}");
+    response.body
+}
+
+/// Creates the key `app`, and waits until `user` accepts it.
+fn create_key(node: &Node, user: &Node) -> String {
+    let created = succeed(node, "POST /v1/_keys", r#"{"name": "app", "roles": ["writer"]}"#);
+    let key = serde_json::from_str::<serde_json::Value>(&created).unwrap()["key"].take();
+    await_status(user, key.as_str().unwrap(), 200);
+    key.as_str().unwrap().to_owned()
+}
+
+fn await_status(node: &Node, token: &str, status: u16) {
+    eventually(
+        || send_as(node, &format!("Bearer {token}"), "GET /v1/_whoami", "").status,
+        |found| *found == status,
+    );
+}
+
+/// Puts a write into the socket of a paused process, so that it arrives before any news, and resumes the process.
+fn assert_write_fails_on_resume(node: &Node, tokens: &[&str]) {
+    let connections = Vec::from_iter(tokens.iter().map(|token| {
+        let mut stream = TcpStream::connect(node.address).unwrap();
+        let head =
+            "PUT /v1/default/c/late HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Length: 1";
+        write!(stream, "{head}\r\nAuthorization: Bearer {token}\r\n\r\n1").unwrap();
+        stream
+    }));
+    node.signal(Signal::CONT);
+    for (mut stream, token) in connections.into_iter().zip(tokens) {
+        let mut response = String::new();
+        stream.read_to_string(&mut response).unwrap();
+        // A starved node can take itself for cut off.
+        assert!(
+            ["HTTP/1.1 401", "HTTP/1.1 503"].contains(&&response[..12]),
+            "{response}"
+        );
+        await_status(node, token, 401);
+    }
+    assert_eq!(send(node, "GET /v1/default/c/late", "").status, 404);
+}
+
+#[test]
+fn paused_node_refuses_a_revoked_key_and_an_ended_session() {
+    let cluster = TestCluster::new();
+    let [a, _b, c] = three_nodes(&cluster);
+    let key = create_key(&a, &c);
+    let password = "correct horse battery";
+    succeed(
+        &a,
+        "PUT /v1/_users/ada",
+        &json!({"password": password, "roles": ["writer"]}).to_string(),
+    );
+    let login = ok(a.send(
+        "POST",
+        "/v1/_login",
+        &[],
+        &json!({"user": "ada", "password": password}).to_string(),
+    ));
+    let session = login["token"].as_str().unwrap();
+    await_status(&c, session, 200);
+    let options = Options {
+        credentials: Some(Credentials::Token(Secret::new(key.as_str()))),
+        ..Options::default()
+    };
+    let client = Client::connect(&c.websocket_url(), options).unwrap();
+
+    c.signal(Signal::STOP);
+    // The others drop their connections, so that nothing about the revocation waits in the node's socket.
+    std::thread::sleep(Duration::from_secs(4));
+    std::thread::scope(|scope| {
+        scope.spawn(|| succeed(&a, "DELETE /v1/_keys/app", ""));
+        assert!(send_as(&a, &format!("Bearer {session}"), "POST /v1/_logout", "").status < 300);
+    });
+    assert_write_fails_on_resume(&c, &[&key, session]);
+    assert!(matches!(client.databases(), Err(Error::Unauthenticated(_))));
+}
+
+#[test]
+fn paused_server_refuses_a_revoked_key() {
+    let processes = Processes::new();
+    let storage = processes.start("data", &["--role", "storage"]);
+    let server = processes.stateless("server", &[&storage]);
+    let key = create_key(&storage, &server);
+    server.signal(Signal::STOP);
+    // Its pending heartbeat ends, and would otherwise carry the revocation.
+    std::thread::sleep(Duration::from_millis(1200));
+    succeed(&storage, "DELETE /v1/_keys/app", "");
+    assert_write_fails_on_resume(&server, &[&key]);
+}
+
+#[test]
+fn leader_keeps_accepting_a_key_without_a_meta_quorum() {
+    let cluster = TestCluster::new();
+    let [a, mut b, mut c] = three_nodes(&cluster);
+    let key = format!("Bearer {}", create_key(&a, &a));
+    b.kill();
+    c.kill();
+    // Longer than a lease.
+    std::thread::sleep(Duration::from_secs(4));
+    assert_eq!(send_as(&a, &key, "PUT /v1/default/c/a", "1").status, 201);
+}
+
+#[test]
+fn cut_off_node_refuses_a_key_after_five_minutes() {
+    let cluster = TestCluster::new();
+    let [a, mut b, mut c] = three_nodes(&cluster);
+    let key = create_key(&a, &a);
+    b.kill();
+    c.kill();
+    std::thread::sleep(Duration::from_secs(270));
+    await_status(&a, &key, 200);
+    await_status(&a, &key, 503);
+    succeed(&a, "PUT /v1/default/c/a", "1");
+    let _b = cluster.start(
+        "b",
+        &[&format!("--token-file={}", cluster.path("token").display())],
+    );
+    await_status(&a, &key, 200);
+}
