@@ -22,6 +22,15 @@ pub enum TransportEvent {
     },
 }
 
+/// A peer that expects a node of another cluster at this node's address.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ForeignPeer {
+    /// The source address of its connection.
+    pub address: SocketAddr,
+    /// Whether it has a trusted certificate. Otherwise it has only rejected this node's certificate.
+    pub is_authenticated: bool,
+}
+
 type EnvelopeHandler = dyn Fn(Envelope, usize) + Send + Sync;
 type ResponseFuture = Pin<Box<dyn Future<Output = Bytes> + Send>>;
 pub(crate) type RequestHandler = dyn Fn(NodeId, Bytes) -> ResponseFuture + Send + Sync;

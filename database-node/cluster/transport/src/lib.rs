@@ -41,7 +41,7 @@ pub use certificates::{
 };
 pub use connection::address::DEFAULT_PORT;
 pub use counters::Counters;
-pub use hooks::{Hooks, TransportEvent};
+pub use hooks::{ForeignPeer, Hooks, TransportEvent};
 pub use join::{
     JoinError, JoinService, JoinToken, JoinTokens, MalformedToken, TokenError, obtain_certificate,
 };

@@ -12,13 +12,14 @@ use pliantdb_cluster::wire::{Envelope, Peer};
 use pliantdb_cluster_driver::Transport;
 use quinn::{Endpoint, EndpointConfig};
 use quinn_proto::RandomConnectionIdGenerator;
+use tokio::sync::watch;
 
 use crate::certificates::{CertificateError, Credentials};
 use crate::connection::hello::Identity;
 use crate::connection::remote::Origin;
 use crate::connection::{dialer, listener, tls};
 use crate::counters::{Counters, DropReason};
-use crate::hooks::Hooks;
+use crate::hooks::{ForeignPeer, Hooks};
 use crate::join::JoinService;
 use crate::options::Options;
 use crate::runtime::BatchingRuntime;
@@ -152,6 +153,12 @@ impl Network {
             cluster,
             peer: Peer::Node(node),
         });
+    }
+
+    /// Watches the latest peer of another cluster that has dialed this node.
+    #[must_use]
+    pub fn foreign_peer(&self) -> watch::Receiver<Option<ForeignPeer>> {
+        self.shared.foreign_peer.subscribe()
     }
 
     /// Returns the node ID set by [`Network::set_identity`].

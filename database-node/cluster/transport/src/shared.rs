@@ -20,7 +20,7 @@ use crate::connection::codes::CloseCode;
 use crate::connection::hello::{Identity, MAX_ADDRESSES};
 use crate::connection::remote::{Origin, Remote};
 use crate::counters::AtomicCounters;
-use crate::hooks::Hooks;
+use crate::hooks::{ForeignPeer, Hooks};
 use crate::join::JoinService;
 use crate::options::Options;
 use crate::streams::outbox::Outbox;
@@ -34,6 +34,8 @@ pub(crate) struct Shared {
     pub(crate) process: u64,
     /// The identity that this node presents to peers.
     pub(crate) identity: watch::Sender<Option<Identity>>,
+    /// The latest peer of another cluster that has dialed this node.
+    pub(crate) foreign_peer: watch::Sender<Option<ForeignPeer>>,
     pub(crate) counters: AtomicCounters,
     pub(crate) claims: Claims,
     pub(crate) hooks: OnceLock<Hooks>,
@@ -68,6 +70,7 @@ impl Shared {
             credentials: parts.credentials,
             process: parts.process,
             identity: watch::Sender::new(None),
+            foreign_peer: watch::Sender::new(None),
             counters: AtomicCounters::default(),
             claims: Claims::default(),
             hooks: OnceLock::new(),

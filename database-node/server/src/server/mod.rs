@@ -193,6 +193,14 @@ impl Builder {
         self
     }
 
+    /// For tests: a new cluster serves at once, without first listening for the members of an existing one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn skip_bootstrap_wait(mut self) -> Self {
+        self.member_options.skips_bootstrap_wait = true;
+        self
+    }
+
     /// Makes every listener that is configured as `0.0.0.0` serve IPv6 too, if the host supports it.
     #[must_use]
     pub fn dual_stack(mut self, enabled: bool) -> Self {

@@ -18,6 +18,7 @@ use serde_json::Value;
 pub(crate) fn command() -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_pliant-node"));
     command.env_clear().stdin(Stdio::null());
+    command.env("PLIANT_TEST_NO_BOOTSTRAP_WAIT", "1");
     command
 }
 

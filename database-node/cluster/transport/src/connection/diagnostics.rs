@@ -15,6 +15,11 @@ const MAX_ADDRESSES: usize = 256;
 /// The QUIC error codes for TLS alerts (RFC 9001, section 4.8).
 const ALERTS: std::ops::Range<u64> = 0x100..0x200;
 
+/// Whether the peer has ended the TLS handshake with an alert.
+pub(crate) fn is_rejection(error: &ConnectionError) -> bool {
+    matches!(error, ConnectionError::ConnectionClosed(close) if ALERTS.contains(&u64::from(close.error_code)))
+}
+
 /// Describes why a connection closed or could not be established.
 pub(crate) fn describe_error(error: &ConnectionError) -> String {
     match error {
@@ -25,7 +30,7 @@ pub(crate) fn describe_error(error: &ConnectionError) -> String {
                 String::from_utf8_lossy(&close.reason)
             )
         }
-        ConnectionError::ConnectionClosed(close) if ALERTS.contains(&u64::from(close.error_code)) => {
+        _ if is_rejection(error) => {
             "the peer rejected this node's certificate or uses another protocol; see the peer's log"
                 .to_owned()
         }

@@ -12,12 +12,12 @@ use tokio::task::JoinSet;
 
 use crate::connection::claims::Conflict;
 use crate::connection::codes::CloseCode;
-use crate::connection::diagnostics::{LogLimiter, describe_error, failure_reason};
+use crate::connection::diagnostics::{LogLimiter, describe_error, failure_reason, is_rejection};
 use crate::connection::dialer::set_address;
 use crate::connection::hello::{Hello, Identity, MAX_HELLO, Welcome};
 use crate::connection::remote::Origin;
 use crate::connection::tls::{ENVELOPE_STREAMS, JOIN_ALPN, NODE_ALPN, REQUEST_STREAMS};
-use crate::hooks::TransportEvent;
+use crate::hooks::{ForeignPeer, TransportEvent};
 use crate::join::{self, JoinLimiter};
 use crate::shared::Shared;
 use crate::socket::canonical;
@@ -81,15 +81,31 @@ async fn accept(
             tracing::warn!(%remote, reason, "refused a peer connection");
         }
     };
-    let connection = match tokio::time::timeout(HANDSHAKE_TIMEOUT, incoming).await {
+    let mut protocol = None;
+    let handshake = async {
+        let mut connecting = incoming.accept()?;
+        let data = connecting
+            .handshake_data()
+            .await?
+            .downcast::<HandshakeData>()
+            .ok();
+        protocol = data.and_then(|data| data.protocol);
+        connecting.await
+    };
+    let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await;
+    let connection = match handshake {
         Ok(Ok(connection)) => connection,
-        Ok(Err(error)) => return refuse(&describe_error(&error)),
+        Ok(Err(error)) => {
+            if is_rejection(&error) && protocol.as_deref() == Some(NODE_ALPN) {
+                shared.foreign_peer.send_replace(Some(ForeignPeer {
+                    address: remote,
+                    is_authenticated: false,
+                }));
+            }
+            return refuse(&describe_error(&error));
+        }
         Err(_) => return refuse("the TLS handshake timed out"),
     };
-    let handshake = connection
-        .handshake_data()
-        .and_then(|data| data.downcast::<HandshakeData>().ok());
-    let protocol = handshake.and_then(|data| data.protocol);
     if protocol.as_deref() == Some(JOIN_ALPN) {
         // Unauthenticated join connections must not use up the permits for nodes.
         drop(permit);
@@ -150,6 +166,13 @@ async fn exchange_identities(shared: &Shared, connection: &Connection) -> Result
     let us = *shared.identity.borrow();
     let us = us.filter(|us| us.node().is_some());
     if let Some(us) = us {
+        if hello.from.node().is_some() && hello.from.cluster != us.cluster {
+            let address = canonical(connection.remote_address());
+            shared.foreign_peer.send_replace(Some(ForeignPeer {
+                address,
+                is_authenticated: true,
+            }));
+        }
         verify_hello(us, shared.process, &hello).map_err(|reason| (CloseCode::WrongPeer, reason))?;
     }
     connection.set_max_concurrent_uni_streams(VarInt::from_u32(ENVELOPE_STREAMS));

@@ -1,5 +1,6 @@
 //! The node as a member of a cluster.
 
+mod bootstrap_guard;
 mod changes;
 mod join_token;
 mod leader_transfer;
@@ -31,6 +32,7 @@ use pliantdb_storage::StateStore;
 use pliantdb_storage::encryption::KeyVault;
 use pliantdb_storage::memory::MemoryPlan;
 
+use bootstrap_guard::BootstrapGuard;
 pub(crate) use changes::AdminError;
 pub use join_token::{JoinTokenError, VARIABLE as JOIN_TOKEN_VARIABLE};
 pub use placement::{PlacementNode, PlacementRule, Suitability};
@@ -77,6 +79,15 @@ pub(crate) struct MemberOptions {
     pub(crate) max_apply_version: Option<u16>,
     pub(crate) allows_unencrypted: bool,
     pub(crate) allows_unauthenticated: bool,
+    pub(crate) skips_bootstrap_wait: bool,
+}
+
+impl MemberOptions {
+    fn waits_after_bootstrap(&self) -> bool {
+        let is_test =
+            cfg!(feature = "test-hooks") && std::env::var_os("PLIANT_TEST_NO_BOOTSTRAP_WAIT").is_some();
+        !self.skips_bootstrap_wait && !is_test
+    }
 }
 
 /// The node cannot start as a cluster member.
@@ -121,6 +132,8 @@ pub(crate) struct Cluster {
     /// The master key, if the node is encrypted.
     pub(super) vault: Option<Arc<dyn KeyVault>>,
     placement_rule: Option<Arc<dyn PlacementRule>>,
+    /// Set if this process has bootstrapped the cluster without an instruction.
+    pub(super) bootstrap_guard: Option<BootstrapGuard>,
 }
 
 impl Cluster {
@@ -195,11 +208,27 @@ impl Cluster {
                 ..Limits::default()
             },
         };
+        bootstrap_guard::check_directory(&settings.data, &clustering.name)?;
         let mut opening = PendingMember::open(options).await?;
-        if !opening.is_member() {
+        let is_new = !opening.is_member();
+        if is_new {
             resolve_bootstrap(&mut opening, &clustering.forming, startup).await;
         }
         let member = opening.start().await?;
+        // No peer can know a port that was just assigned.
+        let mut bootstrap_guard =
+            (is_new && clustering.forming == BootstrapMode::Found && clustering.listen.port() != 0)
+                .then(|| BootstrapGuard::new(&member, &settings.data, clustering));
+        if let Some(guard) = &mut bootstrap_guard
+            && member_options.waits_after_bootstrap()
+        {
+            startup.enter(Stage::Bootstrapping(admin::Bootstrap::Found));
+            member.joined().await?;
+            if let Err(refusal) = guard.wait_before_serving().await {
+                member.stop().await?;
+                return Err(refusal.into());
+            }
+        }
         let meta = tokio::select! {
             joined = member.joined() => joined?.1,
             refusal = member.refused() => return Err(StartError::from(refusal).into()),
@@ -215,6 +244,7 @@ impl Cluster {
             member: Arc::new(member),
             vault,
             placement_rule: member_options.placement_rule,
+            bootstrap_guard,
         })
     }
 

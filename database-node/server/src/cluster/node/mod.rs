@@ -149,14 +149,19 @@ impl ClusterNode {
 
     /// Reports a permanent failure of the node on `failure`.
     pub(crate) async fn watch_failure(self: Arc<Self>, failure: oneshot::Sender<StorageError>) {
-        let handle = self.router.handle.clone();
+        let (handle, guard) = (self.router.handle.clone(), self.cluster.bootstrap_guard.clone());
         drop(self);
         let mut known = handle.meta_view();
         // The channel closes when the node stops.
-        while known.changed().await.is_ok() {}
-        if let Some(reason) = handle.failure() {
+        let stopped = async { while known.changed().await.is_ok() {} };
+        let second_cluster = async { Some(guard?.failure().await) };
+        let error = tokio::select! {
+            () = stopped => handle.failure().map(|reason| StorageError::Failed(StoreError::Engine(reason.to_string()))),
+            Some(error) = second_cluster => Some(error),
+        };
+        if let Some(error) = error {
             // Fails only if the server is gone.
-            let _ = failure.send(StorageError::Failed(StoreError::Engine(reason.to_string())));
+            let _ = failure.send(error);
         }
     }
 

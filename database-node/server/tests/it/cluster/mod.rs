@@ -21,6 +21,7 @@ mod readiness;
 mod rebalancing;
 mod resharding;
 mod restored_placement;
+mod second_cluster;
 mod serializability;
 mod shard_admin;
 mod shard_clients;

@@ -103,7 +103,7 @@ impl Nodes {
         }
         let inputs = config.apply(inputs(&self.data(number), http, quic));
         // Many servers share this process.
-        let builder = builder(inputs).memory_limit(256 << 20);
+        let builder = builder(inputs).memory_limit(256 << 20).skip_bootstrap_wait();
         let server = self.runtime.block_on(builder.start()).unwrap();
         let member = server.member().unwrap();
         Running {
