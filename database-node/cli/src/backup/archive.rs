@@ -11,7 +11,6 @@ use axum::http::header::CONTENT_TYPE;
 use axum::routing::get;
 use axum::{Json, Router};
 use pliantdb_core::{shorten, units};
-use pliantdb_storage::backup::BackupTarget;
 use pliantdb_storage::recovery::Client;
 use pliantdb_storage::recovery::archive::{Archiver, Monitor, Settings, Status, Time};
 use pliantdb_storage::recovery::protocol::{self, CallError, Describe, StopArchive};
@@ -22,6 +21,7 @@ use tokio::sync::oneshot;
 
 use super::failed;
 use super::transport::HttpTransport;
+use super::writer::WriterArgs;
 use crate::cluster::connection::AccessArgs;
 use crate::failure::{Failure, Kind};
 use crate::output::Output;
@@ -57,6 +57,9 @@ pub struct ArchiveArgs {
     stop: bool,
 
     #[command(flatten)]
+    writer: WriterArgs,
+
+    #[command(flatten)]
     access: AccessArgs,
 }
 
@@ -84,7 +87,7 @@ pub(crate) fn archive(args: &ArchiveArgs, out: Output) -> Result<(), Failure> {
             .map_err(failed)?;
         return out.result("the nodes have stopped recording", &json!({"stopped": true}));
     };
-    let target = Arc::new(BackupTarget::from_env(to).map_err(failed)?);
+    let target = Arc::new(args.writer.open(to)?);
     // With a listener, the status reports this instead, and the archiver starts once the nodes are upgraded.
     if args.listen.is_none()
         && let Err(error @ (CallError::Unsupported(_) | CallError::Refused(_))) =

@@ -7,6 +7,7 @@ mod pull;
 mod restore;
 mod source;
 mod transport;
+mod writer;
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -31,7 +32,6 @@ use super::failure::{Failure, Kind};
 use super::output::Output;
 use super::target::{Target, TargetArgs};
 
-/// Keeps the report of a restore within a pod's termination message.
 const MAX_NAMED_ORIGINS: usize = 5;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -49,6 +49,9 @@ pub struct BackupArgs {
 
     #[command(flatten)]
     pull: pull::PullArgs,
+
+    #[command(flatten)]
+    writer: writer::WriterArgs,
 
     /// Also write the result to this file, as JSON
     #[arg(long, value_name = "FILE")]
@@ -123,10 +126,10 @@ pub(crate) fn backup(args: &BackupArgs, out: Output) -> Result<(), Failure> {
         ));
     }
     let summary = if args.pull.is_requested() {
-        pull::run(&args.pull, &args.target, &args.to, out)?
+        pull::run(&args.pull, &args.target, &args.to, &args.writer, out)?
     } else if args.target.data.is_some() {
         // Open the destination first, to fail fast if it is invalid.
-        let location = BackupTarget::from_env(&args.to).map_err(failed)?;
+        let location = args.writer.open(&args.to)?;
         let target = args.target.open()?;
         let Target::Directory(storage) = &target else {
             return Err(Error::unexpected_response().into());
@@ -134,6 +137,10 @@ pub(crate) fn backup(args: &BackupArgs, out: Output) -> Result<(), Failure> {
         let report = backup::backup(storage, &location).map_err(failed)?;
         target.close()?;
         report.summary()
+    } else if !args.writer.replaces.is_empty() {
+        return Err(Failure::usage(
+            "--replaces needs --pull or --data; one such backup is enough, and later ones need neither",
+        ));
     } else {
         // A backup can take arbitrarily long, so there is no timeout.
         let Target::Server(client) = args.target.open_with(None)? else {
@@ -178,14 +185,10 @@ fn write_report(file: Option<&Path>, report: &Value, outcome: &str) -> Result<()
     })
 }
 
-fn newest_of_others(origins: &Origins) -> Vec<String> {
-    let newest = origins.others.iter().filter_map(|ids| ids.first().cloned());
-    newest.take(MAX_NAMED_ORIGINS).collect()
-}
-
 fn describe_others(origins: &Origins) -> Option<String> {
     let count: usize = origins.others.iter().map(Vec::len).sum();
-    let newest = newest_of_others(origins).join(", ");
+    let newest = origins.others.iter().filter_map(|ids| ids.first().cloned());
+    let newest = Vec::from_iter(newest.take(MAX_NAMED_ORIGINS)).join(", ");
     (count > 0).then(|| {
         format!(
             "{count} backups of other or unknown clusters or data directories (the newest of each: {newest})"

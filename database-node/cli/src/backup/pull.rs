@@ -8,6 +8,7 @@ use pliantdb_storage::recovery::protocol::CallError;
 use pliantdb_storage::recovery::{self, Client, RecoveryError};
 
 use super::transport::HttpTransport;
+use super::writer::WriterArgs;
 use super::{download, failed, progress};
 use crate::cluster::connection::Access;
 use crate::failure::Failure;
@@ -65,11 +66,12 @@ pub(super) fn run(
     args: &PullArgs,
     target: &TargetArgs,
     to: &str,
+    writer: &WriterArgs,
     out: Output,
 ) -> Result<BackupSummary, Failure> {
     let access = Access::new(args.admin_authority.clone(), target.clone())?;
     let transport = HttpTransport::new(&args.pull, "--pull", access)?;
-    let location = BackupTarget::from_env(to).map_err(failed)?;
+    let location = writer.open(to)?;
     // Also fails for an unusable destination before a node does any work.
     let existing = location.backups().map_err(failed)?;
     let report = match args.name.as_ref().filter(|name| existing.contains(name)) {

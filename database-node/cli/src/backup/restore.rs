@@ -133,6 +133,12 @@ impl RestoreArgs {
         }))
     }
 
+    fn connect(&self, out: Output) -> Result<HttpTransport, Failure> {
+        let transport = HttpTransport::new(&self.into, "--into", self.access.load()?)?;
+        transport.connect(out)?;
+        Ok(transport)
+    }
+
     fn master_key(&self) -> Result<Option<Arc<dyn KeyVault>>, Failure> {
         master_key(self.master_key_file.as_deref()).map_err(Failure::usage)
     }
@@ -168,7 +174,11 @@ pub(crate) fn restore(args: &RestoreArgs, out: Output) -> Result<(), Failure> {
         return args.finish(&text, &json!(report), out);
     }
     let _lock = Lock::for_restore(&location).map_err(failed)?;
-    let mut source = args.source.resolve(&location, out)?;
+    let transport = (destination == Destination::Cluster)
+        .then(|| args.connect(out))
+        .transpose()?;
+    let cluster = transport.as_ref().and_then(HttpTransport::cluster);
+    let mut source = args.source.resolve(&location, cluster.as_deref(), out)?;
     if args.check_master_key || (destination != Destination::Cluster && !args.revoke_api_keys.is_empty()) {
         check_master_key(&source, args.master_key()?.as_deref())?;
     }
@@ -183,10 +193,10 @@ pub(crate) fn restore(args: &RestoreArgs, out: Output) -> Result<(), Failure> {
         vault: vault.as_deref(),
         out,
     };
-    let outcome = match destination {
-        Destination::Directory(data) => restore.write_directory(&mut source, data)?,
-        Destination::Cluster => restore.load_cluster(&source)?,
-        Destination::Verification => restore.verify(&source)?,
+    let outcome = match (destination, &transport) {
+        (Destination::Directory(data), _) => restore.write_directory(&mut source, data)?,
+        (_, Some(transport)) => restore.load_cluster(&source, transport)?,
+        (_, None) => restore.verify(&source)?,
     };
     let Source { title, report, .. } = source;
     let key = match &report.master_key {
@@ -252,15 +262,13 @@ impl Restore<'_> {
         ))
     }
 
-    fn load_cluster(&self, source: &Source) -> Result<String, Failure> {
+    fn load_cluster(&self, source: &Source, transport: &HttpTransport) -> Result<String, Failure> {
         let plan = source
             .plan
             .as_ref()
             .ok_or_else(|| source.lacks_support_for("--into"))?;
-        let transport = HttpTransport::new(&self.args.into, "--into", self.args.access.load()?)?;
-        transport.connect(self.out)?;
         if plan.master_key().is_some() && !self.args.allow_unencrypted {
-            check_encrypted(Client::new(&transport), source)?;
+            check_encrypted(Client::new(transport), source)?;
         }
         // The latest state moves, so a plain repetition would start another restore.
         self.out.note(&format!(
@@ -268,7 +276,7 @@ impl Restore<'_> {
             source.title,
             source.report.resume.join(" ")
         ));
-        let (client, progress) = (Client::new(&transport), progress("restored", self.out));
+        let (client, progress) = (Client::new(transport), progress("restored", self.out));
         let has_loaded = recovery::restore_into(
             client,
             self.location,

@@ -1,12 +1,12 @@
 //! The backup or the archived time that `restore` reads.
 
 use pliantdb_core::DatabaseName;
-use pliantdb_storage::backup::{BackupInfo, BackupTarget, Origins};
+use pliantdb_storage::backup::{BackupInfo, BackupTarget};
 use pliantdb_storage::recovery::archive::{Choice, Goal, Inventory, Selector, Time};
 use pliantdb_storage::recovery::{Catalog, Plan};
 use serde::Serialize;
 
-use super::{describe_others, failed, newest_of_others};
+use super::failed;
 use crate::failure::Failure;
 use crate::output::Output;
 
@@ -26,7 +26,8 @@ pub(super) struct SourceArgs {
     #[arg(long, value_name = "TIME")]
     time: Option<Goal>,
 
-    /// Id of the cluster to restore, if the location has several; `pliant-node backups` lists them
+    /// Id of the cluster or data directory to restore, if the location has several; `pliant-node backups` lists them [default: with
+    /// --into, that cluster]
     #[arg(long, value_name = "ID", conflicts_with = "backup")]
     cluster: Option<String>,
 
@@ -57,7 +58,6 @@ pub(super) struct Report {
     pub(super) master_key: Option<String>,
     pub(super) restored_to: Option<String>,
     pub(super) origin: Option<String>,
-    pub(super) newest_of_other_origins: Vec<String>,
     pub(super) seeded: bool,
     pub(super) missing: bool,
     pub(super) time: Option<Time>,
@@ -69,8 +69,14 @@ pub(super) struct Report {
 }
 
 impl SourceArgs {
-    pub(super) fn resolve(&self, location: &BackupTarget, out: Output) -> Result<Source, Failure> {
-        let mut source = self.choose(location, out)?;
+    /// `destination` is the id of the cluster that is restored into.
+    pub(super) fn resolve(
+        &self,
+        location: &BackupTarget,
+        destination: Option<&str>,
+        out: Output,
+    ) -> Result<Source, Failure> {
+        let mut source = self.choose(location, destination, out)?;
         if let Some(name) = &self.database {
             let plan = source
                 .plan
@@ -85,12 +91,17 @@ impl SourceArgs {
         Ok(source)
     }
 
-    fn choose(&self, location: &BackupTarget, out: Output) -> Result<Source, Failure> {
+    fn choose(
+        &self,
+        location: &BackupTarget,
+        destination: Option<&str>,
+        out: Output,
+    ) -> Result<Source, Failure> {
         let info = |id: &str| location.info(Some(id)).map_err(failed);
         let named = self.backup.as_deref().map(info).transpose()?;
         let cluster = match &named {
             // Nothing else in the location can prevent this restore.
-            Some(backup) if self.time.is_none() => return Source::of_backup(location, backup, out),
+            Some(backup) if self.time.is_none() => return Source::of_backup(location, backup),
             Some(backup) => Some(backup.origin().ok_or_else(|| {
                 Failure::usage(format!(
                     "the backup {} does not record its cluster; omit --time or --backup",
@@ -104,6 +115,7 @@ impl SourceArgs {
             goal: self.time.unwrap_or_default(),
             cluster,
             database: self.database.as_ref(),
+            destination,
         };
         let choice = inventory.select(selector, Time::now()).map_err(failed)?;
         let mut warnings = inventory.warnings(selector, choice);
@@ -111,14 +123,12 @@ impl SourceArgs {
             out.warning(warning);
         }
         let mut source = match choice {
-            Choice::Backup(backup) => Source::of_backup(location, &info(&backup.id)?, out)?,
+            Choice::Backup(backup) => Source::of_backup(location, &info(&backup.id)?)?,
             Choice::Archive(archive, time) => {
                 let plan = inventory
                     .plan(location, archive, selector.database, time)
                     .map_err(failed)?;
-                let mut source = Source::of_archive(plan, time);
-                source.note_others(&inventory.origins(&archive.cluster), out);
-                source
+                Source::of_archive(plan, time)
             }
         };
         // The last ones concern the whole cluster.
@@ -128,7 +138,7 @@ impl SourceArgs {
 }
 
 impl Source {
-    fn of_backup(location: &BackupTarget, backup: &BackupInfo, out: Output) -> Result<Self, Failure> {
+    fn of_backup(location: &BackupTarget, backup: &BackupInfo) -> Result<Self, Failure> {
         let catalog = Catalog::read(location, backup).map_err(failed)?;
         let report = Report {
             backup: Some(backup.id.clone()),
@@ -140,17 +150,11 @@ impl Source {
             resume: vec!["--backup".to_owned(), backup.id.clone()],
             ..Report::default()
         };
-        let mut source = Self {
+        Ok(Self {
             title: format!("backup {}", backup.id),
             plan: catalog.map(Plan::from),
             report,
-        };
-        match location.origins(backup) {
-            Ok(origins) => source.note_others(&origins, out),
-            // Other backups must not prevent a restore.
-            Err(error) => out.warning(&format!("cannot check for backups of other clusters: {error}")),
-        }
-        Ok(source)
+        })
     }
 
     fn of_archive(plan: Plan, time: Time) -> Self {
@@ -172,16 +176,6 @@ impl Source {
             title: format!("archive {} at {time}", plan.cluster),
             plan: Some(plan),
             report,
-        }
-    }
-
-    fn note_others(&mut self, origins: &Origins, out: Output) {
-        self.report.newest_of_other_origins = newest_of_others(origins);
-        if let Some(others) = describe_others(origins) {
-            let chosen = self.report.backup.as_ref().unwrap_or(&self.title);
-            out.warning(&format!(
-                "using {chosen}, but the location also has {others}; to choose one, pass --backup"
-            ));
         }
     }
 

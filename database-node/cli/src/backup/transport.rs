@@ -181,6 +181,12 @@ impl HttpTransport {
         self.check_cluster().map_err(Failure::usage)
     }
 
+    /// The id of the cluster, once [`Self::connect`] has reached one of its nodes.
+    pub(super) fn cluster(&self) -> Option<String> {
+        let mut endpoints = self.endpoints.iter();
+        endpoints.find_map(|endpoint| Some(endpoint.state.lock().identity.as_ref()?.cluster.clone()))
+    }
+
     /// Probes in the background, so that no request waits for a dead node.
     fn start_probes(&self, is_needed: impl Fn(&State) -> bool) -> mpsc::Receiver<Option<Fault>> {
         let (sender, receiver) = mpsc::channel();

@@ -150,15 +150,28 @@ fn node_that_starts_over_empty_does_not_displace_earlier_backups() {
     });
     let prune = ["prune", "--from", &to, "--keep", "1"];
     assert_eq!(json(&prune)["backups"], serde_json::json!([empty[0]]));
+    let warning = String::from_utf8(run(&prune).stderr).unwrap();
+    assert!(
+        warning.contains("2 backups of other") && warning.contains(lost[1].as_str().unwrap()),
+        "{warning}"
+    );
+
     let restore = ["restore", "--from", &to, "--verify"];
-    assert_eq!(json(&restore)["backup"], empty[1]);
-    for command in [&prune[..], &restore] {
-        let warning = String::from_utf8(run(command).stderr).unwrap();
-        assert!(
-            warning.contains("2 backups of other") && warning.contains(lost[1].as_str().unwrap()),
-            "{warning}"
-        );
-    }
+    let refusal = error(run(&restore));
+    let origin = json(&["backups", "--from", &to])["backups"][0]["origin"].take();
+    let origin = origin.as_str().unwrap();
+    assert!(
+        refusal.contains("--cluster ID") && refusal.contains(origin),
+        "{refusal}"
+    );
+    assert_eq!(
+        json(&[&restore[..], &["--cluster", origin]].concat())["backup"],
+        lost[1]
+    );
+
+    let data = root.path().join("empty").display().to_string();
+    let successor = json(&["backup", "--data", &data, "--to", &to, "--replaces", origin]);
+    assert_eq!(json(&restore)["backup"], successor["backup"]);
 }
 
 #[test]

@@ -47,6 +47,7 @@ pub fn prepare(storage: &Storage) -> Result<PreparedBackup<'_>, BackupError> {
         &checkpoint.path(),
         origin::directory_id(storage.directory().path())?,
     )?;
+    origin::record_parent(&checkpoint.path(), storage.directory().path())?;
     let copied = storage.engine().store.inner().checkpoint(&checkpoint.state());
     copied.map_err(StorageError::from)?;
     // A repack may have begun since the format was copied.

@@ -3,6 +3,8 @@
 //! ```text
 //! files/CHECKSUM           a file's content, stored once and shared by all backups
 //! backups/ID.json          a backup's manifest; written last, so it lists only files that exist
+//! backups/ORIGIN.origin    the name of a cluster, and whether a successor has replaced it
+//! backups/LIFECYCLE        what backups have learned about the bucket's lifecycle rules
 //! locks/KIND-RANDOM        marks a running backup, restore or prune
 //! keys/CLUSTER.json        the wrapped key that the next backup of an encrypted cluster reuses
 //! archive/CLUSTER/         a cluster's continuous archive
@@ -20,6 +22,7 @@ pub(crate) mod node_copy;
 mod origin;
 mod prune;
 mod restore;
+mod reuse;
 mod target;
 mod transfer;
 mod upload;
@@ -36,6 +39,7 @@ pub use origin::Origins;
 pub(crate) use origin::{directory_id, origin_file};
 pub use prune::{PruneReport, prune};
 pub use restore::{restore, verify};
+pub(crate) use reuse::Reuse;
 pub use target::BackupTarget;
 pub use upload::{BackupReport, upload, upload_concurrently};
 
@@ -153,6 +157,14 @@ pub enum BackupError {
         /// One of the files in it.
         found: String,
     },
+}
+
+impl BackupError {
+    /// Whether an object cannot be read because it is in an archive tier of S3 or Azure.
+    pub(crate) fn is_archived(&self) -> bool {
+        let codes = ["InvalidObjectState", "BlobArchived", "BlobBeingRehydrated"];
+        matches!(self, Self::Target { reason, .. } if codes.iter().any(|code| reason.contains(code)))
+    }
 }
 
 fn list(ids: &[String]) -> String {

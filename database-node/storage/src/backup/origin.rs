@@ -1,7 +1,7 @@
 //! The origin of a backup: the id of the cluster, or of the standalone data directory, that it was taken from.
 //!
 //! A backup names its origin in the file `ORIGIN.<id>`. Unlike a field of the manifest, a file survives when an older
-//! release pulls the backup.
+//! release pulls the backup. A restored directory keeps that file, and its own backups name it as `PARENT.<id>`.
 
 use std::path::Path;
 use std::{fs, io};
@@ -10,6 +10,7 @@ use super::{BackupError, BackupInfo, BackupTarget};
 use crate::error::StorageError;
 
 pub(super) const FILE_PREFIX: &str = "ORIGIN.";
+const PARENT_PREFIX: &str = "PARENT.";
 /// No backup contains this file, so a restored directory gets a new id.
 const DIRECTORY_ID_FILE: &str = "ID";
 
@@ -37,6 +38,19 @@ pub(super) fn record(checkpoint: &Path, id: u128) -> Result<(), StorageError> {
     write_id(&checkpoint.join(format!("{FILE_PREFIX}{id:032x}")), id)
 }
 
+/// Adds the origin that `directory` was restored from, if any, to the files of its backup.
+pub(super) fn record_parent(checkpoint: &Path, directory: &Path) -> Result<(), StorageError> {
+    let failed = |error| StorageError::io("read", directory, error);
+    for entry in fs::read_dir(directory).map_err(failed)? {
+        let name = entry.map_err(failed)?.file_name();
+        let parent = name.to_str().and_then(|name| name.strip_prefix(FILE_PREFIX));
+        if let Some(id) = parent.and_then(|id| u128::from_str_radix(id, 16).ok()) {
+            write_id(&checkpoint.join(format!("{PARENT_PREFIX}{id:032x}")), id)?;
+        }
+    }
+    Ok(())
+}
+
 fn write_id(file: &Path, id: u128) -> Result<(), StorageError> {
     fs::write(file, format!("{id:032x}\n")).map_err(|error| StorageError::io("write", file, error))
 }
@@ -48,6 +62,13 @@ impl BackupInfo {
         self.files
             .iter()
             .find_map(|file| file.path.strip_prefix(FILE_PREFIX))
+    }
+
+    /// The origin of the backup that this backup's data directory was restored from.
+    pub(super) fn parent(&self) -> Option<&str> {
+        self.files
+            .iter()
+            .find_map(|file| file.path.strip_prefix(PARENT_PREFIX))
     }
 }
 

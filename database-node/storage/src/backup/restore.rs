@@ -11,11 +11,14 @@ use super::transfer::{FetchError, concurrent_downloads};
 use super::{BackupError, BackupTarget, Lock, origin};
 use crate::directory::RestoredDirectory;
 use crate::error::StorageError;
+use crate::recovery::archive::Inventory;
 use crate::recovery::{self, Catalog, RecoveryError, parallel};
 
 /// Restores the backup `id`, or the newest one, into `path`, which must be empty or not exist. Every file is verified.
 /// If one is missing or corrupt, nothing is left at `path`. A directory whose restore was interrupted cannot be opened,
 /// and counts as empty here.
+///
+/// Without `id`, it fails if the target has the backups of several unrelated [origins](BackupInfo::origin).
 ///
 /// It needs no master key. An encrypted backup of format 2 is unpacked when the directory is first opened with its key,
 /// which needs disk space for both forms of the data.
@@ -23,7 +26,10 @@ use crate::recovery::{self, Catalog, RecoveryError, parallel};
 /// # Errors
 /// Any [`BackupError`] except [`BackupError::Running`].
 pub fn restore(target: &BackupTarget, id: Option<&str>, path: &Path) -> Result<BackupInfo, BackupError> {
-    let backup = target.info(id)?;
+    let backup = match id {
+        Some(_) => target.info(id)?,
+        None => target.info(Inventory::newest_backup(target)?.as_deref())?,
+    };
     let _lock = Lock::for_restore(target)?;
     check_complete(target, &backup)?;
     let explain = |error| name_file(error, target, &backup);

@@ -16,6 +16,7 @@ use super::local_file::LocalDirectory;
 use super::manifest::{BackupFile, BackupInfo, is_id};
 use super::restore::check_complete;
 use super::{BackupError, cloud};
+use crate::recovery::archive::Writer;
 
 /// The prefixes of the environment variables that configure each kind of object store, by URL scheme.
 const VARIABLE_PREFIXES: [(&str, &[&str]); 2] = [
@@ -32,6 +33,7 @@ pub struct BackupTarget {
     pub(crate) prefix: ObjectPath,
     /// Set if the target is a directory.
     pub(crate) directory: Option<LocalDirectory>,
+    pub(crate) writer: Writer,
     pub(super) handle: Handle,
     /// `None` only during drop.
     runtime: Option<Runtime>,
@@ -140,6 +142,7 @@ impl BackupTarget {
                 store,
                 prefix,
                 directory: None,
+                writer: Writer::default(),
                 handle: runtime.handle().clone(),
                 runtime: Some(runtime),
             }),
@@ -148,6 +151,14 @@ impl BackupTarget {
                 reason: error.to_string(),
             }),
         }
+    }
+
+    /// Describes the cluster that backs up or archives to this target.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_writer(mut self, writer: Writer) -> Self {
+        self.writer = writer;
+        self
     }
 
     /// Lists the backup ids, oldest first.
@@ -241,6 +252,14 @@ impl BackupTarget {
             Ok(bytes) => Ok(Some(bytes.into())),
             Err(object_store::Error::NotFound { .. }) => Ok(None),
             Err(error) => Err(self.failed("read", object.as_ref(), &error)),
+        }
+    }
+
+    /// Like [`BackupTarget::get`], for an object that can be replaced if it is in an archive tier.
+    pub(crate) fn get_unless_archived(&self, relative: &str) -> Result<Option<Vec<u8>>, BackupError> {
+        match self.get(relative) {
+            Err(error) if error.is_archived() => Ok(None),
+            read => read,
         }
     }
 

@@ -1,6 +1,7 @@
 //! Writing a backup to its target.
 
 use std::cmp::Reverse;
+use std::collections::HashSet;
 use std::io::{self, Read};
 use std::mem;
 use std::path::Path;
@@ -10,8 +11,9 @@ use pliantdb_core::protocol::BackupSummary;
 use super::lock::Lock;
 use super::manifest::{BackupFile, BackupInfo};
 use super::transfer::concurrent_uploads;
-use super::{BackupError, BackupTarget};
+use super::{BackupError, BackupTarget, Reuse};
 use crate::error::StorageError;
+use crate::recovery::archive::{replace_named, replace_parent};
 use crate::recovery::parallel::{self, Meter};
 
 /// The result of a backup.
@@ -92,11 +94,17 @@ fn publish(
     // The manifest may come from another process, and its checksums become object names.
     BackupInfo::decode(&backup.id, backup.encode()?.as_bytes())?;
     let _lock = Lock::for_backup(target)?;
-    let mut present = target.sizes("files")?;
+    replace_named(target, backup.origin())?;
+    let (reuse, mut seen) = (Reuse::open(target, "files")?, HashSet::new());
     let mut missing = Vec::from_iter(&backup.files);
-    missing.retain(|file| present.insert(file.sha256.clone(), file.size) != Some(file.size));
+    missing
+        .retain(|file| seen.insert((file.sha256.clone(), file.size)) && !reuse.has(&file.sha256, file.size));
     let (sent_files, sent_bytes) = (missing.len(), missing.iter().map(|file| file.size).sum::<u64>());
     send_all(missing, backup.bytes() - sent_bytes)?;
+    reuse.finish(&backup.id)?;
+    if let Some(parent) = backup.parent() {
+        replace_parent(target, parent)?;
+    }
     target.publish(&backup)?;
     Ok(BackupReport {
         backup,

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use serde::Serialize;
 
+use super::archive::admit_cluster;
 use super::catalog::{CATALOG_FILE, FILES, file};
 use super::protocol::{Describe, Description, WrappedKey};
 use super::{Base, Catalog, Client, Folder, Progress, RecoveryError, Sealed, export_database};
@@ -30,7 +31,6 @@ pub fn backup(
         )));
     }
     let (description, accounts) = describe(client, target)?;
-    description.check_complete()?;
     let _lock = Lock::for_backup(target)?;
     let folder = Folder::open(target, FILES)?;
     let catalog = Catalog {
@@ -48,7 +48,7 @@ pub fn backup(
         file(origin, folder.store(text)?),
         file(CATALOG_FILE.to_owned(), folder.store(to_json(&catalog)?)?),
     ];
-    let (sent_files, sent_bytes) = folder.close();
+    let (sent_files, sent_bytes) = folder.close(&id)?;
     files.extend(catalog.into_files());
     let backup = BackupInfo {
         format: BLOCKS_FORMAT,
@@ -62,7 +62,7 @@ pub fn backup(
     })
 }
 
-/// Describes the cluster with the key of its previous backup, even an interrupted one, because another key changes every
+/// Describes a cluster that may write to the target, with the key of its previous backup, even an interrupted one, because another key changes every
 /// object. Each catalog has its own copy of the key, so no restore needs the one that is stored here.
 fn describe(client: Client<'_>, target: &BackupTarget) -> Result<(Description, Vec<u8>), RecoveryError> {
     let (description, accounts) = client.call(None, &Describe::default(), &[])?;
@@ -72,15 +72,18 @@ fn describe(client: Client<'_>, target: &BackupTarget) -> Result<(Description, V
             "the node reports the invalid cluster id {cluster:?}"
         )));
     }
+    description.check_complete()?;
+    admit_cluster(target, cluster)?;
     if description.key.is_none() {
         return Ok((description, accounts));
     }
     let path = format!("keys/{cluster}.json");
     let key = target
-        .get(&path)?
+        .get_unless_archived(&path)?
         .and_then(|text| serde_json::from_slice::<WrappedKey>(&text).ok());
     let request = Describe { key };
     let (description, accounts) = client.call(Some(&description.node), &request, &[])?;
+    description.check_complete()?;
     if description.key != request.key {
         target.put(&path, to_json(&description.key)?)?;
     }

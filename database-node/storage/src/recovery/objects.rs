@@ -1,14 +1,14 @@
 //! References to stored objects, and their deduplicated upload.
 
-use std::collections::HashMap;
+use std::collections::HashSet;
 
 use pliantdb_core::sync::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::RecoveryError;
 use super::protocol::WrappedKey;
-use crate::backup::BackupTarget;
 use crate::backup::checksum::Hasher;
+use crate::backup::{BackupTarget, Reuse};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Object {
@@ -96,46 +96,46 @@ impl Content {
 pub struct Folder<'a> {
     target: &'a BackupTarget,
     pub(super) path: String,
+    reuse: Reuse<'a>,
     inventory: Mutex<Inventory>,
 }
 
+#[derive(Default)]
 struct Inventory {
-    sizes: HashMap<String, u64>,
+    /// The checksums that were uploaded or found readable since the folder was opened.
+    present: HashSet<String>,
     sent_files: usize,
     sent_bytes: u64,
 }
 
 impl<'a> Folder<'a> {
     pub fn open(target: &'a BackupTarget, path: &str) -> Result<Self, RecoveryError> {
-        let inventory = Inventory {
-            sizes: target.sizes(path)?,
-            sent_files: 0,
-            sent_bytes: 0,
-        };
         Ok(Self {
             target,
             path: path.to_owned(),
-            inventory: Mutex::new(inventory),
+            reuse: Reuse::open(target, path)?,
+            inventory: Mutex::default(),
         })
     }
 
     /// Uploads the bytes unless the folder has them.
     pub fn store(&self, bytes: Vec<u8>) -> Result<Content, RecoveryError> {
         let (size, checksum) = (bytes.len() as u64, Hasher::blake3().hash_in_background(&bytes));
-        let is_stored = self.inventory.lock().sizes.get(&checksum) == Some(&size);
-        if !is_stored {
+        let is_present = self.inventory.lock().present.contains(&checksum);
+        if !is_present && !self.reuse.has(&checksum, size) {
             self.target.put(&format!("{}/{checksum}", self.path), bytes)?;
             let mut inventory = self.inventory.lock();
-            inventory.sizes.insert(checksum.clone(), size);
             inventory.sent_files += 1;
             inventory.sent_bytes += size;
         }
+        self.inventory.lock().present.insert(checksum.clone());
         Ok(Content { size, checksum })
     }
 
-    /// Returns the number and the total size of the uploaded objects.
-    pub(super) fn close(self) -> (usize, u64) {
+    /// Ends the uploads of a backup. Returns the number and the total size of the uploaded objects.
+    pub(super) fn close(self, backup: &str) -> Result<(usize, u64), RecoveryError> {
+        self.reuse.finish(backup)?;
         let inventory = self.inventory.into_inner();
-        (inventory.sent_files, inventory.sent_bytes)
+        Ok((inventory.sent_files, inventory.sent_bytes))
     }
 }

@@ -38,6 +38,7 @@ requests! {
     "read-archive": ReadArchive => ArchivePage,
     "trim-archive": TrimArchive => (),
     "stop-archive": StopArchive => (),
+    "poll-deletions": PollDeletions => bool,
     "begin-restore": BeginRestore => RestoreState,
     "load": Load => (),
     "finish-restore": FinishRestore => (),
@@ -257,6 +258,13 @@ pub struct TrimArchive {
 /// Ends the recording of all databases, and deletes their records.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct StopArchive {}
+
+/// Returns whether the deletion of a database waits for the archiver, which then starts its next round at once.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct PollDeletions {
+    /// The databases that have a base. For a few seconds, deleting any other waits for one. `None` if the archiver is failing.
+    pub recoverable: Option<Vec<DatabaseId>>,
+}
 
 /// Creates a database that is not served yet, or resumes the restore with the same fingerprint. It replaces an unfinished restore
 /// with another fingerprint, and is refused if any other database has the name.

@@ -172,6 +172,30 @@ fn concurrent_upload_sends_equal_files_once_and_reports_every_byte() {
 }
 
 #[test]
+fn newest_backup_is_restored_only_along_one_line_of_restores() {
+    let root = tempfile::tempdir().unwrap();
+    let target = local(&root.path().join("backups"));
+    let back_up = |name: &str| {
+        backup(&open(&root.path().join(name), None).unwrap(), &target)
+            .unwrap()
+            .backup
+    };
+    let mut newest = back_up("first");
+    for name in ["second", "third"] {
+        assert_eq!(restore(&target, None, &root.path().join(name)), Ok(newest));
+        newest = back_up(name);
+    }
+    let empty = back_up("empty");
+    let refused = restore(&target, None, &root.path().join("fourth"))
+        .unwrap_err()
+        .to_string();
+    for backup in [&newest, &empty] {
+        assert!(refused.contains(backup.origin().unwrap()), "{refused}");
+    }
+    restore(&target, Some(&newest.id), &root.path().join("fourth")).unwrap();
+}
+
+#[test]
 fn origin_survives_a_restart_but_not_a_restore() {
     let root = tempfile::tempdir().unwrap();
     let target = local(&root.path().join("backups"));

@@ -11,6 +11,7 @@
 mod accounts;
 mod async_waits;
 mod backup;
+mod backup_lifecycle;
 mod backup_links;
 mod backup_pruning;
 mod check;

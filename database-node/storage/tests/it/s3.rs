@@ -2,18 +2,42 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto::Builder;
 use object_store::aws::AmazonS3Builder;
 use pliantdb_storage::backup::BackupTarget;
+use s3s::access::S3Access;
 use s3s::auth::SimpleAuth;
+use s3s::dto::GetObjectInput;
 use s3s::service::S3ServiceBuilder;
+use s3s::{S3ErrorCode, S3Request, S3Result};
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 
 const BUCKET: &str = "backups";
 pub(crate) const SECRET: &str = "engine of 1837";
+
+/// The bucket's lifecycle rule moves objects of this age to an archive tier.
+pub(crate) const ARCHIVE_AGE: Duration = Duration::from_secs(30 * 86_400);
+
+struct Lifecycle(PathBuf);
+
+#[async_trait::async_trait]
+impl S3Access for Lifecycle {
+    async fn get_object(&self, request: &mut S3Request<GetObjectInput>) -> S3Result<()> {
+        let modified = self
+            .0
+            .join(&request.input.key)
+            .metadata()
+            .and_then(|file| file.modified());
+        if modified.is_ok_and(|at| at.elapsed().is_ok_and(|age| age >= ARCHIVE_AGE)) {
+            return Err(S3ErrorCode::InvalidObjectState.into());
+        }
+        Ok(())
+    }
+}
 
 pub(crate) struct S3 {
     root: tempfile::TempDir,
@@ -28,6 +52,7 @@ impl S3 {
         std::fs::create_dir(root.path().join(BUCKET)).unwrap();
         let mut service = S3ServiceBuilder::new(s3s_fs::FileSystem::new(root.path()).unwrap());
         service.set_auth(SimpleAuth::from_single("ada", SECRET));
+        service.set_access(Lifecycle(root.path().join(BUCKET)));
         let service = service.build();
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)

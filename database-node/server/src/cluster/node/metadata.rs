@@ -88,11 +88,13 @@ impl ClusterNode {
         self.change(command).await
     }
 
-    /// Deletes a database and all its data. Returns once every reachable node has applied the change.
+    /// Deletes a database and all its data, after the archive has stored its last writes. Returns once every reachable node has
+    /// applied the change.
     ///
     /// # Errors
     /// [`Error::UnknownDatabase`], [`Error::Unavailable`] and [`Error::UnknownOutcome`].
     pub(crate) async fn delete(&self, name: DatabaseName) -> Result<(), Error> {
+        Box::pin(self.drain_archive(&name)).await?;
         self.change(MetaCommand::DeleteDatabase { name }).await
     }
 

@@ -56,7 +56,7 @@ use crate::security::login_sessions::Sessions;
 use pubsub::{Subscribers, Undelivered};
 pub(crate) use queue::QueueHandler;
 use readiness::LaggingGroups;
-use recovery::ExportPart;
+use recovery::{Deletions, ExportPart};
 pub(crate) use replicas::ReplicaContext;
 
 /// How many pages of archived writes a node builds at once, which bounds their memory.
@@ -79,6 +79,7 @@ pub(crate) struct ClusterNode {
     /// Held while the node writes a backup itself, to bound the memory for blocks.
     backup_lock: tokio::sync::Mutex<()>,
     archive_reads: Semaphore,
+    deletions: Deletions,
     lagging: LaggingGroups,
     runtime: tokio::runtime::Handle,
     /// Cancelled on close.
@@ -121,6 +122,7 @@ impl ClusterNode {
             exports: SnapshotRegistry::new(),
             backup_lock: tokio::sync::Mutex::default(),
             archive_reads: Semaphore::new(MAX_ARCHIVE_READS),
+            deletions: Deletions::default(),
             lagging: LaggingGroups::default(),
             runtime: tokio::runtime::Handle::current(),
             stop: CancellationToken::new(),
@@ -225,6 +227,9 @@ impl ClusterNode {
         work: Work,
         options: RequestOptions,
     ) -> Result<Served, Error> {
+        let _running = self
+            .deletions
+            .admit(first, &database.name, work.access(options.id))?;
         self.router
             .execute(first, work, options)
             .await

@@ -55,7 +55,7 @@ fn archive_follows_a_database_that_is_created_deleted_and_recreated() {
     store
         .restore_copy(&cluster.urls(), &[&deleted])
         .fails("is not recoverable");
-    assert_eq!(store.restored(&cluster, &[]), incarnations[1].0);
+    store.restore_copy(&cluster.urls(), &[]).fails("created again");
     for (written, time) in incarnations {
         assert_eq!(store.restored_at(&cluster, time), written);
         let data = store.scratch(&time.as_millisecond().to_string());

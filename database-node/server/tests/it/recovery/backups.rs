@@ -14,7 +14,10 @@ fn assert_backup_survives(change: impl FnOnce(&mut Cluster)) {
     let (mut cluster, before) = shop(4, 4);
     let (store, gate) = (Store::directory(), Gate::new(&cluster.admin_addresses()));
     let backup = Process::held_at(&gate, || store.backup(&gate.urls(), &["--verify"]));
-    assert!(store.objects("backups").is_empty());
+    let listed = store
+        .spawn(&["backups", "--from", &store.location], &[])
+        .succeeds();
+    assert_eq!(listed["backups"], json!([]));
     let after = fill(cluster.http(), "shop", 0..32);
     change(&mut cluster);
     gate.open();

@@ -6,8 +6,10 @@ mod capacity;
 mod cluster;
 mod commands;
 mod data;
+mod deletion;
 mod gate;
 mod guide;
+mod histories;
 #[cfg(feature = "functions")]
 mod history;
 mod minio;

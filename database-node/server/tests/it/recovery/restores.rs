@@ -139,7 +139,8 @@ fn seeded_cluster_restores_onto_more_nodes_and_obeys_the_filter() {
     store.restore(&options).succeeds();
     assert_eq!(contents(target.nodes[3].address, "shop"), written);
     assert_eq!(contents(target.http(), "default"), in_default);
-    store.backup(&urls, &[]).succeeds();
+    let replaces = ["--replaces", report["origin"].as_str().unwrap()];
+    store.backup(&urls, &replaces).succeeds();
     target.settle();
     let replicas = target.replicas("shop");
     assert_eq!(

@@ -97,6 +97,16 @@ impl Header {
         })
     }
 
+    /// The timestamp up to which a recording segment is trimmed, and whether it has later records.
+    pub(crate) fn backlog(
+        snapshot: &impl Snapshot,
+        database: DatabaseId,
+        segment: Segment,
+    ) -> Result<Option<(Timestamp, bool)>, StoreError> {
+        let header = Self::read(snapshot, database, segment)?.filter(|header| header.gap.is_none());
+        Ok(header.map(|header| (header.horizon, header.bytes() > 0)))
+    }
+
     /// Writes the header of a repack's output, and deletes the records that it does not cover.
     ///
     /// The trims of each source have also deleted the other sources' records from the output, so it gets the latest horizon.

@@ -12,15 +12,18 @@ use super::jobs::{self, Context};
 use super::ranges::Coverage;
 use super::segment::{Chunk, FORMAT, Segment};
 use super::status::Monitor;
-use super::store::{Store, is_cluster_id, to_json};
+use super::store::{Store, is_cluster_id, is_recent, to_json};
 use super::workers::{Lane, Workers};
+use super::writers::admit_cluster;
 use crate::backup::BackupTarget;
 use crate::backup::checksum::Hasher;
-use crate::recovery::protocol::{Describe, Description, Transport, WrappedKey};
+use crate::layout::catalog::DatabaseId;
+use crate::recovery::protocol::{self, Describe, Description, PollDeletions, Transport, WrappedKey};
 use crate::recovery::{Object, RecoveryError};
 
 const STORE: &str = "the backup location";
 const MIN_BACKOFF: Duration = Duration::from_millis(50);
+const DELETION_POLL_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_ROUND_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Clone, Copy)]
@@ -43,6 +46,8 @@ pub struct Archiver {
     pub(super) workers: Workers,
     cluster: Option<String>,
     backups: Vec<BackupEntry>,
+    /// The databases whose current timeline has a base in the store. `None` after a failure.
+    recoverable: Option<Vec<DatabaseId>>,
 }
 
 /// When the next round starts.
@@ -92,6 +97,7 @@ impl Archiver {
             monitor: Arc::new(Monitor::new()),
             cluster: None,
             backups: Vec::new(),
+            recoverable: None,
         }
     }
 
@@ -109,16 +115,37 @@ impl Archiver {
             };
             // New bases make times recoverable, so they do not wait for the interval.
             let known = self.workers.events.len();
-            self.workers.run_until(deadline, |workers| {
+            let has_base = |workers: &Workers| {
                 workers.is_idle(Lane::Base) && workers.events.iter().skip(known).any(is_base)
-            });
+            };
+            loop {
+                let is_awaited = self.is_awaited();
+                self.workers
+                    .run_until(deadline.min(Instant::now() + DELETION_POLL_INTERVAL), has_base);
+                if is_awaited || has_base(&self.workers) || Instant::now() >= deadline {
+                    break;
+                }
+            }
         }
+    }
+
+    /// Whether a deletion waits for the next round. Nodes of earlier releases do not know the request.
+    fn is_awaited(&self) -> bool {
+        let request = PollDeletions {
+            recoverable: self.recoverable.clone(),
+        };
+        protocol::call(&*self.context.transport, None, &request, &[]).is_ok_and(|(is_awaited, _)| is_awaited)
     }
 
     pub(super) fn round(&mut self) -> Next {
         let result = self.try_round();
         let error = result.as_ref().err().map(ToString::to_string);
-        self.monitor.set_error(error.or_else(|| self.workers.error()));
+        let error = error.or_else(|| self.workers.error());
+        // Deleting a database must stay possible if a full disk prevents its base.
+        if error.is_some() {
+            self.recoverable = None;
+        }
+        self.monitor.set_error(error);
         result.unwrap_or(Next::AfterInterval)
     }
 
@@ -158,11 +185,13 @@ impl Archiver {
         };
         self.workers.enqueue(jobs::trims(segment, &description));
         let index = &segment.index;
-        self.monitor.publish(Some(Coverage {
+        let coverage = Coverage {
             cluster: &cluster,
             index,
             backups: &self.backups,
-        }));
+        };
+        self.monitor.publish(Some(coverage));
+        self.recoverable = Some(coverage.current_databases());
         let Some(previous) = stored.map(|archive| archive.head.index) else {
             return Ok(Next::Now);
         };
@@ -241,8 +270,10 @@ impl Archiver {
             target: &self.context.target,
             cluster: &cluster,
         };
-        self.monitor
-            .waiting_for(STORE, || store.check_conditional_writes())?;
+        self.monitor.waiting_for(STORE, || {
+            admit_cluster(store.target, &cluster)?;
+            store.check_conditional_writes()
+        })?;
         self.cluster = Some(cluster.clone());
         Ok(cluster)
     }
@@ -265,7 +296,10 @@ fn append(
 ) -> Result<Option<Segment>, RecoveryError> {
     let at = index.at;
     let put_if_changed = |previous: Option<&Object>, bytes: Vec<u8>| match previous {
-        Some(previous) if previous.checksum == Hasher::for_checksum(&previous.checksum).hash(&bytes) => {
+        Some(previous)
+            if is_recent(previous, at)
+                && previous.checksum == Hasher::for_checksum(&previous.checksum).hash(&bytes) =>
+        {
             Ok(previous.clone())
         }
         _ => store.put(at, bytes),

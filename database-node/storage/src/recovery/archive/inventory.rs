@@ -1,6 +1,6 @@
 //! The backups and archives of a location.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use pliantdb_core::{DatabaseName, Timestamp};
 use serde::Serialize;
@@ -8,9 +8,11 @@ use serde::Serialize;
 use super::planner::{self, Manifests};
 use super::ranges::{BaseSource, Coverage};
 use super::segment::Segment;
+use super::selection::Selector;
 use super::store::{self, Store};
 use super::time::Time;
-use crate::backup::{BackupError, BackupTarget, Origins};
+use super::writers::Record;
+use crate::backup::{BackupError, BackupTarget};
 use crate::layout::catalog::DatabaseId;
 use crate::recovery::protocol::DatabaseDescription;
 use crate::recovery::{Base, Catalog, Object, Plan, RecoveryError};
@@ -21,6 +23,8 @@ pub struct Inventory {
     /// Oldest first.
     pub backups: Vec<BackupEntry>,
     pub archives: Vec<Archive>,
+    /// By origin.
+    pub(super) records: BTreeMap<String, Record>,
 }
 
 #[derive(Debug, Clone)]
@@ -90,6 +94,11 @@ impl BackupEntry {
         }
     }
 
+    /// An unreadable backup may belong to any origin, and must not be passed over silently.
+    pub(super) fn may_belong_to(&self, origins: &[Option<&str>]) -> bool {
+        self.format.is_none() || origins.contains(&self.origin.as_deref())
+    }
+
     fn fill(&mut self, target: &BackupTarget) -> Result<(), RecoveryError> {
         let info = target.read_info(self.id.clone())?;
         self.origin = info.origin().map(str::to_owned);
@@ -108,7 +117,7 @@ impl BackupEntry {
     }
 }
 
-/// Reads the backups that `known` lacks. A damaged backup is listed, but is no base.
+/// Reads the backups that `known` lacks. One that is damaged, or in an archive tier, is listed but is no base.
 pub(super) fn read_backups(
     target: &BackupTarget,
     known: &[BackupEntry],
@@ -124,10 +133,10 @@ pub(super) fn read_backups(
         }
         let mut backup = BackupEntry::named(id);
         match backup.fill(target) {
-            Err(error @ RecoveryError::Backup(BackupError::Target { .. })) => {
+            Err(RecoveryError::Backup(error @ BackupError::Target { .. })) if !error.is_archived() => {
                 // A prune deletes manifests without a lock.
                 if target.backups()?.contains(&backup.id) {
-                    return Err(error);
+                    return Err(error.into());
                 }
             }
             filled => {
@@ -155,36 +164,48 @@ impl Inventory {
         for cluster in &store::clusters(target)? {
             archives.extend(Store { target, cluster }.head()?);
         }
+        Self::with_records(target, backups, archives)
+    }
+
+    fn with_records(
+        target: &BackupTarget,
+        backups: Vec<BackupEntry>,
+        archives: Vec<Archive>,
+    ) -> Result<Self, RecoveryError> {
+        let origins = backups.iter().filter_map(|backup| backup.origin.as_ref());
+        let mut records = BTreeMap::new();
+        for origin in BTreeSet::from_iter(origins.chain(archives.iter().map(|archive| &archive.cluster))) {
+            records.extend(Record::read(target, origin)?.map(|record| (origin.clone(), record)));
+        }
         Ok(Self {
             location: target.location.clone(),
             backups,
             archives,
+            records,
         })
+    }
+
+    /// The name of the newest backup of the location's current history, whatever the archives hold.
+    pub(crate) fn newest_backup(target: &BackupTarget) -> Result<Option<String>, BackupError> {
+        let inventory = Self::with_records(target, read_backups(target, &[])?, Vec::new())?;
+        let origins = inventory
+            .eligible_origins(Selector::default())
+            .map_err(|reason| BackupError::Target {
+                location: target.location.clone(),
+                action: "choose",
+                object: "a backup".to_owned(),
+                reason: format!("it {reason}"),
+            })?;
+        let newest = inventory
+            .backups
+            .iter()
+            .rfind(|backup| backup.may_belong_to(&origins));
+        Ok(newest.map(|backup| backup.id.clone()))
     }
 
     /// Whether the location has no trace of a backup or an archive. A damaged one counts as a trace.
     pub fn is_unused(target: &BackupTarget) -> Result<bool, RecoveryError> {
         Ok(target.backups()?.is_empty() && store::clusters(target)?.is_empty())
-    }
-
-    /// Like [`BackupTarget::origins`], for a cluster that need not have a backup.
-    pub fn origins(&self, cluster: &str) -> Origins {
-        let mut groups = BTreeMap::<Option<&str>, Vec<String>>::new();
-        for backup in self.backups.iter().rev() {
-            groups
-                .entry(backup.origin.as_deref())
-                .or_default()
-                .push(backup.id.clone());
-        }
-        let same = groups
-            .remove(&Some(cluster))
-            .into_iter()
-            .flatten()
-            .rev()
-            .collect();
-        let mut others = Vec::from_iter(groups.into_values());
-        others.sort_unstable_by(|a, b| b.cmp(a));
-        Origins { same, others }
     }
 
     pub(super) fn is_empty(&self) -> bool {

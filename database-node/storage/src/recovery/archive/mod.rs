@@ -9,9 +9,10 @@
 //! segment, the *head*, and the backups determine the recoverable ranges. Nothing is stored in `files/`, where earlier releases
 //! delete every object that no backup lists.
 //!
-//! `index`, `ranges`, `selection`, `planner` and `retention` perform no I/O.
+//! `index`, `ranges`, `histories`, `selection`, `planner` and `retention` perform no I/O.
 
 mod archiver;
+mod histories;
 mod index;
 mod inventory;
 mod jobs;
@@ -27,6 +28,7 @@ mod store;
 mod tests;
 mod time;
 mod workers;
+mod writers;
 
 pub use archiver::{Archiver, Settings};
 pub use index::Gap;
@@ -35,3 +37,5 @@ pub(crate) use prune::prune;
 pub use selection::{Choice, Goal, Selector};
 pub use status::{DatabaseSummary, Monitor, Status, Summary};
 pub use time::{Span, Time};
+pub use writers::Writer;
+pub(crate) use writers::{admit_cluster, replace_named, replace_parent};

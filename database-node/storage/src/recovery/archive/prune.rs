@@ -103,7 +103,7 @@ impl Sweep<'_> {
         self.numbered(&store.path("segments"), first / SEGMENTS_PER_FOLDER, |object| {
             store::segment_number(object).is_some_and(|number| number < first)
         })?;
-        // Segments share these two objects until their contents change, so they can be of any age.
+        // Segments share these two objects until their contents change, so they can be older than `from`.
         let shared = match store.segment(first) {
             Ok(oldest) => [oldest.accounts, oldest.descriptions].map(|object| self.target.path(&object.path)),
             // A later prune starts after the damaged segment.

@@ -5,6 +5,7 @@ use pliantdb_core::{DatabaseName, Timestamp};
 use super::index::{Database, Index, Timeline};
 use super::inventory::BackupEntry;
 use super::time::{Span, Time, intersection, union};
+use crate::layout::catalog::DatabaseId;
 use crate::recovery::Object;
 
 /// An index, with the backups of all clusters in its location.
@@ -63,6 +64,18 @@ impl<'a> Coverage<'a> {
             Span::new(Time::after(oldest), Time::of(timeline.until))
         });
         union(spans.collect())
+    }
+
+    /// The databases that are recoverable up to the end of an open timeline.
+    pub fn current_databases(self) -> Vec<DatabaseId> {
+        let is_current = |database: &&'a Database| {
+            let end = self.of_database(database).last().map(|span| span.until);
+            database
+                .open_timeline()
+                .is_some_and(|open| end == Some(Time::of(open.until)))
+        };
+        let databases = self.index.databases.iter();
+        databases.filter(is_current).map(|database| database.id).collect()
     }
 
     /// The ranges of the databases with this name, or those in which every existing database is recoverable.

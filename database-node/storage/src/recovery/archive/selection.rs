@@ -43,6 +43,8 @@ pub struct Selector<'a> {
     pub cluster: Option<&'a str>,
     /// `None` selects the whole cluster.
     pub database: Option<&'a DatabaseName>,
+    /// The id of the running cluster that is restored into. Its own history takes precedence.
+    pub destination: Option<&'a str>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -74,14 +76,22 @@ impl Inventory {
         if let Some(cluster) = selector.cluster {
             let origins = backups.iter().filter_map(|backup| backup.origin.as_deref());
             let known = list(origins.chain(archives.iter().map(|archive| archive.cluster.as_str())));
-            // An unreadable backup may belong to any cluster, and must not be passed over silently.
-            backups.retain(|backup| backup.format.is_none() || backup.origin.as_deref() == Some(cluster));
+            backups.retain(|backup| backup.may_belong_to(&[Some(cluster)]));
             archives.retain(|archive| archive.cluster == cluster);
             if backups.is_empty() && archives.is_empty() {
                 return Err(RecoveryError::Invalid(format!(
                     "there is no cluster {:?} in {location}; it holds {known}",
                     shorten(cluster)
                 )));
+            }
+        } else {
+            let origins = self
+                .eligible_origins(selector)
+                .map_err(|reason| RecoveryError::Invalid(format!("{location} {reason}")))?;
+            // Otherwise the refusal below lists the databases of all of them.
+            if !origins.is_empty() {
+                backups.retain(|backup| backup.may_belong_to(&origins));
+                archives.retain(|archive| origins.contains(&Some(archive.cluster.as_str())));
             }
         }
         if let Some(name) = selector.database {
@@ -110,6 +120,9 @@ impl Inventory {
                     "there is no database {name:?} in {location}; it holds {known}"
                 )));
             }
+            if selector.goal == Goal::Latest {
+                self.check_single_database(&backups, &archives, name)?;
+            }
         }
         match selector.goal {
             Goal::Latest => self.latest(backups.last().copied(), &archives, selector.database),
@@ -137,6 +150,27 @@ impl Inventory {
                 self.ranges(archives, database)
             )));
         };
+        let has_later_databases = |archive: &&Archive| {
+            let coverage = archive.coverage(&self.backups);
+            let mut ends = coverage
+                .index
+                .databases
+                .iter()
+                .filter_map(|database| coverage.of_database(database).pop());
+            ends.any(|span| !coverage.index.is_prompt(choice.time(), span.until))
+        };
+        if database.is_none() && archives.iter().any(has_later_databases) {
+            let option = match choice {
+                Choice::Backup(backup) => format!("--backup {}", backup.id),
+                Choice::Archive(_, time) => format!("--time {time}"),
+            };
+            return Err(RecoveryError::Invalid(format!(
+                "the whole cluster is recoverable only until {}, but single databases have later states, which \
+                 `pliant-node backups` lists. Restore them one by one, or accept the earlier state with {option} (on \
+                 Kubernetes, with time or id)",
+                choice.time()
+            )));
+        }
         let hides_later_state = |archive: &&Archive| {
             let index = &archive.head.index;
             archive.damage.is_some() && index.is_prompt(Time::of(index.at), choice.time())
@@ -159,7 +193,14 @@ impl Inventory {
         now: Time,
     ) -> Result<Choice<'a>, RecoveryError> {
         let is_future = time.millis_since(now) > MAX_SKEW_MILLIS;
-        let is_live = |archive: &Archive| archive.head.index.is_prompt(Time::of(archive.head.index.at), now);
+        let mut current = self.histories();
+        current.retain(|history| !history.is_replaced);
+        let is_live = |archive: &Archive| {
+            archive.head.index.is_prompt(Time::of(archive.head.index.at), now)
+                && current
+                    .iter()
+                    .any(|history| history.origin == Some(archive.cluster.as_str()))
+        };
         let will_reach = |archive: &Archive| {
             archive.damage.is_none() && archive.coverage(&self.backups).will_reach(database, time)
         };
@@ -242,42 +283,28 @@ impl Inventory {
 
     /// The ways in which the choice may differ from the user's intention.
     pub fn warnings(&self, selector: Selector<'_>, choice: Choice<'_>) -> Vec<String> {
-        let (mut warnings, time) = (Vec::new(), choice.time());
-        let cluster = match choice {
-            Choice::Backup(backup) => backup.origin.as_deref(),
-            Choice::Archive(archive, _) => {
-                let replays = archive.coverage(&self.backups).replays(selector.database, time);
-                for replay in replays.into_iter().flatten().filter(|replay| replay.time < time) {
-                    warnings.push(format!(
-                        "the database {:?} was deleted around that time; using its last archived state, of {}",
-                        replay.database.name, replay.time
-                    ));
-                }
-                for database in archive
-                    .head
-                    .index
-                    .databases
-                    .iter()
-                    .filter(|_| selector.database.is_none())
-                {
-                    if Time::of(database.absent) < time && time <= Time::of(database.created) {
-                        warnings.push(format!("the database {:?} was created around that time, and is left out; to include it, choose a time after {}", database.name, Time::of(database.created)));
-                    }
-                }
-                Some(archive.cluster.as_str())
-            }
+        let (mut warnings, Choice::Archive(archive, time)) = (Vec::new(), choice) else {
+            return Vec::new();
         };
-        for archive in self.archives.iter().filter(|_| selector.goal == Goal::Latest) {
-            let (index, is_chosen) = (&archive.head.index, Some(archive.cluster.as_str()) == cluster);
-            if is_chosen && selector.database.is_none() && !index.is_prompt(time, Time::of(index.at)) {
+        let replays = archive.coverage(&self.backups).replays(selector.database, time);
+        for replay in replays.into_iter().flatten().filter(|replay| replay.time < time) {
+            warnings.push(format!(
+                "the database {:?} was deleted around that time; using its last archived state, of {}",
+                replay.database.name, replay.time
+            ));
+        }
+        for database in archive
+            .head
+            .index
+            .databases
+            .iter()
+            .filter(|_| selector.database.is_none())
+        {
+            if Time::of(database.absent) < time && time <= Time::of(database.created) {
                 warnings.push(format!(
-                    "the whole cluster is recoverable only until {time}, but single databases may have later states; \
-                     see `pliant-node backups`"
-                ));
-            } else if !is_chosen && selector.cluster.is_none() {
-                warnings.push(format!(
-                    "the location also has the archive of another cluster; to use it, pass --cluster {}",
-                    archive.cluster
+                    "the database {:?} was created around that time, and is left out; to include it, choose a time after {}",
+                    database.name,
+                    Time::of(database.created)
                 ));
             }
         }

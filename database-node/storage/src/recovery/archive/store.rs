@@ -82,8 +82,18 @@ pub(super) fn segment_number(object: &ObjectMeta) -> Option<u64> {
 
 /// The timestamp that [`Store::put`] was given.
 pub(super) fn object_timestamp(object: &ObjectMeta) -> Option<Timestamp> {
-    let (bits, _) = object.location.filename()?.split_once('-')?;
+    parse_timestamp(object.location.filename()?)
+}
+
+fn parse_timestamp(name: &str) -> Option<Timestamp> {
+    let (bits, _) = name.split_once('-')?;
     u64::from_str_radix(bits, 16).ok().map(Timestamp::from_bits)
+}
+
+/// Whether a segment may share an earlier object. A bucket's lifecycle rule can archive or delete one that is a day old.
+pub(super) fn is_recent(object: &Object, now: Timestamp) -> bool {
+    let stored_at = object.path.rsplit('/').next().and_then(parse_timestamp);
+    stored_at.is_some_and(|at| now.millis().saturating_sub(at.millis()) < 12 * HOUR_MILLIS)
 }
 
 pub(super) fn to_json(value: &impl Serialize) -> Result<Vec<u8>, RecoveryError> {

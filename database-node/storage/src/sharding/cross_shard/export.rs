@@ -256,6 +256,31 @@ impl ArchiveRead {
     }
 }
 
+/// The timestamp up to which the shard's writes are archived. `None` if all are, or if the shard does not record them.
+pub(super) fn archive_backlog(
+    store: &impl OrderedStore,
+    monitor: &Monitor,
+    extent: Extent,
+) -> Result<Option<Timestamp>, Error> {
+    // A committed transaction is recorded only when it is resolved.
+    let has_intents = monitor.status().locks.transactions().next().is_some();
+    let snapshot = current(store, monitor)?;
+    let mut horizons = Vec::new();
+    for segment in SegmentMap::read(&snapshot, extent)
+        .map_err(StorageError::from)?
+        .iter()
+    {
+        let backlog = Header::backlog(&snapshot, extent.database.id, segment).map_err(StorageError::from)?;
+        if let Some((horizon, has_records)) = backlog
+            // A restore to the horizon excludes a write in that very millisecond.
+            && (has_records || has_intents || monitor.last_write() == horizon)
+        {
+            horizons.push(horizon);
+        }
+    }
+    Ok(horizons.into_iter().min())
+}
+
 /// The number of the first block that each segment lacks.
 pub(crate) fn loaded_blocks(
     store: &impl OrderedStore,

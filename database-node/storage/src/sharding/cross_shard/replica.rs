@@ -4,9 +4,11 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use pliantdb_core::{
-    CollectionName, DocumentId, Error, Freshness, Order, Query, Rejection, Subslot, ViewId, ViewPolicy,
+    CollectionName, DocumentId, Error, Freshness, Order, Query, Rejection, Subslot, Timestamp, ViewId,
+    ViewPolicy,
 };
 
+use super::export::archive_backlog;
 use super::{
     ArchiveRead, BlockPage, DocumentKey, INLINE_BYTES, Monitor, Observation, ShardRead, ShardSnapshot,
     StoredKeys, loaded_blocks, observe,
@@ -139,6 +141,11 @@ impl<'d> ShardReplica<'d> {
     /// The number of blocks that a restore has loaded into each of the shard's slots. May block.
     pub fn loaded_blocks(self) -> Result<Vec<u64>, Error> {
         loaded_blocks(self.0.engine.store.as_ref(), self.monitor(), self.1)
+    }
+
+    /// The timestamp up to which the shard's writes are archived, if later ones await the archiver. May block.
+    pub fn archive_backlog(self) -> Result<Option<Timestamp>, Error> {
+        archive_backlog(self.0.engine.store.as_ref(), self.monitor(), self.1)
     }
 
     /// Reads a page of archived writes, once the replica is resolved far enough. The inner error says why writes are missing.

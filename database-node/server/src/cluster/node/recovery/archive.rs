@@ -28,7 +28,7 @@ const ABANDON_TIMEOUT: Duration = Duration::from_secs(2);
 /// A read moves the shard's clock to its end, which would expire keys early if that were far ahead.
 const MAX_CLOCK_LEAD_MS: u64 = 1000;
 /// How far a shard's clock may be ahead of a node's. The writes of this period count as archived before they are.
-const MAX_SHARD_LEAD_MS: u64 = 5000;
+pub(super) const MAX_SHARD_LEAD_MS: u64 = 5000;
 /// How many databases stop recording at once.
 const STOP_BATCH: usize = 32;
 

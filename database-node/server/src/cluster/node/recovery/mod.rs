@@ -1,13 +1,14 @@
 //! Serves the requests of [`pliantdb_storage::recovery::protocol`]. The receiving node coordinates, and calls the replicas.
 //!
 //! - `description`: the databases and accounts; `export`: snapshots for backups; `archive`: recorded writes
-//! - `restore`: loading a hidden database, and publishing it
+//! - `restore`: loading a hidden database, and publishing it; `deletion`: waiting for the archive before a deletion
 //! - `keys`: the backup key; `space`: the nodes' free space; `error`: which failures a client retries
 //! - `local_backup`: the node as its own client
 //!
 //! Clients repeat requests, so a handler that meets a split or a failed node just reports that it is unavailable.
 
 mod archive;
+mod deletion;
 mod description;
 mod error;
 mod export;
@@ -32,6 +33,7 @@ use pliantdb_storage::shard::{RecoveryOperation, ShardOperation, ShardOutcome};
 use super::ClusterNode;
 use crate::cluster::router::rpc::{self, Rpc};
 use crate::cluster::router::{Catalog, moved, shard_of};
+pub(super) use deletion::Deletions;
 use error::{Handled, RequestError};
 pub(super) use export::ExportPart;
 
@@ -78,6 +80,7 @@ impl ClusterNode {
             ReadArchive(request, _) => self.read_archive(request).await,
             TrimArchive(request, _) => self.trim_archive(request).await.map(without_payload),
             StopArchive(_, _) => self.stop_archive().await.map(without_payload),
+            PollDeletions(request, _) => Handled::Ok(without_payload(self.deletions.poll(request))),
             BeginRestore(request, _) => self.begin_restore(request).await.map(without_payload),
             Load(request, block) => self.load(request, block).await.map(without_payload),
             FinishRestore(request, metadata) => self.finish_restore(request, &metadata).await.map(without_payload),
@@ -106,6 +109,8 @@ impl ClusterNode {
             .or_else(|| self.handle_as::<rpc::ReadExportPart>(bytes))
             .or_else(|| self.handle_as::<rpc::HoldExportPart>(bytes))
             .or_else(|| self.handle_as::<rpc::ReadArchivePart>(bytes))
+            .or_else(|| self.handle_as::<rpc::FenceWrites>(bytes))
+            .or_else(|| self.handle_as::<rpc::ReadBacklog>(bytes))
             .or_else(|| self.handle_as::<rpc::LoadedBlocks>(bytes))
             .or_else(|| self.handle_as::<rpc::MeasureSpace>(bytes))
             .or_else(|| self.handle_as::<rpc::GenerateBackupKey>(bytes))

@@ -27,7 +27,7 @@ use serde_bytes::ByteBuf;
 use crate::execution::queue_protocol::{QueueRequest, QueueResponse};
 use crate::execution::work::{RequestOptions, Served, Work};
 use crate::security::login_sessions::SharedSession;
-pub(crate) use recovery::{FreeSpace, OpenedPart, SealedPage};
+pub(crate) use recovery::{ArchiveState, FreeSpace, OpenedPart, SealedPage};
 
 const VERSION: u8 = 1;
 
@@ -122,6 +122,11 @@ rpcs! {
     30, Control: UnwrapBackupKey { key: WrappedKey } -> [22] Option<Vec<u8>>;
     /// Lists the sessions that were logged out recently, for a node that may have missed that.
     31, Control: EndedSessions { within: Duration } -> [23] Vec<[u8; 32]>;
+    /// Makes the node refuse writes to the database with this first group for a few seconds, or accept them again. This and the
+    /// following are sent only from apply version 12 on.
+    40, Control: FenceWrites { first: GroupId, is_fenced: bool } -> [40] ArchiveState;
+    /// Gets the timestamp up to which a shard's writes are archived, if later ones are not.
+    41, Bulk: ReadBacklog { group: GroupId, slots: Range<Subslot> } -> [41] Option<Timestamp>;
 }
 
 /// The tags of failures.

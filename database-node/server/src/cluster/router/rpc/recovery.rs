@@ -34,3 +34,14 @@ pub(crate) struct FreeSpace {
     /// With fewer usable bytes, its shards stop archiving.
     pub(crate) archive_margin: u64,
 }
+
+/// What a node knows about the archive of a database.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub(crate) struct ArchiveState {
+    /// Whether writes of its clients are running.
+    pub(crate) has_writes: bool,
+    /// Whether one of its replicas records the writes.
+    pub(crate) is_recorded: bool,
+    /// Whether a working archiver has yet to store a base.
+    pub(crate) lacks_base: bool,
+}

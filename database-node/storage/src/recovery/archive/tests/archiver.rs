@@ -356,6 +356,29 @@ fn prune_spares_running_restores_and_the_running_archiver() {
 }
 
 #[test]
+fn latest_state_needs_no_old_copy_of_the_accounts() {
+    let fixture = Fixture::new(None);
+    let mut archiver = fixture.started();
+    let shared = || {
+        let head = Inventory::read(&fixture.target).unwrap().archives.remove(0).head;
+        [head.accounts.path, head.descriptions.path]
+    };
+    let first = shared();
+    fixture.catch_up(&mut archiver);
+    assert_eq!(shared(), first);
+    fixture.cluster.state.lock().now_ms += 24 * 3_600_000;
+    let state = fixture.write();
+    fixture.catch_up(&mut archiver);
+    let later = fixture.write();
+    fixture.catch_up(&mut archiver);
+    fixture.assert_restores(&[state]);
+    for path in first {
+        fixture.target.delete(&fixture.target.path(&path)).unwrap();
+    }
+    fixture.assert_restores(&[later]);
+}
+
+#[test]
 fn lag_grows_and_the_stall_is_reported_while_a_request_hangs() {
     let monitor = Fixture::new(None).started().monitor();
     let range = monitor.status().recoverable.unwrap();

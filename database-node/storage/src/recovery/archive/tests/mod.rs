@@ -1,4 +1,5 @@
 mod archiver;
+mod histories;
 mod model;
 mod planning;
 mod retention;

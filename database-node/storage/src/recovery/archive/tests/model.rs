@@ -60,6 +60,7 @@ pub fn inventory(models: &[&Model]) -> Inventory {
         location: "store".to_owned(),
         backups,
         archives: archives.collect(),
+        records: BTreeMap::new(),
     }
 }
 

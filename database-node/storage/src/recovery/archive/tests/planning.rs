@@ -3,6 +3,7 @@ use std::sync::atomic::Ordering;
 use super::model::{Fault, INTERVAL, Model, inventory, name};
 use crate::recovery::archive::ranges::BaseSource;
 use crate::recovery::archive::segment::{DecodeError, Segment};
+use crate::recovery::archive::writers::Record;
 use crate::recovery::archive::{Choice, Goal, Inventory, Selector, Time, planner};
 use crate::recovery::protocol::WrappedKey;
 
@@ -124,16 +125,17 @@ fn latest_is_the_newer_of_backup_and_archive() {
 }
 
 #[test]
-fn time_selects_the_only_cluster_that_was_archiving() {
+fn time_never_chooses_between_clusters() {
     let mut one = Model::new("one", START);
     let (before, two) = (one.now(), Model::new("two", one.now()));
     one.round(10 * INTERVAL, |_| Some(Fault::Overflow));
     let (stored, both, now) = (inventory(&[&one, &two]), two.now(), one.now());
-    assert_eq!(choice(&stored, at(before), now), "one");
-    assert_contains(
-        &choice(&stored, at(both), now),
-        &["cluster one", "cluster two", "--cluster"],
-    );
+    for selector in [at(before), at(both), Selector::default()] {
+        assert_contains(
+            &choice(&stored, selector, now),
+            &["one (last", "two (last", "--cluster"],
+        );
+    }
     let of = |cluster: &str| {
         choice(
             &stored,
@@ -147,6 +149,74 @@ fn time_selects_the_only_cluster_that_was_archiving() {
     assert_eq!(of("two"), "two");
     assert_contains(&of("one"), &["is not recoverable"]);
     assert_contains(&of("three"), &["no cluster \"three\"", "one, two"]);
+}
+
+#[test]
+fn earlier_time_is_found_in_a_replaced_cluster() {
+    let one = Model::new("one", START);
+    let two = Model::new("two", Time(one.now().0 + INTERVAL));
+    let mut stored = inventory(&[&one, &two]);
+    let record = Record {
+        name: None,
+        replaced_after: Some(one.now()),
+    };
+    stored.records.insert("one".to_owned(), record);
+    let chosen = [at(one.now()), at(two.now()), Selector::default()]
+        .map(|selector| choice(&stored, selector, two.now()));
+    assert_eq!(chosen, ["one", "two", "two"]);
+}
+
+#[test]
+fn latest_state_of_a_recreated_database_must_be_chosen() {
+    let (mut model, shop) = (Model::new("one", START), name("shop"));
+    let latest = Selector {
+        database: Some(&shop),
+        ..Selector::default()
+    };
+    let last = model.now();
+    model.delete("shop");
+    model.rounds(1);
+    assert_eq!(choice(&inventory(&[&model]), latest, model.now()), "one");
+    model.create("shop");
+    for (rounds, newest) in [(1, "not recoverable yet"), (4, "are: --time")] {
+        model.rounds(rounds);
+        assert_contains(
+            &choice(&inventory(&[&model]), latest, model.now()),
+            &["created again", newest, &format!("; --time {last}")],
+        );
+    }
+    let earlier = Selector {
+        goal: Goal::At(last),
+        ..latest
+    };
+    assert_eq!(choice(&inventory(&[&model]), earlier, model.now()), "one");
+
+    let first = model.back_up(1_000);
+    model.create("shop");
+    let second = model.back_up(1_000);
+    let mut stored = inventory(&[&model]);
+    stored.archives.clear();
+    assert_contains(
+        &choice(&stored, latest, model.now()),
+        &[&format!("--backup {second}; --backup {first}")],
+    );
+}
+
+#[test]
+fn latest_state_of_the_cluster_does_not_drop_later_writes_unasked() {
+    let mut model = Model::new("one", START);
+    let last = model.now();
+    for _ in 0..20 {
+        model.round(INTERVAL, |database| {
+            (database == "logs").then_some(Fault::Unavailable)
+        });
+    }
+    let stored = inventory(&[&model]);
+    assert_contains(
+        &choice(&stored, Selector::default(), model.now()),
+        &["later states", &format!("--time {last}")],
+    );
+    assert_eq!(choice(&stored, at(last), model.now()), "one");
 }
 
 #[test]
