@@ -34,7 +34,8 @@ pub struct BackupSource {
     #[schemars(length(max = 40), extend("format" = "date-time"))]
     pub time: Option<String>,
 
-    /// The status.cluster of the original PliantCluster, if the source has the data of several.
+    /// The status.cluster of the original PliantCluster. If the source has the data of several unrelated clusters, the
+    /// restore waits for this field or for id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32), regex(pattern = r"^[0-9a-f]{32}$"))]
     pub cluster_id: Option<String>,
@@ -81,7 +82,8 @@ pub struct DatabaseSource {
     #[schemars(length(max = 40), extend("format" = "date-time"))]
     pub time: Option<String>,
 
-    /// The status.cluster of the original PliantCluster, if the source has the data of several.
+    /// The status.cluster of the original PliantCluster. Defaults to the database's own cluster, if that has written to
+    /// the source. Otherwise a source with several unrelated clusters needs this field or id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32), regex(pattern = r"^[0-9a-f]{32}$"))]
     pub cluster_id: Option<String>,

@@ -142,6 +142,14 @@ spec:
                     nullable: true
                     pattern: ^[A-Za-z0-9_-]+$
                     type: string
+                  replaces:
+                    description: "For a destination: the status.cluster of former clusters whose place this one takes. Otherwise a destination that another cluster has written to is refused, unless this one was restored later under the same namespace and name."
+                    items:
+                      maxLength: 32
+                      pattern: ^[0-9a-f]{32}$
+                      type: string
+                    maxItems: 16
+                    type: array
                   url:
                     description: >-
                       s3://BUCKET/PATH for S3 and compatible stores, gs://BUCKET/PATH for Google

@@ -11,21 +11,27 @@ use crate::users::{await_status, resource};
 
 const TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Takes a backup of `shop` as the schedule `yearly` would, and returns its id.
+/// Takes a backup of `cluster` as the schedule `yearly` would, and returns its final status.
 #[track_caller]
-fn back_up(namespace: &Namespace, store: &ObjectStore, name: &str) -> String {
+fn try_back_up(namespace: &Namespace, cluster: &str, destination: &Value, name: &str) -> Value {
     namespace.apply(&credentials(SECRET_KEY)).ok();
     let mut backup = resource(
         "PliantBackup",
         name,
-        &json!({"cluster": "shop", "destination": store.location()}),
+        &json!({"cluster": cluster, "destination": destination}),
     );
     backup["metadata"]["labels"] = json!({"pliantdb.dev/schedule": "yearly"});
     namespace.apply(&backup).ok();
     let status = || namespace.get("pliantbackup", name)["status"].take();
-    let status = wait_for("the backup", TIMEOUT, status, |status| {
+    wait_for("the backup", TIMEOUT, status, |status| {
         status["finishedAt"].is_string()
-    });
+    })
+}
+
+/// Takes a backup of `shop`, and returns its id.
+#[track_caller]
+fn back_up(namespace: &Namespace, destination: &Value, name: &str) -> String {
+    let status = try_back_up(namespace, "shop", destination, name);
     assert_eq!(status["phase"], "Completed", "{status}");
     status["id"].as_str().expect("an id").to_owned()
 }
@@ -50,11 +56,13 @@ fn recreated_cluster_is_reported_and_expires_no_earlier_backup() {
         .ok();
     await_status(&namespace, "pliantdatabase/orders", "Ready", "Applied");
     cluster.put("ada", &json!(1815));
-    let good = back_up(&namespace, &store, "good");
+    let good = back_up(&namespace, &store.location(), "good");
     assert!(namespace.events("DatabaseRecreated").is_empty());
 
+    let mut replacing = store.location();
+    replacing["replaces"] = json!([cluster.status()["cluster"]]);
     recreate(&namespace, &json!({}));
-    let [_, empty] = ["expired", "newest"].map(|name| back_up(&namespace, &store, name));
+    let [_, empty] = ["expired", "newest"].map(|name| back_up(&namespace, &replacing, name));
     let schedule = json!({"cluster": "shop", "schedule": "@yearly", "destination": store.location(), "retention": {"count": 1}});
     namespace
         .apply(&resource("PliantBackupSchedule", "yearly", &schedule))
@@ -78,8 +86,6 @@ fn recreated_cluster_is_reported_and_expires_no_earlier_backup() {
 
     let from = |id: Option<&str>| json!({"bootstrap": {"backup": {"source": store.location(), "id": id}}});
     namespace.apply(&Database::manifest("newest", &from(None))).ok();
-    namespace.await_event("ForeignBackups");
-    assert!(namespace.events("ForeignBackups")[0].contains(&good));
     let origin = cluster.status()["cluster"].take();
     let expected = format!("{empty} of the cluster {}", origin.as_str().expect("an id"));
     namespace.await_condition("newest", "Ready", "True", "NodesReady");
@@ -93,6 +99,32 @@ fn recreated_cluster_is_reported_and_expires_no_earlier_backup() {
     ] {
         namespace.await_event(reason);
     }
+}
+
+#[test]
+fn clone_cannot_write_to_the_path_that_its_recreated_source_takes_over() {
+    let _shared = TESTBED_LOCK.read();
+    let store = ObjectStore::start("clone-store");
+    let (namespace, location) = (Namespace::new("clone"), store.location());
+    let cluster = Database::create(&namespace, "shop", &json!({}));
+    cluster.put("ada", &json!(1815));
+    back_up(&namespace, &location, "first");
+
+    let spec = json!({"bootstrap": {"backup": {"source": location}}});
+    Database::create(&namespace, "staging", &spec).put("ada", &json!(0));
+    let refused = try_back_up(&namespace, "staging", &location, "staging");
+    let message = refused["message"].as_str().unwrap_or_default();
+    assert!(
+        refused["phase"] == "Failed" && message.contains("/shop, last written"),
+        "{refused}"
+    );
+
+    recreate(&namespace, &spec);
+    cluster.await_document("ada", &json!(1815));
+    cluster.put("ada", &json!(1852));
+    back_up(&namespace, &location, "second");
+    recreate(&namespace, &spec);
+    cluster.await_document("ada", &json!(1852));
 }
 
 #[test]
@@ -146,7 +178,7 @@ fn restore_skips_no_migration_and_revives_no_revoked_key() {
         .ok();
     let [leaked, deleted, kept] =
         ["app", "deleted", "kept"].map(|name| user(name, "writer", json!({}), "Applied"));
-    back_up(&namespace, &store, "early");
+    back_up(&namespace, &store.location(), "early");
 
     declare(20, "Applied");
     declare(30, "Applied");
@@ -201,7 +233,7 @@ fn backup_uses_the_running_template_while_another_is_staged() {
         },
     }));
     namespace.await_condition("shop", "Progressing", "False", "WaitingForWindow");
-    back_up(&namespace, &store, "staged");
+    back_up(&namespace, &store.location(), "staged");
     let pod = namespace.get("job", "staged-backup")["spec"]["template"].take();
     assert_eq!(pod["metadata"]["labels"]["sidecar.istio.io/inject"], "false");
     assert!(

@@ -126,6 +126,7 @@ async fn destination(args: &BackupArgs, access: &Access) -> Result<BackupLocatio
                 claim_name,
                 path: None,
             }),
+            replaces: Vec::new(),
         });
     }
     let mut schedules = backups::schedules(access, &args.name).await?;

@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, PodTemplateSpec, Secret};
 use kube::ResourceExt;
-use pliant_crds::{BackupLocation, PliantCluster};
+use pliant_crds::{BackupLocation, PliantCluster, RestorePhase};
 
 use crate::controllers::cluster::build::JobBase;
 use crate::controllers::cluster::observe::revisions;
@@ -48,6 +48,9 @@ pub async fn job_base(
         None => None,
     };
     let modes = pvc.and_then(|pvc| pvc.spec?.access_modes).unwrap_or_default();
+    let restore = cluster
+        .restore()
+        .filter(|restore| restore.phase == RestorePhase::Completed);
     Ok(JobBase {
         cluster: cluster.name_any(),
         namespace: cluster.namespace().unwrap_or_default(),
@@ -55,6 +58,7 @@ pub async fn job_base(
         template,
         secret_keys: data.into_keys().collect(),
         is_volume_shared: modes.iter().any(|mode| mode.ends_with("Many")),
+        restored_at: restore.and_then(|restore| Some(restore.finished_at.as_ref()?.0)),
     })
 }
 

@@ -28,6 +28,7 @@ pub(super) struct Report {
     backup: Option<String>,
     time: Option<String>,
     origin: Option<String>,
+    /// Only from images that choose between clusters by time.
     newest_of_other_origins: Vec<String>,
     seeded: bool,
     missing: bool,
@@ -50,6 +51,15 @@ impl Report {
             arguments: self.resume.clone(),
             finished_at: (phase != RestorePhase::Pending).then(|| Time(resources::now())),
         }
+    }
+
+    /// Whether an older image has chosen the most recent of several clusters. Current ones refuse to.
+    fn is_ambiguous(&self) -> bool {
+        !self.newest_of_other_origins.is_empty()
+            || self
+                .warnings
+                .iter()
+                .any(|warning| warning.contains("archive of another cluster"))
     }
 
     /// The note of the event `RestoreWarning`.

@@ -215,6 +215,12 @@ async fn run_job(
                     return Ok(ReconcileResult::blocked(failed(error)));
                 }
             };
+            if report.is_ambiguous() && source.id.is_none() && source.cluster_id.is_none() {
+                return Ok(ReconcileResult::blocked(failed(format!(
+                    "the source has the data of several clusters, so choose one with clusterId or id. The most recent is {}",
+                    report.describe()
+                ))));
+            }
             *status = Some(report.status());
             // Nodes that started before the status is stored could pass for a complete cluster.
             if status.as_ref().is_some_and(RestoreStatus::is_unfinished)
@@ -252,14 +258,6 @@ async fn publish_report(context: &Context, cluster: &PliantCluster, report: Repo
     }
     if let Some(note) = report.warning() {
         resource_events::warning(context, cluster, "RestoreWarning", &note).await;
-    }
-    if !report.newest_of_other_origins.is_empty() {
-        let note = format!(
-            "using {backup}, but the source also has backups of other or unknown clusters (the newest of each: {}). If \
-             data is missing, create a cluster with one of them as spec.bootstrap.backup.id",
-            report.newest_of_other_origins.join(", ")
-        );
-        resource_events::warning(context, cluster, "ForeignBackups", &note).await;
     }
 }
 

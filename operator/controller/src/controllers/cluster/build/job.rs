@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentSpec, DeploymentStrategy, RollingUpdateDeployment};
 use k8s_openapi::api::batch::v1::{Job, JobSpec};
 use k8s_openapi::api::core::v1::{
@@ -55,6 +56,8 @@ pub struct JobBase {
     pub secret_keys: Vec<String>,
     /// Whether several Kubernetes nodes can mount the location's volume at once.
     pub is_volume_shared: bool,
+    /// When the cluster's restore completed, if it was restored.
+    pub restored_at: Option<Timestamp>,
 }
 
 /// `None` only if the template has no container.
@@ -155,7 +158,7 @@ fn pod_template(
         name: node.name.clone(),
         image: node.image.clone(),
         args: Some(arguments(base, location, task)),
-        env: Some(environment(node, &base.secret_keys, location, task)),
+        env: Some(environment(node, base, location, task)),
         env_from: location.credentials_secret.clone().map(|name| {
             vec![EnvFromSource {
                 secret_ref: Some(SecretEnvSource { name, optional: None }),
@@ -279,6 +282,7 @@ mod tests {
         cluster.encryption = serde_json::from_value(json!({"secretName": "key"})).expect("a key");
         let base = JobBase {
             is_volume_shared: false,
+            restored_at: Some(Timestamp::UNIX_EPOCH),
             template: pod::template(&cluster, &cluster.groups[0], "config"),
             cluster: cluster.name,
             namespace: cluster.namespace,
@@ -316,6 +320,37 @@ mod tests {
             let node = serde_json::from_value(node).expect("a container");
             assert_eq!(json!(resources(&node, task))["requests"]["cpu"], expected);
         }
+    }
+
+    #[test]
+    fn backup_identifies_its_cluster_to_the_destination() {
+        let (task, ids) = (
+            Task::Backup {
+                id: "a",
+                nodes: &[],
+                verify: false,
+            },
+            ["a".repeat(32), "b".repeat(32)],
+        );
+        let inherited = json!({"env": [{"name": "PLIANT_BACKUP_WRITER", "value": "other"}]});
+        let pod = pod_of(&task, inherited, json!({"url": "s3://b", "replaces": ids}), &[]);
+        let mut variables = pod["spec"]["containers"][0]["env"]
+            .as_array()
+            .expect("a list")
+            .clone();
+        variables.retain(|found| {
+            found["name"]
+                .as_str()
+                .is_some_and(|name| name.starts_with("PLIANT_BACKUP_"))
+        });
+        assert_eq!(
+            variables,
+            [
+                json!({"name": "PLIANT_BACKUP_WRITER", "value": "store/shop"}),
+                json!({"name": "PLIANT_BACKUP_RESTORED_AT", "value": "1970-01-01T00:00:00Z"}),
+                json!({"name": "PLIANT_BACKUP_REPLACES", "value": ids.join(",")}),
+            ]
+        );
     }
 
     #[test]

@@ -138,7 +138,7 @@ pub(super) fn arguments(base: &JobBase, location: &BackupLocation, task: &Task<'
 
 pub(super) fn environment(
     node: &Container,
-    secret_keys: &[String],
+    base: &JobBase,
     location: &BackupLocation,
     task: &Task<'_>,
 ) -> Vec<EnvVar> {
@@ -155,6 +155,9 @@ pub(super) fn environment(
             revoked_keys(),
         ],
     };
+    if matches!(task, Task::Backup { .. } | Task::Archive { .. }) {
+        own.extend(writer(base, location));
+    }
     let (prefix, endpoint_variable) = match location.url.as_deref().and_then(|url| url.split_once(':')) {
         Some(("gs", _)) => ("GOOGLE_", "GOOGLE_BASE_URL"),
         Some(("az", _)) => ("AZURE_", "AZURE_STORAGE_ENDPOINT"),
@@ -179,7 +182,7 @@ pub(super) fn environment(
     let is_set = |name: &str| {
         own.iter()
             .map(|own| &own.name)
-            .chain(secret_keys)
+            .chain(&base.secret_keys)
             .any(|set| set == name)
     };
     let is_dropped = |name: &str| {
@@ -190,6 +193,25 @@ pub(super) fn environment(
     };
     let inherited = node.env.iter().flatten().filter(|found| !is_dropped(&found.name));
     own.iter().chain(inherited).cloned().collect()
+}
+
+/// Lets a destination tell a recreated cluster from a clone. Older images ignore these variables.
+fn writer(base: &JobBase, destination: &BackupLocation) -> impl Iterator<Item = EnvVar> {
+    let replaces = (!destination.replaces.is_empty()).then(|| destination.replaces.join(","));
+    let values = [
+        (
+            "PLIANT_BACKUP_WRITER",
+            Some(format!("{}/{}", base.namespace, base.cluster)),
+        ),
+        (
+            "PLIANT_BACKUP_RESTORED_AT",
+            base.restored_at.map(|at| at.to_string()),
+        ),
+        ("PLIANT_BACKUP_REPLACES", replaces),
+    ];
+    values
+        .into_iter()
+        .filter_map(|(name, value)| Some(variable(name, value?)))
 }
 
 fn revoked_keys() -> EnvVar {

@@ -104,6 +104,33 @@ async fn no_node_starts_until_the_seed_is_recorded() {
 }
 
 #[tokio::test]
+async fn ambiguous_source_starts_no_node_until_the_spec_names_a_cluster() {
+    let archive = "the location also has the archive of another cluster; to use it, pass --cluster a";
+    let of_older_image = [
+        json!({"seeded": true, "newestOfOtherOrigins": ["b0"]}).to_string(),
+        json!({"seeded": true, "warnings": [archive]}).to_string(),
+    ];
+    for report in of_older_image {
+        let api = after_seed(0, &report).await;
+        settle(&api).await;
+        let (_, message) = condition(&api, "Degraded");
+        assert!(message.contains("clusterId") && !has_nodes(&api), "{message}");
+
+        let backup = json!({"source": {"url": "s3://b"}, "clusterId": "a".repeat(32)});
+        set_spec(&api, "bootstrap", json!({"backup": backup}));
+        // These discard the PVC, create another, and start its Job.
+        for _ in 0..3 {
+            run_reconcile(&samples::context(&api), &cluster(false)).await;
+        }
+        let job = job(&api).expect("another seed Job");
+        assert!(get(&api, &job).to_string().contains("--cluster=aaaa"));
+        samples::end_job(&api, &job, 0, &report);
+        settle(&api).await;
+        assert!(has_nodes(&api));
+    }
+}
+
+#[tokio::test]
 async fn only_the_load_job_completes_a_restore_and_it_stays_completed() {
     let api = after_seed(0, SEEDED).await;
     settle(&api).await;
