@@ -46,10 +46,14 @@ export class TestNode {
     return node;
   }
 
-  /** Bootstraps a cluster, or joins that of `seed`. */
+  /** Bootstraps a cluster in one-leader mode, or joins that of `seed`. */
   static async startMember(name: string, zone: string, seed?: TestNode): Promise<TestNode> {
     const args = ["--nodes-listen", "127.0.0.1:0", "--node-name", name, "--node-attributes", `zone=${zone}`];
-    if (!seed) return TestNode.start(...args);
+    if (!seed) {
+      const first = await TestNode.start(...args);
+      await until("one-leader mode", () => first.admin("PUT", "/mode", { mode: "OneLeader" }));
+      return first;
+    }
     const { token, seeds } = await seed.admin<{ token: string; seeds: string[] }>("POST", "/join-tokens", {});
     return TestNode.start(...args, "--join", seeds.join(","), "--join-token-file", secretFile(token));
   }

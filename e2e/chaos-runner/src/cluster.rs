@@ -161,6 +161,9 @@ impl Cluster {
     /// # Errors
     /// If the process cannot be started or no node issues a join token.
     pub fn start(&mut self, index: usize) -> Result<(), Failure> {
+        if index == 1 && self.mode == Mode::OneLeader {
+            self.on_any_node(|control| control.switch(Mode::OneLeader))?;
+        }
         self.start_empty(index, index > 0)
     }
 

@@ -53,7 +53,9 @@ impl Cluster {
             memory_limit,
             members: Vec::new(),
         };
-        for _ in 0..3 {
+        cluster.add_node()?;
+        cluster.switch(Mode::OneLeader)?;
+        for _ in 1..3 {
             cluster.add_node()?;
         }
         if mode == Mode::Quorum {

@@ -62,7 +62,8 @@ enum ClusterCommand {
     /// Switch between one-leader mode and quorum mode while the cluster keeps serving
     #[command(
         after_help = "To abort a switch in progress, switch to the previous mode. `switch one-leader --leader NAME` \
-             also changes the leader."
+             also changes the leader. A new cluster switches to quorum mode by itself at three nodes, unless you have \
+             run `switch one-leader`."
     )]
     Switch(SwitchArgs),
     /// Set the failover policy for one-leader mode
@@ -209,7 +210,7 @@ pub(crate) enum Policy {
 /// Runs a `cluster` command.
 pub fn run(args: &ClusterArgs, out: Output) -> Result<(), Failure> {
     match &args.command {
-        ClusterCommand::Status { admin } => status::show(&admin.connect()?.status_with_health()?, out),
+        ClusterCommand::Status { admin } => status::show(&admin.connect()?, out),
         ClusterCommand::Shards(args) => shards::run(args, out),
         ClusterCommand::Join(args) => join::run(args, out),
         ClusterCommand::Rebalance(command) => rebalance::run(command, out),

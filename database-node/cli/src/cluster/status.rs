@@ -2,15 +2,36 @@
 
 use pliantdb_core::admin::health::StatusWithHealth;
 use pliantdb_core::admin::{ClusterStatus, Mode, NodeState, Switch, SwitchPhase, display};
+use serde::Serialize;
 
+use super::connection::{self, AdminClient, AdminResponse};
 use crate::failure::Failure;
 use crate::output::{Output, Row};
 
 /// Time without contact after which a node is shown as unreachable.
 const UNREACHABLE_AFTER_SECONDS: f64 = 3.0;
 
-pub(super) fn show(status: &StatusWithHealth, out: Output) -> Result<(), Failure> {
-    out.result(&summary(status), status)?;
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Report<'a> {
+    #[serde(flatten)]
+    status: &'a StatusWithHealth,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    full_disks: &'a [String],
+}
+
+/// The nodes that reject writes for lack of space. A node of an earlier release reports only itself.
+fn full_disks(admin: &AdminClient, status: &ClusterStatus) -> Result<Vec<String>, Failure> {
+    match admin.try_send("GET", "/full-disks", None)? {
+        AdminResponse::Success(names) => connection::parse_json(&names),
+        AdminResponse::Problem { .. } => Ok(Vec::from_iter(status.node.clone().filter(|_| status.disk_full))),
+    }
+}
+
+pub(super) fn show(admin: &AdminClient, out: Output) -> Result<(), Failure> {
+    let status = &admin.status_with_health()?;
+    let full_disks = &full_disks(admin, status)?;
+    out.result(&summary(status, full_disks), &Report { status, full_disks })?;
     // The JSON output is a single object that includes the tables' data.
     if out.is_json() {
         return Ok(());
@@ -71,7 +92,7 @@ pub(super) fn show(status: &StatusWithHealth, out: Output) -> Result<(), Failure
     out.rows(headings, databases.collect::<Result<Vec<_>, _>>()?)
 }
 
-fn summary(status: &StatusWithHealth) -> String {
+fn summary(status: &StatusWithHealth, full_disks: &[String]) -> String {
     let mut lines = vec![format!("cluster      {}", status.cluster)];
     lines.push(match (status.mode, &status.leader) {
         (Mode::OneLeader, Some(leader)) => format!("mode         one leader, {leader}"),
@@ -106,6 +127,12 @@ fn summary(status: &StatusWithHealth) -> String {
         lines.push(
             "warning      there is no meta leader, so the status of the other nodes is unknown".to_owned(),
         );
+    }
+    if !full_disks.is_empty() {
+        lines.push(format!(
+            "degraded     the disk is full on {}, so writes to the shards led there fail; add space, or delete data",
+            full_disks.join(", ")
+        ));
     }
     for group in status.unhealthy() {
         if !group.has_leader {
@@ -169,7 +196,7 @@ mod tests {
             "groups": 2, "settled": 1, "failover": {"policy": "Manual"}, "replicationFactor": 3, "applyVersion": 1,
             "nodes": [], "databases": []
         });
-        let text = summary(&serde_json::from_value(status).unwrap());
+        let text = summary(&serde_json::from_value(status).unwrap(), &[]);
         let expected = "in progress  to quorum, aborted and rolling back; 1 of 2 groups settled";
         assert!(text.contains(expected), "{text}");
     }

@@ -67,6 +67,7 @@ pub(super) async fn open(
     .await?;
     let cluster = Arc::new(cluster);
     tokio::spawn(Cluster::refresh_placements(Arc::downgrade(&cluster)));
+    tokio::spawn(Cluster::keep_default_mode(Arc::downgrade(&cluster)));
     let nodes_address = cluster.member().network().local_address();
     tracing::info!(%nodes_address, name = clustering.name, "Listening for other nodes");
     let retention = options

@@ -62,6 +62,11 @@ impl Meta {
                 Ok(MetaOutcome::Done)
             }
             MetaCommand::Switch { to } => self.begin_switch(*to),
+            MetaCommand::EnterDefaultMode => self.enter_default_mode(),
+            MetaCommand::OverrideDefaultMode => {
+                self.has_default_mode = false;
+                Ok(MetaOutcome::Done)
+            }
             MetaCommand::AbortSwitch { switch } => self.abort_switch(*switch),
             MetaCommand::Settled { group, epoch } => self.settle(*group, *epoch),
             MetaCommand::SetFailover(failover) => self.set_failover(*failover),
@@ -262,7 +267,10 @@ impl Meta {
         }
     }
 
-    fn begin_switch(&mut self, to: Mode) -> Outcome {
+    pub(super) fn begin_switch(&mut self, to: Mode) -> Outcome {
+        if let Some(outcome) = self.preceded_switch(to) {
+            return Ok(outcome);
+        }
         self.refuse_during_switch()?;
         if to == self.mode {
             return Err(MetaRejection::NothingToDo);

@@ -101,6 +101,10 @@ pub enum MetaCommand {
     Reshard(ReshardCommand),
     /// Restores a database or accounts, from apply version 10.
     Restore(RestoreCommand),
+    /// Starts the switch to quorum mode, unless [`Self::OverrideDefaultMode`] came first. From apply version 12.
+    EnterDefaultMode,
+    /// Records that the administrator chooses the mode from now on. From apply version 12.
+    OverrideDefaultMode,
 }
 
 /// The parameters of a forced failover.

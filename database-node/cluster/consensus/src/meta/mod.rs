@@ -8,6 +8,7 @@
 mod admission;
 mod apply;
 mod command;
+mod default_mode;
 mod desired_state;
 mod filters;
 mod placement;
@@ -75,6 +76,9 @@ pub struct Meta {
     /// Likewise, from apply version 10.
     #[serde(skip)]
     recovery: Recovery,
+    /// Likewise, from apply version 12.
+    #[serde(skip)]
+    has_default_mode: bool,
 }
 
 /// The replication mode, which determines when a write is acknowledged.
@@ -229,6 +233,7 @@ impl Meta {
             rebalancing: Rebalancing::of_new_cluster(apply_version),
             resharding: Resharding::default(),
             recovery: Recovery::default(),
+            has_default_mode: false,
         };
         meta.add_group(META, None);
         meta

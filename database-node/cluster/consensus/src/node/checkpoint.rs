@@ -17,7 +17,8 @@ use crate::meta::{MAX_SHARDS_VERSION, Meta, Resharding, SHARDING_VERSION};
 ///
 /// Under apply version 1 it is encoded as its three fields, so that the previous release can read it. From version 2,
 /// the state of rebalancing follows, from version 3 that of resharding, from version 7 each `maxShards`, from
-/// version 8 the suspended moves, from version 10 the restores, and from version 11 the groups that started packed.
+/// version 8 the suspended moves, from version 10 the restores, from version 11 the groups that started packed, and
+/// from version 12 whether the mode is the default.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Checkpoint {
     pub(crate) at: EntryId,
@@ -30,7 +31,7 @@ impl Checkpoint {
     /// The version of its log record, which follows the apply version. An older build refuses the record instead of
     /// dropping the placement rules (version 2), taking one shard for a whole database (version 3), or breaking the promises
     /// of other leaders (version 4, from apply version 6). Version 5 adds `maxShards`, version 6 suspended moves,
-    /// version 7 restores, and version 8 segments.
+    /// version 7 restores, version 8 segments, and version 9 the default mode.
     pub(crate) fn record_version(&self) -> u8 {
         self.states() + u8::from(self.meta.apply_version() >= super::PROMISES_VERSION)
     }
@@ -44,6 +45,7 @@ impl Checkpoint {
             + u8::from(self.meta.is_paced())
             + u8::from(self.meta.supports_recovery())
             + u8::from(self.meta.supports_segments())
+            + u8::from(self.meta.supports_default_mode())
     }
 }
 
@@ -81,13 +83,16 @@ impl Serialize for Checkpoint {
         if self.meta.supports_segments() {
             fields.serialize_element(&self.meta.resharding().initially_packed)?;
         }
+        if self.meta.supports_default_mode() {
+            fields.serialize_element(&self.meta.has_default_mode())?;
+        }
         fields.end()
     }
 }
 
 impl<'de> Deserialize<'de> for Checkpoint {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_tuple(9, CheckpointVisitor)
+        deserializer.deserialize_tuple(10, CheckpointVisitor)
     }
 }
 
@@ -126,6 +131,13 @@ impl<'de> Visitor<'de> for CheckpointVisitor {
                 fields
                     .next_element()?
                     .ok_or_else(|| missing("initially_packed"))?,
+            );
+        }
+        if meta.supports_default_mode() {
+            meta.set_default_mode(
+                fields
+                    .next_element()?
+                    .ok_or_else(|| missing("has_default_mode"))?,
             );
         }
         let meta = Arc::new(meta);

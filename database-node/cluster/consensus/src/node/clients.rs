@@ -633,6 +633,10 @@ impl<L: OrderedStore> Node<L> {
             MetaCommand::Rebalance(_) => self
                 .meta()
                 .and_then(|meta| Some(meta.require_rebalancing().err()?.to_string())),
+            MetaCommand::EnterDefaultMode | MetaCommand::OverrideDefaultMode => self
+                .meta()
+                .filter(|meta| !meta.supports_default_mode())
+                .map(|_| "the default mode needs apply version 12".to_owned()),
             MetaCommand::Reshard(ReshardCommand::SetLimits { .. }) => self.meta().and_then(|meta| {
                 Some(
                     meta.require_version("maxShards needs", MAX_SHARDS_VERSION)

@@ -20,6 +20,9 @@ const DEFAULT_TOKEN_LIFETIME: Duration = Duration::from_secs(60 * 60);
 /// A node that has been unreachable this long is not expected back soon.
 const GONE_AFTER: Duration = Duration::from_secs(15);
 
+/// The status does not probe a node that has been unreachable for longer, because it would wait for the timeout.
+const PROBED_WITHIN: Duration = Duration::from_secs(3);
+
 /// How long the surviving nodes get to rejoin a recovered meta group and report their replicas.
 const REJOIN_WAIT: Duration = Duration::from_secs(5);
 
@@ -116,7 +119,7 @@ impl Cluster {
 
     /// Starts a mode switch, or aborts the open switch if the requested mode is the current one.
     pub(crate) async fn set_mode(&self, request: admin::DesiredMode) -> AdminResult<admin::StartedSwitch> {
-        let meta = self.meta()?;
+        let mut meta = self.meta()?;
         let to = match (request.mode, request.leader) {
             (admin::Mode::Quorum, None) => Mode::Quorum,
             (admin::Mode::Quorum, Some(leader)) => {
@@ -130,6 +133,11 @@ impl Cluster {
                 leader: default_leader(&meta),
             },
         };
+        // A request for quorum mode keeps the default, so that the cluster still gets there if this request is refused.
+        if to != Mode::Quorum && meta.has_default_mode() {
+            self.change_and_apply(MetaCommand::OverrideDefaultMode).await?;
+            meta = self.meta()?;
+        }
         match meta.switch() {
             Some(switch) if !switch.is_aborting && switch.to == to => Ok(open_switch(&meta)),
             Some(switch) if switch.is_aborting && meta.mode() == to => Ok(open_switch(&meta)),
@@ -148,26 +156,23 @@ impl Cluster {
                 let status = status.map_err(|error| AdminError::Unavailable(error.to_string()))?;
                 require_reachable(&unreachable_nodes(&status))?;
                 if to == Mode::Quorum {
-                    self.refuse_full_disks(&status).await?;
-                    self.refresh_now(&meta).await?;
+                    self.prepare_quorum(&meta, &status).await?;
                 }
                 self.start_switch(to).await
             }
         }
     }
 
+    /// Checks the disks and evaluates the placement rules, before a switch to quorum mode.
+    pub(super) async fn prepare_quorum(&self, meta: &Arc<Meta>, status: &Status) -> AdminResult {
+        self.refuse_full_disks(status).await?;
+        self.refresh_now(meta).await
+    }
+
     /// In quorum mode any active node may become a voter or leader, and one with a full disk would reject writes.
     async fn refuse_full_disks(&self, status: &Status) -> AdminResult {
         let active = status.nodes.iter().filter(|node| node.state == NodeState::Active);
-        let probes: Vec<_> = active
-            .map(|node| async {
-                self.member
-                    .is_disk_full(node.node)
-                    .await
-                    .then_some(node.name.as_str())
-            })
-            .collect();
-        let full: Vec<_> = join_all(probes).await.into_iter().flatten().collect();
+        let full = self.probe_disks(active.collect()).await;
         if full.is_empty() {
             Ok(())
         } else {
@@ -176,6 +181,30 @@ impl Cluster {
                 full.join(", ")
             )))
         }
+    }
+
+    /// The names of the reachable nodes that reject writes for lack of space.
+    pub(crate) async fn full_disks(&self) -> AdminResult<Vec<String>> {
+        let status = self.member.status().await;
+        let status = status.map_err(|error| AdminError::Unavailable(error.to_string()))?;
+        let is_reachable = |node: &&NodeStatus| {
+            status.node == Some(node.node) || node.silent.is_some_and(|silent| silent < PROBED_WITHIN)
+        };
+        let reachable = status.nodes.iter().filter(is_reachable).collect();
+        Ok(self.probe_disks(reachable).await)
+    }
+
+    /// The names of those `nodes` whose disks are full.
+    async fn probe_disks(&self, nodes: Vec<&NodeStatus>) -> Vec<String> {
+        let probes: Vec<_> = nodes
+            .iter()
+            .map(|node| self.member.is_disk_full(node.node))
+            .collect();
+        let results = nodes.iter().zip(join_all(probes).await);
+        results
+            .filter(|(_, is_full)| *is_full)
+            .map(|(node, _)| node.name.clone())
+            .collect()
     }
 
     /// Promotes a node to leader, by a planned switch or a forced failover.

@@ -2,6 +2,7 @@
 
 mod bootstrap_guard;
 mod changes;
+mod default_mode;
 mod join_token;
 mod leader_transfer;
 mod lost_writes;

@@ -97,6 +97,9 @@ impl Cluster {
             backup_places: Some(vec![self.path("backups").display().to_string()]),
             ..Inputs::default()
         };
+        if self.nodes.len() == 1 {
+            self.admin("PUT", "/mode", r#"{"mode": "OneLeader"}"#).await;
+        }
         if !self.nodes.is_empty() {
             let join_token = self.admin("POST", "/join-tokens", "{}").await;
             let token = self.path(&format!("{name}.token"));

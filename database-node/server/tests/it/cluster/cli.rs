@@ -62,6 +62,7 @@ fn printed_join_command_then_switch_and_remove() {
     let folder = tempfile::tempdir().unwrap();
     let a = cluster.start("a", &[]);
     until(&a, |status| status["supervised"] == true);
+    text(&a, &["switch", "one-leader"]);
     let printed = text(&a, &["join", "--name", "b"]);
     let b = join(folder.path(), "b", printed.trim());
     until(&b, |status| names(status) == ["a", "b"]);

@@ -9,6 +9,7 @@ mod cli;
 mod consistency;
 mod constraints;
 mod declared;
+mod default_mode;
 mod embedded;
 mod feed_cursors;
 mod forwarding;

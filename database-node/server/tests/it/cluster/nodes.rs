@@ -78,8 +78,18 @@ impl TestCluster {
     }
 }
 
-/// Creates a join token. The response includes the seed addresses.
+/// Creates a join token. The response includes the seed addresses. A new cluster is kept in one-leader mode.
 pub(crate) fn token(node: &Node) -> Value {
+    let status = until(node, |status| status["supervised"] == true);
+    if names(&status).len() == 1 {
+        let chosen = send(node, "PUT", "/mode", &json!({"mode": "OneLeader"}));
+        assert_eq!(chosen.status, 200, "{}", chosen.body);
+    }
+    token_without_mode(node)
+}
+
+/// Like [`token`], but chooses no mode.
+pub(crate) fn token_without_mode(node: &Node) -> Value {
     until(node, |status| status["supervised"] == true);
     let created = node.admin_send("POST", &format!("{ADMIN}/join-tokens"), &[], "{}");
     assert_eq!(created.status, 201, "{}", created.body);

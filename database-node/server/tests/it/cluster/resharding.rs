@@ -147,6 +147,9 @@ impl Cluster {
             backup_places: Some(vec![self.root.path().join("backups").display().to_string()]),
             ..Inputs::default()
         };
+        if self.nodes.len() == 1 {
+            self.admin("PUT", "/mode", r#"{"mode": "OneLeader"}"#).await;
+        }
         if !self.nodes.is_empty() {
             let (join_token, file) = (
                 self.admin("POST", "/join-tokens", "{}").await,

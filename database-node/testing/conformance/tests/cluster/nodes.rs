@@ -73,6 +73,10 @@ impl Nodes {
         };
         for number in 0..kind.nodes() {
             let running = nodes.run(number, None);
+            if number == 0 {
+                let change = running.member.change(MetaCommand::OverrideDefaultMode);
+                nodes.runtime.block_on(change).unwrap();
+            }
             nodes.running.push(running);
         }
         if kind.is_quorum() {

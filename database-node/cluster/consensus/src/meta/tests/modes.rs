@@ -218,3 +218,45 @@ fn replication_factor_applies_in_quorum_mode() {
         "the original voters are chosen again"
     );
 }
+
+/// A new cluster of `count` nodes with this apply version, whose administrator has chosen no mode.
+fn with_default_mode(count: u32, apply_version: u16) -> Cluster {
+    let mut cluster = Cluster::with_nodes(count);
+    for node in (1..=count).map(node) {
+        cluster.apply(MetaCommand::SetApplyVersion { node, apply_version });
+    }
+    cluster.meta.set_default_mode(true);
+    cluster
+}
+
+#[test]
+fn default_mode_is_due_at_three_nodes_and_a_request_for_it_joins_the_switch() {
+    assert!(!with_default_mode(2, 12).meta.should_enter_quorum());
+    let mut cluster = with_default_mode(3, 12);
+    assert!(cluster.meta.should_enter_quorum());
+    let started = cluster.apply(MetaCommand::EnterDefaultMode);
+    assert!(!cluster.meta.should_enter_quorum());
+    assert_eq!(cluster.apply(MetaCommand::Switch { to: Mode::Quorum }), started);
+    cluster.settle();
+    assert_eq!(cluster.meta.guarantee(), Guarantee::Majority);
+}
+
+#[test]
+fn chosen_mode_and_upgraded_cluster_never_enter_the_default_mode() {
+    let mut chosen = with_default_mode(3, 12);
+    chosen.apply(MetaCommand::OverrideDefaultMode);
+    let mut upgraded = with_default_mode(3, 11);
+    for node in (1..=3).map(node) {
+        upgraded.apply(MetaCommand::SetApplyVersion {
+            node,
+            apply_version: 12,
+        });
+    }
+    for mut cluster in [chosen, upgraded] {
+        assert!(!cluster.meta.should_enter_quorum());
+        assert_eq!(
+            cluster.refused(MetaCommand::EnterDefaultMode),
+            MetaRejection::NothingToDo
+        );
+    }
+}

@@ -109,7 +109,9 @@ impl BootstrapNode {
             state: NodeState::Active,
             apply_version: self.apply_version,
         };
-        Meta::bootstrap(self.cluster, record)
+        let mut meta = Meta::bootstrap(self.cluster, record);
+        meta.set_default_mode(true);
+        meta
     }
 }
 

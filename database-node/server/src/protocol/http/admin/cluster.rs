@@ -28,6 +28,7 @@ pub(crate) fn router() -> Router<Arc<App>> {
         .route("/admin/v1/cluster/bootstrap", post(bootstrap))
         // An alias, which the operator uses because older nodes have no other route.
         .route("/admin/v1/cluster/formation", post(bootstrap))
+        .route("/admin/v1/cluster/full-disks", get(full_disks))
         .route("/admin/v1/cluster/join-tokens", post(create_join_token))
         .route("/admin/v1/cluster/nodes/{name}", delete(remove))
         .route("/admin/v1/cluster/nodes/{name}/drain", post(drain))
@@ -53,6 +54,15 @@ async fn status(
 ) -> Result<Response, Problem> {
     caller.check_need(&Need::Action(Action::Monitor, Resource::Server))?;
     Ok(Json(cluster(&app)?.status().await?).into_response())
+}
+
+/// `GET /admin/v1/cluster/full-disks`. It is not part of the status, because it sends a request to every node.
+async fn full_disks(
+    State(app): State<Arc<App>>,
+    Extension(caller): Extension<Caller>,
+) -> Result<Response, Problem> {
+    caller.check_need(&Need::Action(Action::Monitor, Resource::Server))?;
+    Ok(Json(cluster(&app)?.full_disks().await?).into_response())
 }
 
 /// `POST /admin/v1/cluster/bootstrap` on a running node, which always refuses. It only applies during
