@@ -27,6 +27,8 @@ pub const VERSION_LABEL: &str = "app.kubernetes.io/version";
 
 /// With this annotation set to `true`, a PliantCluster's pods are replaced without a dry run.
 pub const SKIP_DRY_RUN_ANNOTATION: &str = "pliantdb.dev/skip-dry-run";
+/// On a PVC: its node has served as a member of a cluster that had no unfinished restore.
+pub const MEMBER_ANNOTATION: &str = "pliantdb.dev/member";
 
 /// The ConfigMap with the names of the API keys that the operator has revoked in a namespace.
 pub const REVOKED_KEYS: &str = "pliantdb-revoked-api-keys";

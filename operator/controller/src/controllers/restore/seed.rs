@@ -119,8 +119,18 @@ pub async fn reconcile(
                 in_progress("discarding an unfinished restore, because the spec has changed".into())
             }
             (Step::Done, _) | (_, None) => return Ok(None),
+            (Step::Refuse(_), Some(source)) if uses_kept_volumes(source, observed) => {
+                status.get_or_insert_with(|| {
+                    Report {
+                        missing: true,
+                        ..Report::default()
+                    }
+                    .status()
+                });
+                return Ok(None);
+            }
             (Step::Refuse(pvcs), _) => ReconcileResult::blocked(Problem::RestoreFailed(format!(
-                "spec.bootstrap is set, but these PVCs already exist: {}. To restore the backup, delete them; to keep their data, remove spec.bootstrap",
+                "spec.bootstrap is set, but these PVCs already exist: {}. To use their data, remove spec.bootstrap; to lose it and restore the backup, delete them",
                 pvcs.join(", ")
             ))),
             (Step::CreatePvc, _) => {
@@ -142,6 +152,20 @@ pub async fn reconcile(
             }
         },
     ))
+}
+
+/// Whether the spec asks only for the cluster's latest data, and the PVCs of an earlier cluster have it.
+fn uses_kept_volumes(source: &BackupSource, observed: &Observed) -> bool {
+    let wants_latest =
+        source.if_missing == Some(IfMissing::StartEmpty) && source.id.is_none() && source.time.is_none();
+    // PVCs that are being deleted make way for a restore.
+    wants_latest
+        && observed
+            .pvcs()
+            .all(|pvc| pvc.metadata.deletion_timestamp.is_none())
+        && observed
+            .pvcs()
+            .any(|pvc| pvc.annotations().contains_key(names::MEMBER_ANNOTATION))
 }
 
 fn in_progress(message: String) -> ReconcileResult {
