@@ -2,6 +2,9 @@
 # Installs the operator with Helm into the cluster that $KUBECONFIG and $CONTEXT select.
 
 OPERATOR_NAMESPACE=pliant-system
+# The chart values for the images that are loaded into the testbed.
+# shellcheck disable=SC2034
+TESTBED_IMAGES=image.repository=docker.io/pliantdb/pliant-operator,image.pullPolicy=Never,node.image=docker.io/pliantdb/pliant-node
 
 kubectl_() { "$KUBECTL" ${CONTEXT:+--context "$CONTEXT"} "$@"; }
 helm_() { "$HELM_PROGRAM" ${CONTEXT:+--kube-context "$CONTEXT"} "$@"; }

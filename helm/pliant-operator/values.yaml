@@ -1,10 +1,9 @@
 # Number of operator replicas. Leader election keeps one active; the others are standbys.
 replicas: 1
 
-# PliantDB publishes no images, and does not control docker.io/pliantdb. image.repository and node.image must name
-# images that you built: see docs/kubernetes/install.md.
+# PliantDB publishes no images, so image.repository and node.image are required: see docs/kubernetes/install.md.
 image:
-  repository: docker.io/pliantdb/pliant-operator
+  repository: ""
   # If empty, the chart's appVersion is used.
   tag: ""
   pullPolicy: IfNotPresent
@@ -12,7 +11,7 @@ imagePullSecrets: []
 
 # The default image for database nodes, used when a PliantCluster does not specify one.
 node:
-  image: docker.io/pliantdb/pliant-node
+  image: ""
   # If empty, the chart's appVersion is used. Changing it does not restart running clusters: each adopts the new version
   # at its next spec change.
   version: ""

@@ -1,6 +1,6 @@
 # Installs the operator without Helm:
 #   kubectl apply --server-side -k manifests/operator
-# PliantDB publishes no images, and does not control docker.io/pliantdb. Name your own below: add newName for the
+# PliantDB publishes no images, and nothing can be pulled from the placeholder below. Name your own: add newName for the
 # operator, and change PLIANT_OPERATOR_NODE_IMAGE.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
@@ -10,7 +10,7 @@ resources:
   - operator.yaml
   - ../../crds
 images:
-  - name: docker.io/pliantdb/pliant-operator
+  - name: set-your-registry.invalid/pliant-operator
     newTag: 0.1.2
 patches:
   - patch: |
@@ -26,6 +26,6 @@ patches:
               - name: operator
                 env:
                   - name: PLIANT_OPERATOR_NODE_IMAGE
-                    value: docker.io/pliantdb/pliant-node
+                    value: set-your-registry.invalid/pliant-node
                   - name: PLIANT_OPERATOR_NODE_VERSION
                     value: 0.1.2

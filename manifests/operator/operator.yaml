@@ -1,4 +1,4 @@
-# Generated from the chart's defaults. Do not edit: `e2e/test chart` detects a stale copy and says how to regenerate it.
+# Generated from the chart, with placeholders for the images. Do not edit: `e2e/test chart` detects a stale copy and says how to regenerate it.
 ---
 # Source: pliant-operator/templates/service-account.yaml
 apiVersion: v1
@@ -228,7 +228,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: operator
-          image: "docker.io/pliantdb/pliant-operator:0.1.2"
+          image: "set-your-registry.invalid/pliant-operator:0.1.2"
           imagePullPolicy: IfNotPresent
           env:
             - name: PLIANT_OPERATOR_IDENTITY
@@ -238,7 +238,7 @@ spec:
             - name: PLIANT_OPERATOR_LISTEN
               value: "[::]:8080"
             - name: PLIANT_OPERATOR_NODE_IMAGE
-              value: "docker.io/pliantdb/pliant-node"
+              value: "set-your-registry.invalid/pliant-node"
             - name: PLIANT_OPERATOR_NODE_VERSION
               value: "0.1.2"
             - name: PLIANT_OPERATOR_CLUSTER_DOMAIN

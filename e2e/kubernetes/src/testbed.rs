@@ -17,6 +17,9 @@ pub struct Testbed;
 impl Testbed {
     pub const OPERATOR_NAMESPACE: &'static str = "pliant-system";
 
+    /// The chart values for the images that are loaded into the testbed.
+    pub const IMAGES: &'static str = "image.repository=docker.io/pliantdb/pliant-operator,image.pullPolicy=Never,node.image=docker.io/pliantdb/pliant-node";
+
     /// Takes exclusive use of the testbed until the guard is dropped. Waits until no other test holds [`TESTBED_LOCK`],
     /// and until all databases have recovered from the previous exclusive test.
     ///
@@ -68,7 +71,12 @@ impl Testbed {
             "deployment/pliant-operator",
         ];
         let image = Self::kubectl(&[&operator[..], &["-o", "jsonpath={..image}"]].concat()).ok();
-        let tags = format!("image.tag={},node.version={}", tag(&image), Self::node_tag());
+        let tags = format!(
+            "{},image.tag={},node.version={}",
+            Self::IMAGES,
+            tag(&image),
+            Self::node_tag()
+        );
         let mut helm = Self::command("helm");
         helm.args(["upgrade", "pliant-operator"])
             .arg(Self::root().join("helm/pliant-operator"))

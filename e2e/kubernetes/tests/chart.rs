@@ -10,7 +10,14 @@ use serde_json::{Value, json};
 
 use crate::rendering::{render, with_kind};
 
+/// The placeholders of `manifests/operator`.
+const IMAGES: &str = "image.repository=set-your-registry.invalid/pliant-operator,node.image=set-your-registry.invalid/pliant-node";
+
 fn helm(command: &str, values: &[&str]) -> Output {
+    helm_with_only(command, &[&[IMAGES], values].concat())
+}
+
+fn helm_with_only(command: &str, values: &[&str]) -> Output {
     let mut helm = Testbed::command("helm");
     helm.arg(command);
     if command == "template" {
@@ -40,9 +47,29 @@ fn of_kind<'a>(objects: &'a [String], kind: &str) -> Vec<&'a String> {
 #[test]
 fn chart_passes_helm_lint() {
     let mut lint = Testbed::command("helm");
-    lint.args(["lint", "--strict"])
+    lint.args(["lint", "--strict", "--set", IMAGES])
         .arg(Testbed::root().join("helm/pliant-operator"));
     run(&mut lint).ok();
+}
+
+#[test]
+fn images_must_be_named_and_not_those_of_a_foreign_registry() {
+    let foreign = "node.image=docker.io/pliantdb/pliant-node";
+    for (values, expected) in [
+        (&[][..], "image.repository is not set"),
+        (
+            &["image.repository=example.test/operator"],
+            "node.image is not set",
+        ),
+        (&[IMAGES, foreign], "which the project does not control"),
+    ] {
+        let error = helm_with_only("template", values).refused();
+        assert!(
+            error.contains(expected) && error.contains("docker build --push"),
+            "{error}"
+        );
+    }
+    helm_with_only("template", &[Testbed::IMAGES]).ok();
 }
 
 #[test]
@@ -238,6 +265,8 @@ fn kustomize_manifests_match_the_chart() {
         Testbed::OPERATOR_NAMESPACE,
         "--set",
         "crds.install=false",
+        "--set",
+        IMAGES,
     ]);
     let rendered = run(&mut template).ok();
     let path = Testbed::root().join("manifests/operator/operator.yaml");
@@ -251,7 +280,7 @@ fn kustomize_manifests_match_the_chart() {
             .filter(has_text)
             .eq(rendered.lines().filter(has_text)),
         "{} is stale; replace everything after its first line with the output of: e2e/helm template \
-         pliant-operator helm/pliant-operator --namespace pliant-system --set crds.install=false",
+         pliant-operator helm/pliant-operator --namespace pliant-system --set crds.install=false --set {IMAGES}",
         path.display()
     );
 }

@@ -1,3 +1,4 @@
+{{- include "pliant-operator.checkImages" . -}}
 apiVersion: apps/v1
 kind: Deployment
 metadata:

@@ -90,7 +90,8 @@ fn chart_is_accepted_by_the_api_server_without_warnings() {
         let rendered = run(Testbed::command("helm")
             .args(["template", "again"])
             .arg(Testbed::root().join("helm/pliant-operator"))
-            .args(["--namespace", Testbed::OPERATOR_NAMESPACE, "--set", values]))
+            .args(["--namespace", Testbed::OPERATOR_NAMESPACE, "--set", values])
+            .args(["--set", Testbed::IMAGES]))
         .ok();
         let mut apply: Command = Testbed::command("kubectl");
         apply.args([

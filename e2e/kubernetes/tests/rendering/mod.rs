@@ -12,7 +12,7 @@ pub fn render(values: &[&str]) -> Vec<Value> {
     helm.args(["template", "pliant-operator"])
         .arg(Testbed::root().join("helm/pliant-operator"))
         .args(["--namespace", Testbed::OPERATOR_NAMESPACE])
-        .args(["--set", "crds.install=false"]);
+        .args(["--set", "crds.install=false", "--set", Testbed::IMAGES]);
     for value in values {
         helm.args(["--set-json", value]);
     }
