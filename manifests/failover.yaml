@@ -5,6 +5,7 @@ kind: PliantCluster
 metadata:
   name: sessions
 spec:
+  mode: OneLeader
   nodes: 3
   failover: {policy: Automatic, delay: 30s}
   storage: {size: 20Gi}

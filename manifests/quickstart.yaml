@@ -6,6 +6,8 @@ kind: PliantCluster
 metadata:
   name: quickstart
 spec:
+  # To show the switch. A failover in this mode can lose acknowledged writes; without this line, the mode is Quorum.
+  mode: OneLeader
   nodes: 3
   storage:
     size: 1Gi

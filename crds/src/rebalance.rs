@@ -179,7 +179,7 @@ impl PliantRebalanceSpec {
         format!("{}-{}", self.cluster, self.operation())
     }
 
-    /// The plan's name in `status.pendingOperations` and `spec.maintenance.decisions` of the cluster.
+    /// The plan's name in `status.pendingOperations` of the cluster, without the suffix that identifies the cluster.
     pub fn operation(&self) -> String {
         format!("rebalance-{}", self.plan)
     }

@@ -41,7 +41,8 @@ pub struct BackupSource {
     pub cluster_id: Option<String>,
 
     /// What happens if the source has no backup and no archive at all: Fail (the default) or StartEmpty. An unreachable
-    /// store, a missing bucket or denied access always fails.
+    /// store, a missing bucket or denied access always fails. With StartEmpty, and without id and time, the cluster uses
+    /// the PVCs that an earlier cluster of this name has left, and restores nothing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub if_missing: Option<IfMissing>,
 }
@@ -104,7 +105,7 @@ pub enum RestorePhase {
     Running,
     /// All data is restored.
     Completed,
-    /// Nothing was restored, because the source was empty or the database existed.
+    /// Nothing was restored, because the source was empty, or the database or the volumes existed.
     Skipped,
 }
 

@@ -51,8 +51,8 @@ spec:
     schema:
       openAPIV3Schema:
         description: >-
-          One database in a PliantCluster. The operator creates it if it is missing, and
-          sets its replication factor, placement rule and schema.
+          One database in a PliantCluster. The operator creates or adopts it, and sets
+          its replication factor, placement rule and schema.
         properties:
           spec:
             description: The desired state of the database.

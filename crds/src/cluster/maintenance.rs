@@ -21,7 +21,7 @@ pub struct Maintenance {
     )]
     pub windows: Vec<MaintenanceWindow>,
 
-    /// Periods in which no operation starts, even if a window is open.
+    /// Periods in which no operation starts unless it is approved, with or without windows.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64))]
     pub exclusions: Vec<Exclusion>,
@@ -121,7 +121,7 @@ pub struct Apply {
 /// When an operation starts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum ApplyPolicy {
-    /// Without waiting for a window.
+    /// Without waiting for a window, but not during an exclusion.
     #[default]
     Immediately,
     /// In a maintenance window that allows it.
@@ -132,7 +132,8 @@ pub enum ApplyPolicy {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Decision {
-    /// The name of the operation in status.pendingOperations.
+    /// The name of the operation in status.pendingOperations. Its last part identifies this PliantCluster, so an approval
+    /// does not apply to a recreated one.
     #[schemars(length(min = 1, max = 128))]
     pub operation: String,
 

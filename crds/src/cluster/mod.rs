@@ -67,18 +67,25 @@ pub const MAX_NAME_LENGTH: usize = 40;
     validation = Rule::new("has(self.encryption) == has(oldSelf.encryption)")
         .message("encryption cannot be turned on or off in an existing cluster: create another PliantCluster and copy the documents over"),
     validation = Rule::new("!(has(self.nodes) && has(self.nodeGroups))").message("set nodes or nodeGroups, not both: each node group has its own node count"),
-    validation = Rule::new("self.mode != 'Quorum' || (has(self.nodeGroups) ? self.nodeGroups.map(group, group.nodes).sum() : (has(self.nodes) ? self.nodes : 1)) >= 3")
+    validation = Rule::new(format!("!has(self.mode) || self.mode != 'Quorum' || {} >= 3", nodes_in("self")))
         .message("Quorum mode needs at least 3 nodes: a smaller cluster cannot tolerate a node failure"),
-    validation = Rule::new("self.mode != 'Quorum' || (has(self.nodeGroups) ? self.nodeGroups.map(group, group.nodes).sum() : (has(self.nodes) ? self.nodes : 1)) >= self.replicationFactor")
+    validation = Rule::new(format!("!{} || {} >= self.replicationFactor", is_quorum("self"), nodes_in("self")))
         .message("replicationFactor cannot be greater than the number of nodes"),
+    validation = Rule::new(format!("has(self.mode) || {} >= 3 || !{}", nodes_in("self"), is_quorum("oldSelf")))
+        .message("fewer than 3 nodes would end Quorum mode: set mode to OneLeader to accept that a failover can lose \
+             acknowledged writes"),
+    validation = services::plaintext_rule("any"),
+    validation = services::plaintext_rule("leader"),
+    validation = services::plaintext_rule("replicas"),
     validation = Rule::new("!has(self.failover) || !has(self.failover.policy) || self.failover.policy != 'Automatic' || (has(self.nodeGroups) ? self.nodeGroups.map(group, group.nodes).sum() : (has(self.nodes) ? self.nodes : 1)) >= 3")
         .message("failover.policy Automatic needs at least 3 nodes: two nodes cannot tell a failed peer from a \
              network partition")
 )]
 pub struct PliantClusterSpec {
-    /// The replication mode. It can be changed at any time, without downtime or data loss.
-    #[serde(default)]
-    pub mode: Mode,
+    /// The replication mode. It can be changed at any time, without downtime or data loss. Defaults to Quorum with three or
+    /// more nodes, and to OneLeader with fewer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mode: Option<Mode>,
 
     /// The number of database nodes. Defaults to 1. A new node becomes active once it has caught up. A node is removed
     /// only after its data is on other nodes.
@@ -208,6 +215,15 @@ pub struct PliantClusterSpec {
 }
 
 impl PliantClusterSpec {
+    /// `mode`, or its default for the number of nodes.
+    pub fn desired_mode(&self) -> Mode {
+        match self.mode {
+            Some(mode) => mode,
+            None if self.total_nodes() >= 3 => Mode::Quorum,
+            None => Mode::OneLeader,
+        }
+    }
+
     /// The desired number of nodes across all groups.
     pub fn total_nodes(&self) -> i32 {
         match self.node_groups.as_slice() {
@@ -217,6 +233,21 @@ impl PliantClusterSpec {
                 .fold(0, |sum, group| sum.saturating_add(group.nodes)),
         }
     }
+}
+
+/// [`PliantClusterSpec::total_nodes`] as a CEL expression.
+fn nodes_in(spec: &str) -> String {
+    format!(
+        "(has({spec}.nodeGroups) ? {spec}.nodeGroups.map(group, group.nodes).sum() : (has({spec}.nodes) ? {spec}.nodes : 1))"
+    )
+}
+
+/// Whether [`PliantClusterSpec::desired_mode`] is Quorum, as a CEL expression.
+fn is_quorum(spec: &str) -> String {
+    format!(
+        "(has({spec}.mode) ? {spec}.mode == 'Quorum' : {} >= 3)",
+        nodes_in(spec)
+    )
 }
 
 fn default_replication_factor() -> i32 {

@@ -6,11 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::Duration;
 
-/// The replication mode.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+/// The replication mode. Defaults to Quorum with 3 or more nodes, else OneLeader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum Mode {
     /// The leader acknowledges a write once it is on its own disk. The other nodes replicate asynchronously.
-    #[default]
     OneLeader,
     /// A write is acknowledged once a majority of the voters has it on disk. Tolerates the loss of any one node.
     Quorum,

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use kube::KubeSchema;
+use kube::core::Rule;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -54,6 +55,42 @@ pub struct ServiceTemplate {
     /// Local preserves the addresses of external clients, by which the nodes throttle failed logins. Defaults to Cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub external_traffic_policy: Option<ExternalTrafficPolicy>,
+
+    /// Allows a NodePort or LoadBalancer for HTTP without spec.tls, for example because the load balancer terminates TLS.
+    /// Tokens and data then reach the pods unencrypted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_plaintext: bool,
+}
+
+impl ServiceTemplate {
+    /// Whether the Service exposes HTTP outside the Kubernetes cluster, and its owner has not allowed plain text.
+    pub fn needs_tls(&self) -> bool {
+        let has_http = self.protocols.is_empty() || self.protocols.contains(&Protocol::Http);
+        self.type_ != ServiceType::ClusterIP && has_http && !self.allow_plaintext
+    }
+}
+
+/// Refuses a spec in which a Service [needs TLS](ServiceTemplate::needs_tls) and lacks it. A stored spec with this flaw
+/// stays valid, or the API server could refuse its status updates.
+pub(super) fn plaintext_rule(name: &str) -> Rule {
+    let lacks_tls = |spec: &str| {
+        let service = format!("{spec}.services.{name}");
+        format!(
+            "(!has({spec}.tls) && has({spec}.services) && has({service}) && {service}.type != 'ClusterIP' \
+             && (!has({service}.protocols) || {service}.protocols != ['QUIC']) \
+             && !(has({service}.allowPlaintext) && {service}.allowPlaintext))"
+        )
+    };
+    let rule = format!(
+        "!{} || (oldSelf.hasValue() && {})",
+        lacks_tls("self"),
+        lacks_tls("oldSelf.value()")
+    );
+    let message = format!(
+        "services.{name} would expose tokens and data in plain text: set tls, such as {{issuer: SelfManaged}}, or set \
+         services.{name}.allowPlaintext to true if a load balancer terminates TLS"
+    );
+    Rule::new(rule).optional_old_self(true).message(message.as_str())
 }
 
 /// A client protocol.

@@ -101,8 +101,12 @@ pub struct PliantClusterStatus {
 pub struct ModeStatus {
     /// The current mode. During a switch, this is the old mode.
     pub current: Mode,
-    /// The mode in the spec.
+    /// The mode in the spec, or its default.
     pub desired: Mode,
+    /// True while the cluster is in OneLeader mode only because it has never had a quorum. Its switch to Quorum mode needs
+    /// no maintenance window.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub provisional: bool,
     /// The phase of the mode switch or leader change in progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub phase: Option<SwitchPhase>,

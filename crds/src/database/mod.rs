@@ -21,7 +21,7 @@ use crate::{
     kind = "PliantDatabase",
     namespaced,
     derive = "PartialEq",
-    doc = "One database in a PliantCluster. The operator creates it if it is missing, and sets its replication factor, placement rule and schema.",
+    doc = "One database in a PliantCluster. The operator creates or adopts it, and sets its replication factor, placement rule and schema.",
     status = "PliantDatabaseStatus",
     shortname = "pld",
     category = "pliant",

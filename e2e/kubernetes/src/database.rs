@@ -22,14 +22,16 @@ pub struct Database<'a> {
 }
 
 impl<'a> Database<'a> {
-    /// The manifest of a small database, with `spec` merged over the defaults.
+    /// The manifest of a small database in OneLeader mode, with `spec` merged over the defaults. Null removes a field.
     pub fn manifest(name: &str, spec: &Value) -> Value {
         let mut merged = json!({
+            "mode": "OneLeader",
             "storage": {"size": "256Mi"},
             "resources": {"requests": {"cpu": CPU_REQUEST, "memory": "64Mi"}, "limits": {"memory": "256Mi"}}
         });
         if let (Some(merged), Some(spec)) = (merged.as_object_mut(), spec.as_object()) {
             merged.extend(spec.clone());
+            merged.retain(|_, value| !value.is_null());
         }
         json!({
             "apiVersion": "pliantdb.dev/v1alpha1", "kind": "PliantCluster",

@@ -16,13 +16,8 @@ pub struct Settings {
     #[arg(long, env = "PLIANT_OPERATOR_LISTEN", default_value = "127.0.0.1:8080")]
     pub listen: SocketAddr,
 
-    /// The image of database nodes, without a tag; a PliantCluster's version becomes the tag. The project does not
-    /// control the default repository, so name your own.
-    #[arg(
-        long,
-        env = "PLIANT_OPERATOR_NODE_IMAGE",
-        default_value = "docker.io/pliantdb/pliant-node"
-    )]
+    /// The image of database nodes in your registry, without a tag; a PliantCluster's version becomes the tag.
+    #[arg(long, env = "PLIANT_OPERATOR_NODE_IMAGE")]
     pub node_image: String,
 
     /// The default node version, for PliantClusters that set neither version nor image.

@@ -110,6 +110,20 @@ impl Maintenance {
         }
     }
 
+    /// The current or next period between two exclusions, regardless of the windows. An end that no exclusion bounds is
+    /// `None`.
+    #[must_use]
+    pub fn outside_exclusions(&self, from: Timestamp) -> Opening {
+        let exclusions = || self.exclusions().iter();
+        let closes = exclusions().map(|next| next.from).find(|begins| *begins > from);
+        Opening {
+            opens: exclusions().rfind(|last| last.from <= from).map(|last| last.to),
+            closes,
+            starts_until: closes,
+            windows: Vec::new(),
+        }
+    }
+
     /// The earliest start at or after `from` for an operation, or `None` if no opening is long enough.
     #[must_use]
     pub fn earliest_start(

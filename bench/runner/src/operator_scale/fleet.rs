@@ -47,7 +47,7 @@ impl Fleet {
             "apiVersion": "pliantdb.dev/v1alpha1",
             "kind": "PliantCluster",
             "metadata": {"name": name},
-            "spec": {"nodes": nodes, "version": version, "storage": {"size": "1Gi"}},
+            "spec": {"mode": "OneLeader", "nodes": nodes, "version": version, "storage": {"size": "1Gi"}},
         }));
         let parameters = PatchParams::apply("operator-scale");
         self.api.patch(&name, &parameters, &cluster).await?;

@@ -9,7 +9,7 @@ use axum::body::Bytes;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
+use axum::routing::{get, post, put};
 use axum::serve::Listener;
 use axum::{Json, Router};
 use k8s_openapi::api::core::v1::{Pod, Secret};
@@ -94,6 +94,10 @@ impl Nodes {
         let routes = Router::new()
             .route("/admin/v1/cluster", get(status))
             .route("/admin/v1/cluster/formation", post(bootstrap))
+            .route(
+                "/admin/v1/cluster/mode",
+                put(|| async { Json(StartedSwitch { switch: None }) }),
+            )
             .route("/admin/v1/cluster/promote", post(promote))
             .with_state(Arc::new(node));
         tokio::spawn(async { axum::serve(listener, routes).await });

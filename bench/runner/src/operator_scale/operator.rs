@@ -28,6 +28,7 @@ impl Operator {
         let process = Command::new(program)
             .env("KUBECONFIG", kubeconfig)
             .env("PLIANT_OPERATOR_LISTEN", format!("{address}:{PORT}"))
+            .env("PLIANT_OPERATOR_NODE_IMAGE", "example.test/pliant-node")
             .env("PLIANT_OPERATOR_LOG_LEVEL", "warn")
             .stdin(Stdio::null())
             .stdout(Stdio::null())

@@ -102,3 +102,20 @@ fn switch_waits_for_a_long_enough_window() {
     println!("switched in a window, and back after approval: {summary:?}");
     summary.assert_no_stall();
 }
+
+#[test]
+fn new_cluster_without_a_mode_is_a_quorum_when_ready_despite_its_windows() {
+    let _shared = TESTBED_LOCK.read();
+    let namespace = Namespace::new("default-mode");
+    let maintenance = json!({
+        "windows": [{"name": "always", "start": "0 0 * * *", "duration": "24h"}],
+        "exclusions": [{"from": time("1 hour ago"), "to": time("2 hours")}],
+        "apply": {"modeSwitch": "InWindow"},
+    });
+    let spec = json!({"nodes": 3, "mode": null, "maintenance": maintenance});
+    namespace.apply(&Database::manifest("db", &spec)).ok();
+    namespace.await_condition("db", "Ready", "True", "NodesReady");
+    let cluster = namespace.get("pliantcluster", "db");
+    assert_eq!(cluster["spec"]["mode"], Value::Null);
+    assert_eq!(cluster["status"]["mode"]["current"], "Quorum");
+}

@@ -11,7 +11,8 @@ fn node_groups_work_with_services_and_the_plugin() {
     let namespace = Namespace::new("groups");
     let groups =
         json!([{"name": "big", "nodes": 2, "labels": {"tier": "fast"}}, {"name": "small", "nodes": 1}]);
-    let spec = json!({"nodeGroups": groups, "services": {"leader": {"type": "NodePort"}}});
+    let spec =
+        json!({"nodeGroups": groups, "services": {"leader": {"type": "NodePort", "allowPlaintext": true}}});
     let database = Database::create(&namespace, "db", &spec);
     let pliant = |arguments: &[&str]| -> Output {
         let namespace = ["pliant", "--namespace", namespace.name()];

@@ -31,7 +31,8 @@ fn scale_out_is_balanced_after_approval_and_scale_in_needs_none() {
     );
     let pending = || cluster.status()["pendingOperations"][0].clone();
     let pending = wait_for("the pending plan", Duration::from_secs(30), pending, |it| {
-        it["name"] == plan["name"]
+        let name = it["name"].as_str().and_then(|name| name.rsplit_once('-'));
+        name.is_some_and(|(short, _)| plan["name"] == short)
     });
     assert!(
         pending["kind"] == "Rebalance" && pending["bytes"].as_u64() > Some(0),

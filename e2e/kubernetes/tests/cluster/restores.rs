@@ -57,11 +57,17 @@ fn recreated_cluster_is_reported_and_expires_no_earlier_backup() {
     await_status(&namespace, "pliantdatabase/orders", "Ready", "Applied");
     cluster.put("ada", &json!(1815));
     let good = back_up(&namespace, &store.location(), "good");
-    assert!(namespace.events("DatabaseRecreated").is_empty());
 
     let mut replacing = store.location();
     replacing["replaces"] = json!([cluster.status()["cluster"]]);
     recreate(&namespace, &json!({}));
+    let message = await_status(&namespace, "pliantdatabase/orders", "Ready", "DataLost");
+    assert!(cluster.curl(&[], "orders/things").failed_with(404));
+    let annotation = message.rsplit(' ').next().expect("an annotation");
+    namespace
+        .kubectl(&["annotate", "pliantdatabase/orders", annotation])
+        .ok();
+    await_status(&namespace, "pliantdatabase/orders", "Ready", "Applied");
     let [_, empty] = ["expired", "newest"].map(|name| back_up(&namespace, &replacing, name));
     let schedule = json!({"cluster": "shop", "schedule": "@yearly", "destination": store.location(), "retention": {"count": 1}});
     namespace
@@ -91,12 +97,7 @@ fn recreated_cluster_is_reported_and_expires_no_earlier_backup() {
     namespace.await_condition("newest", "Ready", "True", "NodesReady");
     assert!(namespace.events("RestoredBackup")[0].contains(&expected));
     Database::create(&namespace, "good", &from(Some(&good))).await_document("ada", &json!(1815));
-    for reason in [
-        "DatabaseCreated",
-        "DatabaseRecreated",
-        "BackupCompleted",
-        "BackupsPruned",
-    ] {
+    for reason in ["DatabaseCreated", "BackupCompleted", "BackupsPruned"] {
         namespace.await_event(reason);
     }
 }
@@ -242,4 +243,37 @@ fn backup_uses_the_running_template_while_another_is_staged() {
             .expect("a list")
             .contains(&variable)
     );
+}
+
+#[test]
+fn start_empty_manifest_uses_its_kept_volume_only_with_its_master_key() {
+    let _shared = TESTBED_LOCK.read();
+    let store = ObjectStore::start("kept-store");
+    let namespace = Namespace::new("kept");
+    let set_key = |digits: &str| {
+        let key = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "key"}, "stringData": {"key": digits.repeat(32)}});
+        namespace.apply(&key).ok();
+    };
+    set_key("a1");
+    namespace.apply(&credentials(SECRET_KEY)).ok();
+    let bootstrap = json!({"backup": {"source": store.location(), "ifMissing": "StartEmpty"}});
+    let spec = json!({"encryption": {"secretName": "key"}, "bootstrap": bootstrap});
+    let cluster = Database::create(&namespace, "shop", &spec);
+    cluster.put("ada", &json!(1815));
+
+    let pod = cluster.pod_uid();
+    set_key("b2");
+    let restart = json!({"spec": {"podTemplate": {"labels": {"restart": "now"}}}});
+    namespace.patch("shop", &restart).ok();
+    namespace.await_condition("shop", "Degraded", "True", "MasterKeyChanged");
+    assert_eq!(cluster.pod_uid(), pod);
+
+    namespace
+        .kubectl(&["delete", "pliantcluster/shop", "--cascade=foreground"])
+        .ok();
+    namespace.apply(&Database::manifest("shop", &spec)).ok();
+    namespace.await_condition("shop", "Degraded", "True", "MasterKeyChanged");
+    set_key("a1");
+    cluster.await_ready();
+    cluster.await_document("ada", &json!(1815));
 }

@@ -20,7 +20,7 @@ fn failing_service_does_not_block_joins() {
         quota,
         |quota| quota["status"]["used"].is_object(),
     );
-    let services = json!({"spec": {"services": {"any": {"type": "LoadBalancer"}}}});
+    let services = json!({"spec": {"services": {"any": {"type": "LoadBalancer", "allowPlaintext": true}}}});
     namespace.patch("db", &services).ok();
     namespace.await_condition("db", "Degraded", "True", "Refused");
     namespace.patch("db", &json!({"spec": {"nodes": 2}})).ok();

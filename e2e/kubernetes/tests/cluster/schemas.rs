@@ -119,6 +119,11 @@ fn schema_is_served_survives_an_invalid_edit_and_converts_in_a_window() {
     await_schema("MigrationOpen");
     await_customer(&cluster, "name");
 
+    // A reverted spec leaves the migration open.
+    declare(&schema(1, "name"));
+    await_schema("RollbackUnconfirmed");
+    assert_eq!(status()["nextVersion"], 2);
+
     renamed["migration"]["confirmed"] = true.into();
     declare(&renamed);
     let message = await_schema("WaitingForWindow");

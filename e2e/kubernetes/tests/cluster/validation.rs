@@ -139,6 +139,11 @@ fn every_rule_rejects_with_its_message() {
             "loadBalancerClass needs type LoadBalancer",
         ),
         (
+            "a load balancer without TLS",
+            json!({"services": {"any": {"type": "LoadBalancer"}}}),
+            "services.any would expose tokens and data in plain text",
+        ),
+        (
             "a traffic policy without external traffic",
             json!({"services": {"any": {"externalTrafficPolicy": "Local"}}}),
             "externalTrafficPolicy needs type NodePort or LoadBalancer",
@@ -204,4 +209,17 @@ fn scale_subresource_is_validated_too() {
         .kubectl(&["scale", "pliantcluster/db", "--replicas=2"])
         .refused();
     assert!(error.contains("Quorum mode needs at least 3 nodes"), "{error}");
+}
+
+#[test]
+fn default_mode_is_not_left_by_scaling_in() {
+    let _shared = TESTBED_LOCK.read();
+    let namespace = Namespace::new("default-scale");
+    let spec = json!({"nodes": 3, "mode": null, "paused": true});
+    namespace.apply(&Database::manifest("db", &spec)).ok();
+    let error = namespace.patch("db", &json!({"spec": {"nodes": 2}})).refused();
+    assert!(error.contains("would end Quorum mode"), "{error}");
+    namespace
+        .patch("db", &json!({"spec": {"nodes": 2, "mode": "OneLeader"}}))
+        .ok();
 }

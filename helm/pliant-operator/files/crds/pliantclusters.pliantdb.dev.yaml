@@ -388,7 +388,9 @@ spec:
                           nullable: true
                           type: string
                         operation:
-                          description: The name of the operation in status.pendingOperations.
+                          description: >-
+                            The name of the operation in status.pendingOperations. Its last part identifies
+                            this PliantCluster, so an approval does not apply to a recreated one.
                           maxLength: 128
                           minLength: 1
                           type: string
@@ -401,7 +403,9 @@ spec:
                     - operation
                     x-kubernetes-list-type: map
                   exclusions:
-                    description: Periods in which no operation starts, even if a window is open.
+                    description: >-
+                      Periods in which no operation starts unless it is approved, with or without
+                      windows.
                     items:
                       description: A period in which no operation starts.
                       properties:
@@ -518,13 +522,11 @@ spec:
                     type: boolean
                 type: object
               mode:
-                default: OneLeader
-                description: >-
-                  The replication mode. It can be changed at any time, without downtime or data
-                  loss.
+                description: The replication mode. Defaults to Quorum with 3 or more nodes, else OneLeader.
                 enum:
                 - OneLeader
                 - Quorum
+                nullable: true
                 type: string
               nodeGroups:
                 description: >-
@@ -2097,6 +2099,12 @@ spec:
                     description: The Service NAME, which routes to any node.
                     nullable: true
                     properties:
+                      allowPlaintext:
+                        description: >-
+                          Allows a NodePort or LoadBalancer for HTTP without spec.tls, for example
+                          because the load balancer terminates TLS. Tokens and data then reach the pods
+                          unencrypted.
+                        type: boolean
                       annotations:
                         additionalProperties:
                           type: string
@@ -2149,6 +2157,12 @@ spec:
                       mode.
                     nullable: true
                     properties:
+                      allowPlaintext:
+                        description: >-
+                          Allows a NodePort or LoadBalancer for HTTP without spec.tls, for example
+                          because the load balancer terminates TLS. Tokens and data then reach the pods
+                          unencrypted.
+                        type: boolean
                       annotations:
                         additionalProperties:
                           type: string
@@ -2201,6 +2215,12 @@ spec:
                       Quorum mode.
                     nullable: true
                     properties:
+                      allowPlaintext:
+                        description: >-
+                          Allows a NodePort or LoadBalancer for HTTP without spec.tls, for example
+                          because the load balancer terminates TLS. Tokens and data then reach the pods
+                          unencrypted.
+                        type: boolean
                       annotations:
                         additionalProperties:
                           type: string
@@ -2475,9 +2495,20 @@ spec:
             - message: "set nodes or nodeGroups, not both: each node group has its own node count"
               rule: "!(has(self.nodes) && has(self.nodeGroups))"
             - message: "Quorum mode needs at least 3 nodes: a smaller cluster cannot tolerate a node failure"
-              rule: "self.mode != 'Quorum' || (has(self.nodeGroups) ? self.nodeGroups.map(group, group.nodes).sum() : (has(self.nodes) ? self.nodes : 1)) >= 3"
+              rule: "!has(self.mode) || self.mode != 'Quorum' || (has(self.nodeGroups) ? self.nodeGroups.map(group, group.nodes).sum() : (has(self.nodes) ? self.nodes : 1)) >= 3"
             - message: replicationFactor cannot be greater than the number of nodes
-              rule: "self.mode != 'Quorum' || (has(self.nodeGroups) ? self.nodeGroups.map(group, group.nodes).sum() : (has(self.nodes) ? self.nodes : 1)) >= self.replicationFactor"
+              rule: "!(has(self.mode) ? self.mode == 'Quorum' : (has(self.nodeGroups) ? self.nodeGroups.map(group, group.nodes).sum() : (has(self.nodes) ? self.nodes : 1)) >= 3) || (has(self.nodeGroups) ? self.nodeGroups.map(group, group.nodes).sum() : (has(self.nodes) ? self.nodes : 1)) >= self.replicationFactor"
+            - message: "fewer than 3 nodes would end Quorum mode: set mode to OneLeader to accept that a failover can lose acknowledged writes"
+              rule: "has(self.mode) || (has(self.nodeGroups) ? self.nodeGroups.map(group, group.nodes).sum() : (has(self.nodes) ? self.nodes : 1)) >= 3 || !(has(oldSelf.mode) ? oldSelf.mode == 'Quorum' : (has(oldSelf.nodeGroups) ? oldSelf.nodeGroups.map(group, group.nodes).sum() : (has(oldSelf.nodes) ? oldSelf.nodes : 1)) >= 3)"
+            - message: "services.any would expose tokens and data in plain text: set tls, such as {issuer: SelfManaged}, or set services.any.allowPlaintext to true if a load balancer terminates TLS"
+              optionalOldSelf: true
+              rule: "!(!has(self.tls) && has(self.services) && has(self.services.any) && self.services.any.type != 'ClusterIP' && (!has(self.services.any.protocols) || self.services.any.protocols != ['QUIC']) && !(has(self.services.any.allowPlaintext) && self.services.any.allowPlaintext)) || (oldSelf.hasValue() && (!has(oldSelf.value().tls) && has(oldSelf.value().services) && has(oldSelf.value().services.any) && oldSelf.value().services.any.type != 'ClusterIP' && (!has(oldSelf.value().services.any.protocols) || oldSelf.value().services.any.protocols != ['QUIC']) && !(has(oldSelf.value().services.any.allowPlaintext) && oldSelf.value().services.any.allowPlaintext)))"
+            - message: "services.leader would expose tokens and data in plain text: set tls, such as {issuer: SelfManaged}, or set services.leader.allowPlaintext to true if a load balancer terminates TLS"
+              optionalOldSelf: true
+              rule: "!(!has(self.tls) && has(self.services) && has(self.services.leader) && self.services.leader.type != 'ClusterIP' && (!has(self.services.leader.protocols) || self.services.leader.protocols != ['QUIC']) && !(has(self.services.leader.allowPlaintext) && self.services.leader.allowPlaintext)) || (oldSelf.hasValue() && (!has(oldSelf.value().tls) && has(oldSelf.value().services) && has(oldSelf.value().services.leader) && oldSelf.value().services.leader.type != 'ClusterIP' && (!has(oldSelf.value().services.leader.protocols) || oldSelf.value().services.leader.protocols != ['QUIC']) && !(has(oldSelf.value().services.leader.allowPlaintext) && oldSelf.value().services.leader.allowPlaintext)))"
+            - message: "services.replicas would expose tokens and data in plain text: set tls, such as {issuer: SelfManaged}, or set services.replicas.allowPlaintext to true if a load balancer terminates TLS"
+              optionalOldSelf: true
+              rule: "!(!has(self.tls) && has(self.services) && has(self.services.replicas) && self.services.replicas.type != 'ClusterIP' && (!has(self.services.replicas.protocols) || self.services.replicas.protocols != ['QUIC']) && !(has(self.services.replicas.allowPlaintext) && self.services.replicas.allowPlaintext)) || (oldSelf.hasValue() && (!has(oldSelf.value().tls) && has(oldSelf.value().services) && has(oldSelf.value().services.replicas) && oldSelf.value().services.replicas.type != 'ClusterIP' && (!has(oldSelf.value().services.replicas.protocols) || oldSelf.value().services.replicas.protocols != ['QUIC']) && !(has(oldSelf.value().services.replicas.allowPlaintext) && oldSelf.value().services.replicas.allowPlaintext)))"
             - message: "failover.policy Automatic needs at least 3 nodes: two nodes cannot tell a failed peer from a network partition"
               rule: "!has(self.failover) || !has(self.failover.policy) || self.failover.policy != 'Automatic' || (has(self.nodeGroups) ? self.nodeGroups.map(group, group.nodes).sum() : (has(self.nodes) ? self.nodes : 1)) >= 3"
           status:
@@ -2645,7 +2676,7 @@ spec:
                     - Quorum
                     type: string
                   desired:
-                    description: The mode in the spec.
+                    description: The mode in the spec, or its default.
                     enum:
                     - OneLeader
                     - Quorum
@@ -2670,6 +2701,11 @@ spec:
                       total, such as 2/3. There is one group per shard, plus the meta group.
                     nullable: true
                     type: string
+                  provisional:
+                    description: >-
+                      True while the cluster is in OneLeader mode only because it has never had a
+                      quorum. Its switch to Quorum mode needs no maintenance window.
+                    type: boolean
                   switchId:
                     description: The ID of the current or most recent switch. Each attempt gets a new ID.
                     format: int64

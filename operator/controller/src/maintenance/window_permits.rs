@@ -4,9 +4,10 @@
 //! decisions.
 
 use jiff::{SignedDuration, Timestamp};
-use pliant_crds::{Apply, ApplyPolicy, Decision, OperationKind};
+use pliant_crds::{Apply, ApplyPolicy, OperationKind, PliantCluster};
 use pliant_maintenance::{Maintenance, Opening};
 
+use super::decisions::Decisions;
 use crate::controllers::cluster::validate::FieldError;
 
 const DAY: i64 = 86_400;
@@ -16,7 +17,7 @@ const DAY: i64 = 86_400;
 pub struct Schedule {
     maintenance: Maintenance,
     apply: Apply,
-    decisions: Vec<Decision>,
+    decisions: Decisions,
 }
 
 /// When an operation may start.
@@ -33,7 +34,7 @@ pub enum Permit {
 /// An operation that may have to wait for a window.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Operation {
-    /// The unique name that decisions refer to.
+    /// Unique within the cluster. Decisions refer to its [published form](Schedule::published_name).
     pub name: String,
     pub kind: OperationKind,
     /// What the operation changes, and why.
@@ -72,7 +73,7 @@ impl Schedule {
             Ok(maintenance) if errors.is_empty() => Ok(Self {
                 maintenance,
                 apply: spec.apply.clone(),
-                decisions: spec.decisions.clone(),
+                decisions: Decisions::unbound(&spec.decisions),
             }),
             read => {
                 let invalid = read.err().into_iter().flatten();
@@ -86,13 +87,31 @@ impl Schedule {
     }
 
     /// The fallback for invalid windows. Operations that need a window wait until the spec is fixed or they are
-    /// approved, and all others proceed.
+    /// approved, and all others proceed outside the exclusions.
     pub fn without_windows(spec: &pliant_crds::Maintenance) -> Self {
+        let exclusions = pliant_crds::Maintenance {
+            windows: Vec::new(),
+            ..spec.clone()
+        };
         Self {
-            maintenance: Maintenance::default(),
+            maintenance: Maintenance::from_spec(&exclusions).unwrap_or_default(),
             apply: spec.apply.clone(),
-            decisions: spec.decisions.clone(),
+            decisions: Decisions::unbound(&spec.decisions),
         }
+    }
+
+    /// Ties the decisions to a cluster.
+    #[must_use]
+    pub fn for_cluster(self, cluster: &PliantCluster) -> Self {
+        Self {
+            decisions: Decisions::of(cluster),
+            ..self
+        }
+    }
+
+    /// The name of an operation in the status.
+    pub fn published_name(&self, operation: &str) -> String {
+        self.decisions.published_name(operation)
     }
 
     pub fn has_windows(&self) -> bool {
@@ -108,10 +127,7 @@ impl Schedule {
     }
 
     pub fn permit(&self, operation: &Operation, now: Timestamp) -> Permit {
-        let decision = self
-            .decisions
-            .iter()
-            .find(|candidate| candidate.operation == operation.name);
+        let decision = self.decisions.find(&operation.name);
         if decision.is_some_and(|decision| decision.cancelled) {
             return Permit::Cancelled;
         }
@@ -125,7 +141,10 @@ impl Schedule {
             self.maintenance
                 .earliest_start(operation.kind, operation.expected, earliest)
         } else {
-            Some(earliest)
+            self.maintenance
+                .outside_exclusions(earliest)
+                .opens
+                .max(Some(earliest))
         };
         match at {
             Some(at) if at <= now => Permit::Now,
@@ -277,5 +296,21 @@ mod tests {
         assert_eq!(schedule.permit(&operation, now), Permit::Never);
         operation.kind = OperationKind::Upgrade;
         assert_eq!(schedule.permit(&operation, now), Permit::Now);
+    }
+
+    #[test]
+    fn exclusion_holds_an_operation_that_needs_no_window_until_it_is_approved() {
+        let (from, to) = (at("2026-12-20T00:00:00Z"), at("2027-01-04T00:00:00Z"));
+        let permit = |decisions: Value, now| {
+            let freeze = json!({"exclusions": [{"from": from, "to": to}], "decisions": decisions});
+            read(freeze).expect("valid").permit(&switch(5), now)
+        };
+        assert_eq!(permit(json!([]), at("2026-12-19T00:00:00Z")), Permit::Now);
+        assert_eq!(permit(json!([]), from), Permit::At(to));
+        assert_eq!(permit(json!([]), to), Permit::Now);
+        assert_eq!(
+            permit(json!([{"operation": "mode-switch-quorum"}]), from),
+            Permit::Now
+        );
     }
 }

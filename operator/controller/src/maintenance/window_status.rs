@@ -28,7 +28,7 @@ pub fn report(
     let opening = schedule.opening(now);
     let pending: Vec<PendingOperation> = waiting
         .iter()
-        .map(|(operation, permit)| pending(operation, *permit))
+        .map(|(operation, permit)| pending(schedule, operation, *permit))
         .collect();
     let was_open = before.next_window.as_ref().filter(|window| window.opens.0 <= now);
     let (mut last, mut started_before) = (before.last_window.clone(), Vec::new());
@@ -57,8 +57,8 @@ pub fn report(
         let is_open = opening.opens.is_none_or(|opens| opens <= now);
         let new = started
             .iter()
-            .filter(|name| is_open && !started_before.contains(name))
-            .cloned();
+            .map(|name| schedule.published_name(name))
+            .filter(|name| is_open && !started_before.contains(name));
         let started = started_before.iter().cloned().chain(new).collect();
         // If the opening time is beyond the search horizon, use the time at which it was first observed.
         let opens = opening
@@ -81,9 +81,9 @@ fn is_same(opening: &Opening, window: &UpcomingWindow) -> bool {
     opening.opens.is_none_or(|opens| opens == window.opens.0)
 }
 
-fn pending(operation: &Operation, permit: Permit) -> PendingOperation {
+fn pending(schedule: &Schedule, operation: &Operation, permit: Permit) -> PendingOperation {
     PendingOperation {
-        name: operation.name.clone(),
+        name: schedule.published_name(&operation.name),
         kind: operation.kind,
         reason: operation.reason.clone(),
         expected_seconds: operation.expected.as_secs(),

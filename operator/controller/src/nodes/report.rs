@@ -24,6 +24,11 @@ pub enum NodeReport {
 }
 
 impl NodeReport {
+    /// Whether the node rejects writes for lack of space.
+    pub fn has_full_disk(&self) -> bool {
+        matches!(self, Self::Member(own) if own.disk_full)
+    }
+
     /// Turns `Member` into `ForeignCluster` if the expected cluster ID is known and differs.
     #[must_use]
     pub fn check_cluster_id(self, cluster: Option<&str>) -> Self {

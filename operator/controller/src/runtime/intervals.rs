@@ -14,6 +14,8 @@ pub const REQUEUE_CERTIFICATE_PENDING: Duration = Duration::from_secs(5);
 pub const REQUEUE_STUCK: Duration = Duration::from_secs(15);
 /// A certificate cannot be issued without human intervention.
 pub const REQUEUE_CERTIFICATE_FAILED: Duration = Duration::from_secs(60);
+/// The cluster has a master key, whose Secret is not watched.
+pub const REQUEUE_ENCRYPTED: Duration = Duration::from_secs(30);
 /// The cluster is idle. This catches unwatched changes such as a deleted Secret.
 pub const REQUEUE_IDLE: Duration = Duration::from_secs(600);
 

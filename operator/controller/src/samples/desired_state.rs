@@ -61,9 +61,11 @@ impl DesiredState {
             "shop"
         };
         let nodes = spec.total_nodes();
-        if self.quorum && nodes >= 3 {
-            spec.mode = Mode::Quorum;
-        }
+        spec.mode = Some(if self.quorum && nodes >= 3 {
+            Mode::Quorum
+        } else {
+            Mode::OneLeader
+        });
         if nodes >= i32::from(self.replicas) {
             spec.replication_factor = self.replicas.into();
         }

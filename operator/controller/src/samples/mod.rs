@@ -25,7 +25,13 @@ pub fn context(api: &Api) -> Arc<Context> {
 }
 
 pub fn settings() -> Settings {
-    Settings::parse_from(["pliant-operator", "--node-version", "1.2.3"])
+    Settings::parse_from([
+        "pliant-operator",
+        "--node-image",
+        "example.test/pliant-node",
+        "--node-version",
+        "1.2.3",
+    ])
 }
 
 pub fn cluster() -> PliantCluster {

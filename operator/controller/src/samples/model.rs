@@ -28,12 +28,14 @@ pub const BROKEN: &str = "broken";
 pub fn desired_cluster(nodes: i32, mode: Mode) -> ValidCluster {
     valid(|cluster| {
         cluster.spec.nodes = Some(nodes);
-        cluster.spec.mode = mode;
+        cluster.spec.mode = Some(mode);
     })
 }
 
+/// A cluster in OneLeader mode, unless `edit` changes that.
 pub fn valid(edit: impl Fn(&mut PliantCluster)) -> ValidCluster {
     let mut cluster = clusters::cluster();
+    cluster.spec.mode = Some(Mode::OneLeader);
     edit(&mut cluster);
     validate(&cluster, &clusters::settings()).expect("valid")
 }
@@ -144,6 +146,7 @@ impl Model {
             last_promotion: self.promoted.as_ref(),
             last_mode: self.reported.mode.as_ref().map(|mode| mode.current),
             mode_changes: self.reported.mode.as_ref().map_or(0, |mode| mode.changes),
+            is_provisional: false,
             is_recently_restored: false,
             now: Timestamp::UNIX_EPOCH,
         });
@@ -358,6 +361,7 @@ impl Model {
             }
             Step::Mode(desired) => match &mut status.switch {
                 Some(switch) => switch.phase = SwitchPhase::Aborting,
+                None if status.nodes.len() == 1 && desired.mode == status.mode => {}
                 None => {
                     assert!(
                         desired.mode != admin::Mode::Quorum

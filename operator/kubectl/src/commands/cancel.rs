@@ -62,7 +62,7 @@ pub(crate) async fn run(args: &OperationArgs, access: &Access, out: Output) -> R
 }
 
 fn resolve_target(cluster: &PliantCluster, operation: Option<&str>) -> Result<Cancelled, Failure> {
-    let (name, desired) = (cluster.name_any(), cluster.spec.mode);
+    let (name, desired) = (cluster.name_any(), cluster.spec.desired_mode());
     let is_current =
         |status: &&PliantClusterStatus| status.observed_generation >= cluster.metadata.generation;
     let status = cluster.status.as_ref().filter(is_current).ok_or_else(|| {

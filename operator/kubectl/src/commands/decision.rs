@@ -130,7 +130,11 @@ pub(crate) fn select_operation<'a>(
     name: Option<&str>,
 ) -> Result<&'a PendingOperation, Failure> {
     let pending = pending_operations(cluster);
-    let is_match = |operation: &&PendingOperation| name.is_none_or(|name| operation.name == name);
+    // The last part of a name identifies the cluster, which the command names already.
+    let is_match = |operation: &&PendingOperation| {
+        let short = operation.name.rsplit_once('-').map(|(short, _)| short);
+        name.is_none_or(|name| operation.name == name || short == Some(name))
+    };
     let mut candidates = pending.iter().filter(is_match);
     if let (Some(operation), None) = (candidates.next(), candidates.next()) {
         return Ok(operation);
@@ -221,6 +225,10 @@ mod tests {
         };
         assert_eq!(chosen(&["a"], None), Ok("a".to_owned()));
         assert_eq!(chosen(&["a", "b"], Some("b")), Ok("b".to_owned()));
+        assert_eq!(
+            chosen(&["a-1-c0ffee", "a-10-c0ffee"], Some("a-1")),
+            Ok("a-1-c0ffee".to_owned())
+        );
         for (pending, name, part) in [
             (&["a", "b"][..], None, "specify one of: a, b"),
             (

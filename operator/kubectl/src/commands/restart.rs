@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use kube::ResourceExt;
-use pliant_crds::{ConditionType, PliantCluster};
+use pliant_crds::{ConditionType, OperationKind, PliantCluster};
 use pliantdb_core::units::parse_positive_duration;
 use serde_json::json;
 
@@ -77,7 +77,12 @@ fn progress(cluster: &PliantCluster, generation: Option<i64>) -> Result<ControlF
     };
     let degraded = condition(ConditionType::Degraded).filter(|degraded| degraded.status == "True");
     let message = &degraded.unwrap_or(progressing).message;
+    let mut pending = status.iter().flat_map(|status| &status.pending_operations);
     match progressing.reason.as_str() {
+        // Only a mode switch is waiting.
+        "WaitingForWindow" if pending.all(|operation| operation.kind != OperationKind::Upgrade) => {
+            Ok(ControlFlow::Break(()))
+        }
         // The operator reports a pending load balancer only when no rollout is left.
         "UpToDate" | "WaitingForLoadBalancer" => Ok(ControlFlow::Break(())),
         "Blocked" | "Paused" | "Hibernated" => Err(Failure::failed(format!(

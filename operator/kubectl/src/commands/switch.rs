@@ -66,7 +66,7 @@ pub(crate) async fn run(args: &SwitchArgs, access: &Access, out: Output) -> Resu
     let spec = json!({ "mode": mode });
     let (changed, ()) = access.edit(&args.name, |_| Ok((spec.clone(), ()))).await?;
     let check = |cluster: &PliantCluster| {
-        if cluster.spec.mode != mode {
+        if cluster.spec.mode != Some(mode) {
             return Err(Failure::failed("spec.mode was changed again by another client"));
         }
         Ok(match switch_state(cluster, changed.metadata.generation) {

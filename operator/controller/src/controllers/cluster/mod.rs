@@ -6,11 +6,12 @@
 //! 4. `execute`: applies the objects from `build`, then restarts a pod or sends a request to the nodes
 //! 5. `status`: reports the `reconcile_result`; `requeue` then decides when to reconcile again
 //!
-//! `certificates`, `hibernation`, `rebalance` and `topology` each keep the decisions and writes of one feature together.
+//! `certificates`, `exposure`, `hibernation`, `rebalance` and `topology` each keep the decisions and writes of one feature together.
 
 pub mod build;
 pub mod certificates;
 pub mod execute;
+mod exposure;
 mod hibernation;
 pub mod observe;
 pub mod plan;
@@ -34,7 +35,7 @@ use pliant_crds::PliantCluster;
 
 use self::execute::steps::Nodes;
 use self::observe::fetch::Observed;
-use self::observe::{fencing, platform};
+use self::observe::{fencing, platform, pods};
 use self::plan::PlannerInput;
 use self::topology::Topology;
 use self::validate::{FieldError, ValidCluster, validate};
@@ -109,8 +110,7 @@ async fn reconcile_once(context: &Context, namespace: &str, name: &str) -> Resul
         run.label_error = run.label_pods().await.and(run.update_budget().await).err();
         run.check_backoff()?;
         let valid = run.validate().await?;
-        // Orphaned pods can be stopped only through their new StatefulSet.
-        if cluster.spec.hibernated && !run.observed.sets.values().any(|set| set.is_being_recreated()) {
+        if cluster.spec.hibernated && run.may_hibernate() {
             return Ok(hibernation::enter(context, &valid, &run.observed).await?);
         }
         let running =
@@ -139,6 +139,15 @@ impl Reconciliation<'_> {
         Ok(())
     }
 
+    fn may_hibernate(&self) -> bool {
+        // Orphaned pods can be stopped only through their new StatefulSet.
+        let has_orphans = self.observed.sets.values().any(|set| set.is_being_recreated());
+        // The running nodes may have the only copy of their key.
+        let holds_key =
+            self.observed.master_key.conflict.is_some() && self.observed.pods().any(pods::is_serving);
+        !has_orphans && !holds_key
+    }
+
     fn check_backoff(&self) -> Result<(), EarlyExit> {
         let backoff = self
             .context
@@ -152,6 +161,7 @@ impl Reconciliation<'_> {
         let mut valid = validate(self.cluster, &self.context.settings).map_err(EarlyExit::InvalidSpec)?;
         valid.is_openshift = platform::is_openshift(self.context).await?;
         Topology::choose(&mut valid, &self.observed);
+        exposure::restrict(&mut valid, &self.observed);
         for live in self
             .observed
             .sets

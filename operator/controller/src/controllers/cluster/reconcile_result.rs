@@ -115,7 +115,7 @@ impl ReconcileResult {
         certificate: Option<Obstacle>,
         stateful_set: Option<Problem>,
         auxiliary: Option<Self>,
-        window_errors: &[FieldError],
+        nonfatal_errors: &[FieldError],
     ) {
         match certificate {
             Some(Obstacle::Wait(message)) => self.activity = Activity::Changing(message),
@@ -130,9 +130,9 @@ impl ReconcileResult {
                 self.activity = auxiliary.activity.clone();
             }
         }
-        let windows = (!window_errors.is_empty()).then(|| Problem::InvalidSpec(window_errors.to_vec()));
+        let invalid = (!nonfatal_errors.is_empty()).then(|| Problem::InvalidSpec(nonfatal_errors.to_vec()));
         let auxiliary = auxiliary.and_then(|auxiliary| auxiliary.problem);
-        self.problem = self.problem.take().or(stateful_set).or(auxiliary).or(windows);
+        self.problem = self.problem.take().or(stateful_set).or(auxiliary).or(invalid);
     }
 }
 

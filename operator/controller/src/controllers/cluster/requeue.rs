@@ -87,6 +87,11 @@ impl Reconciliation<'_> {
         // No watch reports when an unready pod's grace period or catch-up ends.
         let has_unready_pod = self.observed.pods().any(|pod| pods::unready_since(pod).is_some());
         let interval = shorter(interval, has_unready_pod.then_some(intervals::REQUEUE_STUCK));
+        // No watch reports when a disk has free space again, or when a Secret changes.
+        let has_full_disk = self.observed.nodes.values().any(NodeReport::has_full_disk);
+        let interval = shorter(interval, has_full_disk.then_some(intervals::REQUEUE_STUCK));
+        let is_encrypted = self.cluster.spec.encryption.is_some();
+        let interval = shorter(interval, is_encrypted.then_some(intervals::REQUEUE_ENCRYPTED));
         shorter(
             shorter(interval, has_roles.then_some(intervals::REQUEUE_ROLES)),
             self.observed.rebalance.as_ref().and_then(|report| report.requeue),

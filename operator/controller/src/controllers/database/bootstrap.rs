@@ -141,7 +141,7 @@ async fn is_served(target: &Target) -> Result<bool, NodeError> {
 
 async fn reserve(target: &Target) -> Result<(), NotReady> {
     let Connection { client, node, status } = &target.connection;
-    if target.cluster.spec.mode == Mode::Quorum
+    if target.cluster.spec.desired_mode() == Mode::Quorum
         && let Some(waiting) = layout::await_quorum(&target.cluster.name_any(), status)
     {
         return Err(waiting);

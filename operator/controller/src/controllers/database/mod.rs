@@ -5,7 +5,7 @@
 //! - `layout`: whether the database can have the spec's shards and slots
 //! - `schema`: the declared schema and its migrations
 //! - `functions`: the WebAssembly functions
-//! - `data_loss`: the warning for a database that is created again
+//! - `data_loss`: holding a resource whose database is gone
 //! - `status`: the conditions
 
 mod bootstrap;

@@ -52,7 +52,7 @@ pub(super) async fn reconcile(
     else {
         return Ok(Action::await_change());
     };
-    let (mut functions, mut seen_in) = (None, None);
+    let (mut functions, mut seen_in, now) = (None, None, Timestamp::now());
     let mut restore = database.restore().cloned();
     let (outcome, schema) = if database.metadata.deletion_timestamp.is_some() {
         let blocked = match bootstrap::cancel(shared, &database).await? {
@@ -82,22 +82,26 @@ pub(super) async fn reconcile(
         };
         match target {
             Ok(target) => {
-                let outcome = apply(shared, &database, &target).await?;
-                seen_in =
-                    matches!(outcome, Outcome::Applied(_)).then(|| target.connection.status.cluster.clone());
-                functions = functions::reconcile(shared, &database, &target).await;
-                (outcome, schema::reconcile(&context, &database, &target).await)
+                let outcome = apply(shared, &database, &target, now).await?;
+                let current = target.connection.status.cluster.clone();
+                if matches!(outcome, Outcome::NotReady(data_loss::REASON, _)) {
+                    // The id records that the database has existed.
+                    let before = database
+                        .status
+                        .as_ref()
+                        .and_then(|status| status.cluster_id.clone());
+                    seen_in = before.or(Some(current));
+                    (outcome, None)
+                } else {
+                    seen_in = matches!(outcome, Outcome::Applied(_)).then_some(current);
+                    functions = functions::reconcile(shared, &database, &target).await;
+                    (outcome, schema::reconcile(&context, &database, &target).await)
+                }
             }
             Err(blocked) => (blocked, None),
         }
     };
-    let mut status = status(
-        &database,
-        &outcome,
-        schema.as_ref(),
-        functions.as_ref(),
-        Timestamp::now(),
-    );
+    let mut status = status(&database, &outcome, schema.as_ref(), functions.as_ref(), now);
     status.restore = restore;
     status.cluster_id = seen_in.or(status.cluster_id);
     resources::write_status(shared, &database, database.status.as_ref(), &status).await?;
@@ -152,7 +156,12 @@ async fn prepare(
     })
 }
 
-async fn apply(context: &Context, database: &PliantDatabase, target: &Target) -> Result<Outcome, Error> {
+pub(super) async fn apply(
+    context: &Context,
+    database: &PliantDatabase,
+    target: &Target,
+    now: Timestamp,
+) -> Result<Outcome, Error> {
     let Target {
         cluster,
         connection,
@@ -160,7 +169,7 @@ async fn apply(context: &Context, database: &PliantDatabase, target: &Target) ->
         rule,
     } = target;
     let (client, node) = (&connection.client, &connection.node);
-    let (spec, mode) = (&database.spec, cluster.spec.mode);
+    let (spec, mode) = (&database.spec, cluster.spec.desired_mode());
     let (current, layout) = match check(connection, spec, mode, name, rule).await {
         Ok(Checked::Applied(current)) => (Some(current), None),
         Ok(Checked::Applicable(Some(_))) if spec.bootstrap.is_some() => {
@@ -173,15 +182,15 @@ async fn apply(context: &Context, database: &PliantDatabase, target: &Target) ->
         Ok(Checked::Blocked(refused)) => return Ok(refused),
         Err(error) => return Ok(failed(error)),
     };
+    let is_missing = layout.is_some();
+    let loss = data_loss::detect(database, cluster, is_missing);
+    if let Some(held) = loss.and_then(|loss| data_loss::hold(database, &loss, now)) {
+        return Ok(held.into());
+    }
     // Only an accepted resource may delete its database. The finalizer precedes the creation, so that deleting the
     // resource cannot leave the database behind.
     if spec.deletion_policy == DeletionPolicy::Delete {
         set_finalizer(context, database, FINALIZER, true).await?;
-    }
-    // Before the request, because its response can be lost.
-    let is_missing = layout.is_some();
-    if let Some(note) = data_loss::warning(database, cluster, is_missing) {
-        resource_events::warning(context, database, "DatabaseRecreated", &note).await;
     }
     let applied = async {
         let explanation = match current {

@@ -1,11 +1,12 @@
-//! The end of a database's restore, against a fake API server and a fake node.
+//! The end of a database's restore and the loss of a database, against a fake API server and a fake node.
 
 use pliant_crds::{PliantDatabase, RestorePhase};
 use pliantdb_core::admin::placement::Placement;
 use serde_json::{Value, json};
 
 use super::bootstrap;
-use super::reconcile::Target;
+use super::reconcile::{Target, apply};
+use super::status::Outcome;
 use crate::controllers::cluster::plan;
 use crate::nodes::tests::scripted_node;
 use crate::runtime::connection::Connection;
@@ -27,6 +28,23 @@ fn after_load(warnings: &[&str]) -> Api {
     api
 }
 
+/// The database `orders` on a node that sends these responses.
+async fn target(code: u16, responses: &[Value]) -> Target {
+    let (client, node) = scripted_node(code, responses).await;
+    let mut status = plan::samples::status("shop-0", &["shop-0"]);
+    status.apply_version = u16::MAX;
+    Target {
+        cluster: samples::cluster(),
+        connection: Connection {
+            client,
+            node,
+            status: Box::new(status.into()),
+        },
+        name: "orders".parse().expect("a name"),
+        rule: Placement::default(),
+    }
+}
+
 /// Takes one step with a node that responds with this HTTP status. Returns whether the restore has completed.
 async fn step(api: &Api, code: u16) -> bool {
     let database: PliantDatabase = serde_json::from_value(json!({
@@ -36,19 +54,7 @@ async fn step(api: &Api, code: u16) -> bool {
     }))
     .expect("a PliantDatabase");
     let placement = json!({"database": "orders", "placement": {}, "replicationFactor": 3, "satisfied": true, "nodes": []});
-    let (client, node) = scripted_node(code, &[json!([]), placement]).await;
-    let mut status = plan::samples::status("shop-0", &["shop-0"]);
-    status.apply_version = u16::MAX;
-    let target = Target {
-        cluster: samples::cluster(),
-        connection: Connection {
-            client,
-            node,
-            status: Box::new(status.into()),
-        },
-        name: "orders".parse().expect("a name"),
-        rule: Placement::default(),
-    };
+    let target = target(code, &[json!([]), placement]).await;
     let (context, mut restore) = (samples::context(api), database.restore().cloned());
     let obstacle = Box::pin(bootstrap::reconcile(&context, &database, &target, &mut restore)).await;
     obstacle.is_none() && restore.is_some_and(|restore| restore.phase == RestorePhase::Completed)
@@ -93,4 +99,25 @@ async fn restore_warning_survives_a_node_error_while_a_sidecar_keeps_the_job_act
     assert!(step(&api, 200).await);
     assert_eq!(warnings(&api).len(), 1);
     assert!(!api.objects().by_path.contains_key(JOB));
+}
+
+#[tokio::test]
+async fn database_in_a_new_cluster_is_held_until_the_printed_command_has_run() {
+    let placement = json!({"database": "orders", "placement": {}, "replicationFactor": 3, "satisfied": true, "nodes": []});
+    let mut target = target(200, &[placement.clone(), placement]).await;
+    target.cluster.status.get_or_insert_default().cluster = Some("new".into());
+    let database = json!({"metadata": {"name": "orders", "namespace": "store"}, "spec": {"cluster": "shop"}, "status": {"clusterId": "old"}});
+    let mut database: PliantDatabase = serde_json::from_value(database).expect("a PliantDatabase");
+    let (context, now) = (samples::context(&Api::default()), jiff::Timestamp::UNIX_EPOCH);
+
+    let held = apply(&context, &database, &target, now).await.expect("checked");
+    let Outcome::NotReady("DataLost", message) = &held else {
+        panic!("{held:?}");
+    };
+    let annotation = message.rsplit(' ').next().and_then(|word| word.split_once('='));
+    let (key, value) = annotation.expect("an annotation");
+    database.metadata.annotations = Some([(key.to_owned(), value.to_owned())].into());
+    database.status = Some(super::status::status(&database, &held, None, None, now));
+    let accepted = apply(&context, &database, &target, jiff::Timestamp::MAX).await;
+    assert!(matches!(accepted, Ok(Outcome::Applied(_))), "{accepted:?}");
 }

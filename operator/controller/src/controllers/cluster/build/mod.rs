@@ -25,7 +25,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 pub use config_map::{RECORD_KEY, config_map, record};
 pub use deployment::deployment;
 pub use job::{JobBase, archiver, job};
-pub use pod::{CONTAINER, RESERVED_FOLDERS, RESERVED_VOLUMES, is_storage};
+pub use pod::{CONTAINER, RESERVED_FOLDERS, RESERVED_VOLUMES, is_storage, serves_tls};
 pub use pod_disruption_budget::{max_unavailable, node_budget, server_budget};
 pub use secret::{TOKEN_KEY, admin_secret};
 pub use services::{awaits_address, client_urls, endpoint};

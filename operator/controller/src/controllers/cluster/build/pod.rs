@@ -256,6 +256,14 @@ pub fn is_storage(pod: &PodSpec) -> bool {
         .any(|found| *found == storage_role())
 }
 
+/// Whether a pod has the certificate for clients.
+pub fn serves_tls(pod: &PodSpec) -> bool {
+    pod.volumes
+        .iter()
+        .flatten()
+        .any(|volume| volume.name == TLS_VOLUME)
+}
+
 fn storage_role() -> EnvVar {
     variable("PLIANT_ROLE", "storage".into())
 }

@@ -61,9 +61,14 @@ impl Reconciliation<'_> {
         operations.pending.extend(plan.pending.take());
         // Each StatefulSet is decided while it is applied: its template depends on a dry run, and its volume size on
         // whether the API server accepts the PVCs' expansion.
-        let set_problem =
+        let has_key_conflict = self.observed.master_key.conflict.is_some();
+        let set_problem = if has_key_conflict {
+            // A new node would encrypt its volume with the wrong key.
+            None
+        } else {
             stateful_sets::reconcile(context, cluster, valid, &mut self.observed, &mut operations, now)
-                .await?;
+                .await?
+        };
 
         // A restart can be planned only now. If a StatefulSet has just changed, its observed revision is stale, and
         // would select the wrong pod.
@@ -79,7 +84,11 @@ impl Reconciliation<'_> {
             result.activity = self.act(&mut plan, &mut operations).await?.activity;
         }
 
-        pvcs::protect(context, valid, &self.observed).await;
+        if has_key_conflict && matches!(result.activity, Activity::Idle | Activity::Changing(_)) {
+            result.activity = Activity::Blocked;
+        }
+
+        pvcs::annotate(context, valid, &self.observed).await;
         if let Some(status) = plan::cluster_status(&self.observed.nodes) {
             stateful_sets::release_volumes(context, &self.observed, status).await?;
         }
@@ -90,7 +99,7 @@ impl Reconciliation<'_> {
             issued.obstacle,
             set_problem.or(refusal),
             auxiliary,
-            &valid.window_errors,
+            &valid.nonfatal_errors,
         );
         if let (Activity::Idle | Activity::UpdateHeld, Some(step)) =
             (&result.activity, &valid.topology.progress)
@@ -267,6 +276,10 @@ pub async fn next_restart(
     let next = rollout::next(&observed.sets, &observed.nodes, &valid.schedule, operations, now);
     if let Some(successor) = eviction::successor(observed) {
         return Ok((rollout::transfer_leadership(successor), None));
+    }
+    // The node would not start again.
+    if observed.master_key.conflict.is_some() {
+        return Ok((Next::Nothing, None));
     }
     if let Next::Restart(pod) = &next
         && let Some(refusal) = dry_run::check_restart(context, valid, observed, pod).await?

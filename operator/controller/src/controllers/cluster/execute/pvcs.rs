@@ -1,15 +1,20 @@
 //! Changes to the nodes' PVCs. [`volumes`] decides which are due.
 
+use std::collections::BTreeMap;
+
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
 use kube::api::{Patch, PatchParams};
-use pliant_crds::{PliantCluster, Quantity};
+use pliant_crds::{PliantCluster, Quantity, RestoreStatus};
 use serde_json::json;
 
 use crate::controllers::cluster::observe::fetch::{NodeSet, Observed};
+use crate::controllers::cluster::observe::master_key::DIGEST_ANNOTATION;
+use crate::controllers::cluster::observe::pods;
 use crate::controllers::cluster::plan::volumes;
 use crate::controllers::cluster::validate::{Group, ValidCluster};
 use crate::metrics::Verb;
+use crate::nodes::NodeReport;
 use crate::runtime::apply::with_preconditions;
 use crate::runtime::context::Context;
 use crate::runtime::error::{Error, api_message, is_conflict, is_not_found, is_refusal};
@@ -108,16 +113,41 @@ pub async fn discard(context: &Context, cluster: &PliantCluster, plan: &volumes:
     Ok(())
 }
 
-/// Annotates the cluster's PVCs so that Argo CD does not prune them. The claim template cannot carry the annotations,
-/// because it is immutable in existing StatefulSets. A failure is retried by the next reconciliation.
-pub async fn protect(context: &Context, cluster: &ValidCluster, observed: &Observed) {
+/// The annotations that a PVC lacks: those against pruning by Argo CD, and the records of what its volume holds.
+fn missing_annotations(
+    pvc: &PersistentVolumeClaim,
+    cluster: &str,
+    observed: &Observed,
+) -> BTreeMap<String, String> {
+    let mut missing = BTreeMap::new();
+    if names::is_of_cluster(pvc.labels(), cluster) {
+        missing = names::no_prune_annotations();
+    }
+    let mut serving = observed.pods().filter(|pod| pods::is_serving(pod));
+    if let Some(pod) = serving.find(|pod| names::pvc(&pod.name_any()) == pvc.name_any()) {
+        let digest = observed.master_key.digest.clone();
+        missing.extend(digest.map(|digest| (DIGEST_ANNOTATION.to_owned(), digest)));
+        let is_complete = !observed
+            .restore
+            .as_ref()
+            .is_some_and(RestoreStatus::is_unfinished);
+        if is_complete && matches!(observed.nodes.get(&pod.name_any()), Some(NodeReport::Member(_))) {
+            missing.insert(names::MEMBER_ANNOTATION.to_owned(), "true".to_owned());
+        }
+    }
+    missing.retain(|key, _| !pvc.annotations().contains_key(key));
+    missing
+}
+
+/// Annotates the cluster's PVCs. The claim template cannot carry the annotations, because it is immutable in existing
+/// StatefulSets. A failure is retried by the next reconciliation.
+pub async fn annotate(context: &Context, cluster: &ValidCluster, observed: &Observed) {
     let api = context.api::<PersistentVolumeClaim>(&cluster.namespace);
-    let own = observed.pvcs().filter(|pvc| {
-        names::is_of_cluster(pvc.labels(), &cluster.name) && pvc.metadata.deletion_timestamp.is_none()
-    });
-    for pvc in own {
-        let mut missing = names::no_prune_annotations();
-        missing.retain(|key, _| !pvc.annotations().contains_key(key));
+    for pvc in observed
+        .pvcs()
+        .filter(|pvc| pvc.metadata.deletion_timestamp.is_none())
+    {
+        let missing = missing_annotations(pvc, &cluster.name, observed);
         if missing.is_empty() {
             continue;
         }
@@ -125,11 +155,35 @@ pub async fn protect(context: &Context, cluster: &ValidCluster, observed: &Obser
         let patch = Patch::Merge(json!({"metadata": {"uid": pvc.uid(), "annotations": missing}}));
         context.metrics.record_write(Verb::Patch, "PersistentVolumeClaim");
         if let Err(error) = api.patch(&name, &PatchParams::default(), &patch).await {
-            tracing::warn!(
-                pvc = name,
-                error = api_message(&error),
-                "Cannot annotate a PVC against pruning"
-            );
+            tracing::warn!(pvc = name, error = api_message(&error), "Cannot annotate a PVC");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::controllers::cluster::plan::samples::{reports, status};
+
+    #[test]
+    fn only_the_volume_of_a_member_with_all_its_data_is_marked() {
+        let pvc = serde_json::from_value(json!({"metadata": {"name": "data-shop-0"}})).expect("a PVC");
+        let pod = json!({"metadata": {"name": "shop-0"}, "status": {"conditions": [{"type": "Ready", "status": "True"}]}});
+        let set = NodeSet {
+            pods: vec![serde_json::from_value(pod).expect("a Pod")],
+            ..NodeSet::default()
+        };
+        let mut observed = Observed {
+            sets: [("shop".into(), set)].into(),
+            ..Observed::default()
+        };
+        let is_marked = |observed: &Observed| {
+            missing_annotations(&pvc, "shop", observed).contains_key(names::MEMBER_ANNOTATION)
+        };
+        assert!(!is_marked(&observed));
+        observed.nodes = reports(&status("shop-0", &["shop-0"]));
+        assert!(is_marked(&observed));
+        observed.restore = Some(RestoreStatus::default());
+        assert!(!is_marked(&observed));
     }
 }

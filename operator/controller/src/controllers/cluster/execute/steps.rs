@@ -7,7 +7,7 @@ use futures::future::join_all;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use pliant_crds::{ForceMode, PliantCluster};
-use pliantdb_core::admin::{Bootstrap, Promotion, ReplicationFactor};
+use pliantdb_core::admin::{Bootstrap, DesiredMode, Mode, Promotion, ReplicationFactor};
 
 use crate::controllers::cluster::build;
 use crate::controllers::cluster::plan::{Step, cluster_status};
@@ -72,6 +72,16 @@ impl Nodes {
                     .await
             }
             Step::Join { node, seeds } => {
+                // Otherwise the nodes would enter quorum mode by themselves, regardless of the spec.
+                if cluster_status(reports)
+                    .is_some_and(|status| status.nodes.len() == 1 && status.mode == Mode::OneLeader)
+                {
+                    let current = DesiredMode {
+                        mode: Mode::OneLeader,
+                        leader: None,
+                    };
+                    client.set_mode(coordinator()?, &current).await?;
+                }
                 let bootstrap = Bootstrap::Join(seeds.clone());
                 client.initialize(self.address(Some(node))?, &bootstrap).await
             }

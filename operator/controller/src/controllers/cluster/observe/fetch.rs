@@ -15,6 +15,7 @@ use serde::de::DeserializeOwned;
 
 use super::diagnosis::Diagnosis;
 use super::inventory::Inventory;
+use super::master_key::MasterKey;
 use super::pods;
 use crate::controllers::cluster::build::{RECORD_KEY, max_unavailable};
 use crate::controllers::cluster::plan::release::Record;
@@ -47,6 +48,7 @@ pub struct Observed {
     /// The state of rebalancing; `None` if the nodes did not report it.
     pub rebalance: Option<rebalance::Report>,
     pub roles: ObservedRoles,
+    pub master_key: MasterKey,
     /// `status.restore`, with the changes of this reconciliation.
     pub restore: Option<pliant_crds::RestoreStatus>,
 }
@@ -211,6 +213,7 @@ pub async fn fetch(context: &Context, cluster: &PliantCluster) -> Result<Observe
         rebalance: None,
         restore: cluster.restore().cloned(),
         roles: ObservedRoles::default(),
+        master_key: MasterKey::default(),
     })
 }
 

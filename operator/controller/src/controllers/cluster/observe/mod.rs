@@ -4,6 +4,7 @@ pub mod diagnosis;
 pub mod fencing;
 pub mod fetch;
 pub mod inventory;
+pub mod master_key;
 pub mod platform;
 pub mod pods;
 pub mod poller;
@@ -42,6 +43,7 @@ impl<'a> Reconciliation<'a> {
             tokio::try_join!(fetch(context, cluster), AdminCredentials::read(context, cluster))?;
         let namespace = cluster.namespace().unwrap_or_default();
         observed.diagnosis = diagnosis::diagnose(context, &namespace, &observed, Timestamp::now()).await;
+        observed.master_key = master_key::observe(context, cluster, &observed).await?;
         let nodes = Nodes::find(context, cluster, observed.pods(), &credentials);
         if let Some(nodes) = &nodes {
             let cluster_id = cluster
@@ -81,9 +83,11 @@ impl<'a> Reconciliation<'a> {
         let target = PollTarget {
             client: nodes.client,
             nodes: nodes.addresses.into_values().collect(),
-            desired: cluster.spec.mode,
-            reported: MembershipStatus::next(&observed.nodes, cluster.spec.mode, &before),
+            desired: cluster.spec.desired_mode(),
+            reported: MembershipStatus::next(&observed.nodes, cluster.spec.desired_mode(), &before),
             rebalance: observed.rebalance.and_then(|report| report.digest),
+            // A cluster that is reconciled often would otherwise never have its last nodes polled.
+            polls: usize::from(rand::random::<u8>()).into(),
         };
         context.poller.register(&namespace, &name, target);
     }

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures::channel::mpsc;
 use futures::{Stream, StreamExt, stream};
@@ -37,6 +38,8 @@ pub struct PollTarget {
     pub reported: MembershipStatus,
     /// The state of rebalancing that was reported; `None` if it needs another attempt.
     pub rebalance: Option<Digest>,
+    /// Counts the polls, from any start.
+    pub polls: AtomicUsize,
 }
 
 impl StatusPoller {
@@ -105,12 +108,15 @@ fn schedule<K: Clone>(keys: impl FnMut() -> Vec<K>) -> impl Stream<Item = K> {
 }
 
 impl PollTarget {
-    /// Whether the first node that has the meta leader's view agrees with the reported state.
+    /// Whether a node that has the meta leader's view agrees with the reported state. Each poll starts with the next node,
+    /// because a node reports only its own disk.
     async fn is_unchanged(&self) -> bool {
-        for node in &self.nodes {
+        let first = self.polls.fetch_add(1, Ordering::Relaxed) % self.nodes.len().max(1);
+        for node in self.nodes.iter().cycle().skip(first).take(self.nodes.len()) {
             match self.client.report(node).await {
                 NodeReport::Member(status) if status.supervised => {
                     if self.rebalance.is_none()
+                        || status.disk_full
                         || !status.unhealthy().is_empty()
                         || MembershipStatus::of(&status, self.desired, &self.reported) != self.reported
                     {

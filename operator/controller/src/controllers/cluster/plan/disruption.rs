@@ -20,6 +20,10 @@ use crate::nodes::NodeReport;
 /// Whether the nodes' PodDisruptionBudget must allow no eviction. An unready pod alone is no reason, because a closed
 /// budget would also prevent the eviction of that pod.
 pub fn blocks_evictions(observed: &Observed) -> bool {
+    // An evicted node would not start again.
+    if observed.master_key.conflict.is_some() && observed.pods().any(pods::is_running) {
+        return true;
+    }
     let is_closed = observed.is_budget_closed == Some(true);
     let Some(status) = plan::cluster_health(&observed.nodes) else {
         return is_closed;

@@ -71,6 +71,8 @@ pub struct PlannerInput<'a> {
     pub last_mode: Option<pliant_crds::Mode>,
     /// The number of mode changes so far.
     pub mode_changes: i64,
+    /// See [`pliant_crds::ModeStatus::provisional`].
+    pub is_provisional: bool,
     /// Whether the cluster was restored, and has not had a maintenance window yet.
     pub is_recently_restored: bool,
     pub now: Timestamp,
@@ -171,8 +173,9 @@ impl<'a> PlannerInput<'a> {
         now: Timestamp,
     ) -> Self {
         let before = cluster.status.as_ref();
-        let mode =
-            before.and_then(|before| MembershipStatus::next(&observed.nodes, cluster.spec.mode, before).mode);
+        let mode = before.and_then(|before| {
+            MembershipStatus::next(&observed.nodes, cluster.spec.desired_mode(), before).mode
+        });
         Self {
             desired,
             cluster_id: before.and_then(|before| before.cluster.as_deref()),
@@ -181,6 +184,7 @@ impl<'a> PlannerInput<'a> {
             running,
             last_promotion: before.and_then(|before| before.promotion.as_ref()),
             last_mode: before.and_then(|before| Some(before.mode.as_ref()?.current)),
+            is_provisional: mode.as_ref().is_none_or(|mode| mode.provisional),
             mode_changes: mode.map_or(0, |mode| mode.changes),
             is_recently_restored: super::rebalance::restored::is_recent(cluster, now),
             now,
@@ -304,7 +308,7 @@ pub fn has_caught_up(node: &NodeStatus) -> bool {
 
 /// Whether a node reports that its own disk is too full for writes.
 pub fn has_full_disk(reports: &BTreeMap<String, NodeReport>, node: &NodeStatus) -> bool {
-    matches!(reports.get(&node.name), Some(NodeReport::Member(own)) if own.disk_full)
+    reports.get(&node.name).is_some_and(NodeReport::has_full_disk)
 }
 
 /// Whether there is a meta leader, no switch is in progress, and every group has its target membership.

@@ -82,6 +82,8 @@ pub(super) fn assess(input: &PlannerInput<'_>, status: &ClusterStatus) -> ModeCh
         _ if status.mode == desired => ModeState::Reached,
         _ if !status.supervised => ModeState::Unknown,
         _ if !failures.is_empty() => ModeState::PreflightFailed(failures),
+        // The switch is part of creating the cluster.
+        _ if input.is_provisional && desired == admin::Mode::Quorum => ModeState::Pending(Permit::Now),
         // The switch moves the databases off the bootstrap node, which their filters may exclude.
         _ if input.is_recently_restored && input.mode_changes == 0 => ModeState::Pending(Permit::Now),
         _ => ModeState::Pending(input.desired.schedule.permit(&operation, input.now)),
@@ -198,15 +200,15 @@ mod tests {
     use crate::samples::model::valid;
 
     #[test]
-    fn first_switch_of_a_restored_cluster_needs_no_window() {
+    fn first_switch_of_a_new_or_restored_cluster_needs_no_window() {
         let desired = valid(|cluster| {
-            (cluster.spec.nodes, cluster.spec.mode) = (Some(3), Mode::Quorum);
+            (cluster.spec.nodes, cluster.spec.mode) = (Some(3), Some(Mode::Quorum));
             let window = json!({"name": "nights", "start": "0 2 * * SAT", "duration": "3h"});
             let maintenance = json!({"windows": [window], "apply": {"modeSwitch": "InWindow"}});
             cluster.spec.maintenance = serde_json::from_value(maintenance).expect("maintenance");
         });
         let status = samples::status("shop-0", &["shop-0", "shop-1", "shop-2"]);
-        let starts = |(is_recently_restored, mode_changes)| {
+        let starts = |(is_provisional, is_recently_restored, mode_changes)| {
             let input = PlannerInput {
                 desired: &desired,
                 cluster_id: Some("c1"),
@@ -216,14 +218,21 @@ mod tests {
                 last_promotion: None,
                 last_mode: None,
                 mode_changes,
+                is_provisional,
                 is_recently_restored,
                 now: Timestamp::UNIX_EPOCH,
             };
             assess(&input, &status).next().is_some()
         };
         assert_eq!(
-            [(true, 0), (true, 2), (false, 0)].map(starts),
-            [true, false, false]
+            [
+                (true, false, 0),
+                (false, true, 0),
+                (false, true, 2),
+                (false, false, 0)
+            ]
+            .map(starts),
+            [true, true, false, false]
         );
     }
 }

@@ -364,7 +364,7 @@ mod tests {
         assert_eq!(request(&|cluster| cluster.spec.nodes = Some(5)), three);
         let quorum = |cluster: &mut PliantCluster| {
             cluster.spec.nodes = Some(3);
-            cluster.spec.mode = pliant_crds::Mode::Quorum;
+            cluster.spec.mode = Some(pliant_crds::Mode::Quorum);
         };
         assert_eq!(request(&quorum), three, "the mode changes without a restart");
         let issued = |names: &[&str]| {

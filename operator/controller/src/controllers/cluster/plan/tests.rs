@@ -10,6 +10,7 @@ use serde_json::json;
 
 use super::*;
 use crate::controllers::cluster::reconcile_result::Problem;
+use crate::maintenance::decisions::Decisions;
 use crate::samples::desired_state::{DesiredState, Windows, desired_state};
 use crate::samples::model::{Model, desired_cluster, valid};
 
@@ -191,7 +192,7 @@ fn two_survivors_of_five_recover_the_meta_group() {
         .starting
         .extend(["shop-0", "shop-1", "shop-2"].map(String::from));
     let forced = valid(|cluster| {
-        (cluster.spec.nodes, cluster.spec.mode) = (Some(5), Mode::Quorum);
+        (cluster.spec.nodes, cluster.spec.mode) = (Some(5), Some(Mode::Quorum));
         let promotion = json!({"request": "r1", "force": "AcceptSplitBrain"});
         cluster.spec.promotion = Some(serde_json::from_value(promotion).expect("a promotion"));
     });
@@ -330,8 +331,11 @@ fn mode_switch_decision_applies_until_the_mode_changes() {
     let quorum = |decisions: &[&str]| {
         valid(|cluster| {
             cluster.spec.nodes = Some(3);
-            cluster.spec.mode = Mode::Quorum;
-            let decisions: Vec<_> = decisions.iter().map(|name| json!({"operation": name})).collect();
+            cluster.spec.mode = Some(Mode::Quorum);
+            let decisions: Vec<_> = decisions
+                .iter()
+                .map(|name| json!({"operation": Decisions::of(cluster).published_name(name)}))
+                .collect();
             let maintenance = json!({
                 "windows": [{"name": "nights", "start": "0 2 * * SAT", "duration": "3h"}],
                 "apply": {"modeSwitch": "InWindow"}, "decisions": decisions,
@@ -472,7 +476,7 @@ fn node_groups_can_replace_all_nodes() {
     let groups = valid(|cluster| {
         let groups = json!([{"name": "east", "nodes": 2}, {"name": "west", "nodes": 1}]);
         cluster.spec.node_groups = serde_json::from_value(groups).expect("groups");
-        cluster.spec.mode = Mode::Quorum;
+        cluster.spec.mode = Some(Mode::Quorum);
     });
     model.settle(&groups);
     let names: Vec<String> = model.names().into_iter().collect();
@@ -497,6 +501,7 @@ fn scale_in_does_not_promote_a_node_with_a_full_disk() {
             last_promotion: None,
             last_mode: None,
             mode_changes: 0,
+            is_provisional: false,
             is_recently_restored: false,
             now: Timestamp::UNIX_EPOCH,
         };
@@ -520,7 +525,7 @@ fn forced_quorum() -> (Model, ValidCluster) {
     model.settle(&desired_cluster(5, Mode::Quorum));
     model.unreachable.extend(["shop-3".into(), "shop-4".into()]);
     let forced = valid(|cluster| {
-        (cluster.spec.nodes, cluster.spec.mode) = (Some(5), Mode::Quorum);
+        (cluster.spec.nodes, cluster.spec.mode) = (Some(5), Some(Mode::Quorum));
         let promotion = json!({"request": "r1", "force": "AcceptSplitBrain"});
         cluster.spec.promotion = Some(serde_json::from_value(promotion).expect("a promotion"));
     });
@@ -591,6 +596,7 @@ fn unsafe_recovery_is_done_although_its_response_was_lost() {
             last_promotion: None,
             last_mode: Some(last_mode),
             mode_changes: 0,
+            is_provisional: false,
             is_recently_restored: false,
             now: Timestamp::UNIX_EPOCH,
         }))

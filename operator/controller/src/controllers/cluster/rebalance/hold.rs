@@ -26,7 +26,7 @@ pub(super) fn reason(
         (None, Some(status)) => &status.pending_operations,
         (None, None) => &[],
     };
-    let mode_differs = (cluster.spec.mode == Mode::Quorum) != (members.mode == admin::Mode::Quorum);
+    let mode_differs = (cluster.spec.desired_mode() == Mode::Quorum) != (members.mode == admin::Mode::Quorum);
     let switch_waits = waiting
         .iter()
         .any(|operation| operation.kind == OperationKind::ModeSwitch);
@@ -93,7 +93,7 @@ mod tests {
         for (spec, part) in [
             (json!({"nodes": 5, "mode": "Quorum"}), "scaling"),
             (json!({"nodes": 3, "mode": "Quorum", "paused": true}), "paused"),
-            (json!({"nodes": 3}), "mode switch"),
+            (json!({"nodes": 3, "mode": "OneLeader"}), "mode switch"),
         ] {
             assert!(
                 held(spec, json!([])).is_some_and(|reason| reason.contains(part)),
@@ -101,7 +101,10 @@ mod tests {
             );
         }
         assert_eq!(
-            held(json!({"nodes": 3}), waiting("mode-switch", "ModeSwitch")),
+            held(
+                json!({"nodes": 3, "mode": "OneLeader"}),
+                waiting("mode-switch", "ModeSwitch")
+            ),
             None
         );
     }

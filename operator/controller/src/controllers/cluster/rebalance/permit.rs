@@ -12,6 +12,7 @@ use pliantdb_core::admin::rebalance::{
 };
 
 use super::{is_active, report, restored};
+use crate::maintenance::decisions::Decisions;
 use crate::maintenance::window_permits::renewal_limit;
 use crate::runtime::intervals;
 
@@ -123,10 +124,8 @@ pub(super) fn schedule(
 ) -> Scheduling {
     let given = cluster.spec.maintenance.clone().unwrap_or_default();
     let operation = report::identity(cluster, plan).operation();
-    let decision = given
-        .decisions
-        .iter()
-        .find(|decision| decision.operation == operation);
+    let decisions = Decisions::of(cluster);
+    let decision = decisions.find(&operation);
     let deferred = decision.and_then(|decision| Some(decision.not_before.as_ref()?.0));
     let in_window = decision.is_some_and(|decision| decision.in_window);
     let is_manual = cluster
@@ -161,10 +160,13 @@ pub(super) fn schedule(
         Err(_) => just(Grant::Withheld(
             "waiting for valid spec.maintenance.windows".into(),
         )),
-        Ok(maintenance) if maintenance.windows().is_empty() || completes_restore => {
+        Ok(_) if completes_restore => just(Grant::Period(Period::default())),
+        Ok(maintenance) if maintenance.windows().is_empty() => {
+            let opening = maintenance.outside_exclusions(deferred.map_or(now, |deferred| deferred.max(now)));
             just(Grant::Period(Period {
-                not_before: deferred,
-                ..Period::default()
+                not_before: opening.opens.max(deferred),
+                start_cutoff: None,
+                closes: opening.closes,
             }))
         }
         Ok(maintenance) => in_windows(&maintenance, plan, apply_version, deferred, now),
@@ -508,16 +510,22 @@ mod tests {
             schedule(&cluster, &plan(7, &[60]), 7, None, at("18T12:00")).grant
         };
         let unapproved = Grant::Withheld("waiting for approval".into());
-        let deferral = json!({"operation": "rebalance-7", "notBefore": at("20T12:00")});
+        let name = Decisions::of(&cluster(json!({}))).published_name("rebalance-7");
+        assert_eq!(
+            decided("Manual", json!({"operation": "rebalance-7"})),
+            unapproved,
+            "left in Git"
+        );
+        let deferral = json!({"operation": name, "notBefore": at("20T12:00")});
         assert_eq!(decided("Automatic", deferral.clone()), night(21));
         assert_eq!(decided("Manual", deferral), unapproved);
         assert_eq!(decided("Manual", json!({"operation": "rebalance-6"})), unapproved);
         assert_eq!(
-            decided("Manual", json!({"operation": "rebalance-7"})),
+            decided("Manual", json!({"operation": name})),
             Grant::Period(Period::default())
         );
         assert_eq!(
-            decided("Manual", json!({"operation": "rebalance-7", "inWindow": true})),
+            decided("Manual", json!({"operation": name, "inWindow": true})),
             night(19)
         );
         assert_eq!(
@@ -531,7 +539,8 @@ mod tests {
 
     #[test]
     fn a_hold_revokes_the_permit_of_an_approved_plan() {
-        let cluster = cluster(json!({"maintenance": {"decisions": [{"operation": "rebalance-1"}]}}));
+        let name = Decisions::of(&cluster(json!({}))).published_name("rebalance-1");
+        let cluster = cluster(json!({"maintenance": {"decisions": [{"operation": name}]}}));
         let mut plan = plan(1, &[60]);
         let held = schedule(&cluster, &plan, 7, Some("scaling"), at("18T12:00"));
         assert_eq!(held.action(&plan), None);
@@ -588,5 +597,20 @@ mod tests {
         assert_eq!(next_opening(&cluster, None, at("19T02:10")), None);
         let unlimited = scheduled(json!({}), &plan(1, &[60]), "18T12:00");
         assert_eq!(next_opening(&cluster, Some(&unlimited), at("18T12:00")), None);
+    }
+
+    #[test]
+    fn exclusions_limit_the_permit_without_windows() {
+        let (from, to) = (at("19T00:00"), at("21T00:00"));
+        let bounds = |now| {
+            let freeze = json!({"exclusions": [{"from": from, "to": to}]});
+            let period = scheduled(freeze, &plan(1, &[60]), now)
+                .period()
+                .expect("a period");
+            (period.not_before, period.closes)
+        };
+        assert_eq!(bounds("18T12:00"), (None, Some(from)));
+        assert_eq!(bounds("19T00:00"), (Some(to), None));
+        assert_eq!(bounds("22T00:00"), (Some(to), None));
     }
 }

@@ -14,6 +14,7 @@ use pliantdb_core::admin::rebalance::{
 
 use super::UNAVAILABLE;
 use super::permit::{Grant, Scheduling};
+use crate::maintenance::decisions::Decisions;
 
 /// How many moves a `PliantRebalance` lists.
 const PLAN_MOVES: usize = 100;
@@ -95,7 +96,7 @@ pub(super) fn pending(cluster: &PliantCluster, plan: &Plan, scheduling: &Schedul
         Grant::Period(_) | Grant::Cancelled => None,
     };
     PendingOperation {
-        name: identity(cluster, plan).operation(),
+        name: Decisions::of(cluster).published_name(&identity(cluster, plan).operation()),
         kind: OperationKind::Rebalance,
         reason: plan.reason.clone(),
         expected_seconds: signed(plan.expected_seconds),

@@ -72,7 +72,7 @@ pub async fn prepare_join(
         let has_filter = set_filter(&nodes.client, node, name, declared)
             .await
             .map_err(failed)?;
-        if has_filter && cluster.spec.mode == Mode::OneLeader {
+        if has_filter && cluster.spec.desired_mode() == Mode::OneLeader {
             return Ok(Some(Problem::ChangeRefused(format!(
                 "spec.mode is OneLeader, which copies every database to every node, but database {name} has a placement \
                  filter; set spec.mode to Quorum, or apply a PliantDatabase for it without spec.placement.filter"

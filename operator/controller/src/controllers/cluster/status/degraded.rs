@@ -62,11 +62,23 @@ pub(super) fn degraded(
         .or_else(|| health::under_replicated_shards(plan::cluster_health(&observed.nodes)?))
         .filter(|_| is_running);
     let unready = readiness_timeout::overdue_pods(observed, now).filter(|_| is_running);
+    let key = observed
+        .master_key
+        .conflict
+        .clone()
+        .map(|message| ("MasterKeyChanged", message));
     // The first finding gives the reason. All are in the message, so that a persistent problem hides no other.
-    let (reasons, messages): (Vec<_>, Vec<_>) = [outage, failure, redundancy, unready]
-        .into_iter()
-        .flatten()
-        .unzip();
+    let (reasons, messages): (Vec<_>, Vec<_>) = [
+        key,
+        outage,
+        failure,
+        health::full_disks(observed),
+        redundancy,
+        unready,
+    ]
+    .into_iter()
+    .flatten()
+    .unzip();
     match reasons.first() {
         Some(reason) => found(*reason, messages.join("; ")),
         None => ConditionUpdate {

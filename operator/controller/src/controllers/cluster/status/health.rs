@@ -6,6 +6,7 @@ use crate::controllers::cluster::observe::fetch::Observed;
 use crate::controllers::cluster::observe::pods;
 use crate::controllers::cluster::plan;
 use crate::nodes::NodeReport;
+use crate::runtime::names;
 
 const RUNBOOKS: &str = concat!(env!("CARGO_PKG_REPOSITORY"), "/blob/main/docs/runbooks");
 /// The most shards that a message names.
@@ -51,6 +52,20 @@ pub fn under_replicated_shards(status: &StatusWithHealth) -> Option<Finding> {
          {RUNBOOKS}/under-replicated-shards.md"
     );
     Some(("ShardsUnderReplicated", message))
+}
+
+/// Names the nodes that reject writes for lack of space.
+pub fn full_disks(observed: &Observed) -> Option<Finding> {
+    let full = observed.nodes.iter().filter(|(_, report)| report.has_full_disk());
+    let full = Vec::from_iter(full.map(|(node, _)| format!("{node} (PVC {})", names::pvc(node))));
+    (!full.is_empty()).then(|| {
+        let message = format!(
+            "the disk is full on {}, so writes to the shards led there fail. Raise storage.size, or see \
+             {RUNBOOKS}/full-disk.md",
+            full.join(", ")
+        );
+        ("DiskFull", message)
+    })
 }
 
 /// Reports a missing meta leader, unless all nodes are still starting.

@@ -62,6 +62,8 @@ impl MembershipStatus {
             mode: Some(ModeStatus {
                 current,
                 desired,
+                provisional: current == Mode::OneLeader
+                    && mode_before.is_none_or(|before| before.provisional),
                 phase: switch.map(|switch| match switch.phase {
                     admin::SwitchPhase::Running => SwitchPhase::Running,
                     admin::SwitchPhase::Aborting => SwitchPhase::Aborting,

@@ -19,7 +19,7 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
-use pliant_crds::{ConditionType, PliantCluster, PliantClusterStatus};
+use pliant_crds::{ConditionType, Mode, PliantCluster, PliantClusterStatus};
 
 use self::degraded::degraded;
 use self::mode::mode_reached;
@@ -57,8 +57,12 @@ pub fn status(
         None => before.rebalance.clone(),
     };
     let blocked = rebalance.as_ref().and_then(super::rebalance::describe_blocked);
+    let mut members = members::MembershipStatus::next(&observed.nodes, cluster.spec.desired_mode(), &before);
+    if let Some(mode) = &mut members.mode {
+        mode.provisional &= cluster.spec.mode != Some(Mode::OneLeader);
+    }
     let updates = [
-        Some(ready(cluster, observed, result)),
+        Some(ready(cluster, observed, result, members.mode.as_ref())),
         Some(progressing(cluster, observed, result)),
         Some(degraded(cluster, observed, result, now)),
         result
@@ -92,7 +96,6 @@ pub fn status(
         })
         .collect();
     let replicas = own.iter().filter_map(|set| set.status.as_ref());
-    let members = members::MembershipStatus::next(&observed.nodes, cluster.spec.mode, &before);
     // Fields that this reconciliation did not evaluate keep their values.
     let (promotion, mut windows) = match &result.cluster {
         Some(found) => (found.promotion.clone(), found.windows.clone()),

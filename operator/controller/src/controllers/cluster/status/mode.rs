@@ -15,7 +15,7 @@ pub(super) fn mode_reached(
     observed: &Observed,
     found: &ClusterReport,
 ) -> ConditionUpdate {
-    let desired = cluster.spec.mode;
+    let desired = cluster.spec.desired_mode();
     let risk = match desired {
         Mode::Quorum => quorum_risk(observed).unwrap_or_default(),
         Mode::OneLeader => String::new(),

@@ -7,7 +7,7 @@ use super::ConditionUpdate;
 use super::ready::{hibernation, ready_desired_nodes};
 use crate::controllers::cluster::build;
 use crate::controllers::cluster::observe::fetch::Observed;
-use crate::controllers::cluster::plan::{release, rollout, volumes};
+use crate::controllers::cluster::plan::{ModeState, release, rollout, volumes};
 use crate::controllers::cluster::reconcile_result::{Activity, ReconcileResult};
 
 pub(super) fn progressing(
@@ -95,6 +95,19 @@ pub(super) fn progressing(
         let message =
             "an upgrade is waiting for a maintenance window or was cancelled; see status.pendingOperations";
         return inactive("WaitingForWindow", message);
+    }
+    match result.cluster.as_ref().map(|found| &found.mode) {
+        Some(ModeState::Pending(_)) => {
+            let message = "the mode switch is waiting for a maintenance window or was cancelled; see status.pendingOperations";
+            return inactive("WaitingForWindow", message);
+        }
+        Some(ModeState::PreflightFailed(failures)) => {
+            return active(
+                "ChangingCluster",
+                format!("waiting to switch the mode: {}", failures.join("; ")),
+            );
+        }
+        _ => {}
     }
     if result.activity == Activity::UpdateHeld {
         let message = "this operator version has pod changes that need a restart; they will be applied with the next \

@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
-use pliant_crds::{ConditionType, PliantCluster, RestoreStatus};
+use pliant_crds::{ConditionType, Mode, ModeStatus, PliantCluster, RestoreStatus};
 
 use super::degraded::{node_failures, unavailable_shards};
 use super::{ConditionUpdate, health};
@@ -15,6 +15,7 @@ pub(super) fn ready(
     cluster: &PliantCluster,
     observed: &Observed,
     result: &ReconcileResult,
+    mode: Option<&ModeStatus>,
 ) -> ConditionUpdate {
     let (desired, ready) = (cluster.spec.total_nodes(), ready_desired_nodes(cluster, observed));
     let type_ = ConditionType::Ready;
@@ -64,6 +65,15 @@ pub(super) fn ready(
                 status: false,
                 reason,
                 message,
+            };
+        }
+        if mode.is_some_and(|mode| mode.provisional && mode.desired == Mode::Quorum) {
+            return ConditionUpdate {
+                type_,
+                status: false,
+                reason: "WaitingForQuorum",
+                message: "the new cluster has not reached Quorum mode yet; see the ModeReached condition"
+                    .into(),
             };
         }
         let message = format!("{desired} of {desired} nodes are ready");

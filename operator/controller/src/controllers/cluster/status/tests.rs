@@ -521,3 +521,79 @@ fn cluster_with_ready_nodes_is_not_ready_during_its_restore() {
     assert_eq!(reason(&status, ConditionType::Ready), found("False", "Restoring"));
     assert_eq!(status.restore, observed.restore);
 }
+
+#[test]
+fn full_disks_degrade_the_cluster_and_are_named() {
+    let mut observed = observed(true);
+    observed.nodes = plan::samples::reports(&plan::samples::quorum(&["shop-0", "shop-1", "shop-2"]));
+    for node in ["shop-0", "shop-2"] {
+        plan::samples::fill_disk(&mut observed.nodes, node);
+    }
+    let status = report(
+        &samples::cluster(),
+        &observed,
+        &ReconcileResult::new(Activity::Idle),
+        1,
+    );
+    assert_eq!(
+        reason(&status, ConditionType::Degraded),
+        found("True", "DiskFull")
+    );
+    let message = &status.conditions[2].message;
+    assert!(
+        message.contains("shop-0 (PVC data-shop-0), shop-2 (PVC data-shop-2),"),
+        "{message}"
+    );
+}
+
+#[test]
+fn new_cluster_is_provisional_and_unready_until_its_first_quorum() {
+    use pliant_crds::Mode::{OneLeader, Quorum};
+    let one_leader = plan::samples::status("shop-0", &["shop-0"]);
+    let quorum = plan::samples::quorum(&["shop-0"]);
+    // After each of these specs and states of the nodes: whether the mode is provisional, and whether the cluster is ready.
+    for steps in [
+        vec![
+            (Some(Quorum), &one_leader, true, false),
+            (Some(Quorum), &quorum, false, true),
+            (Some(Quorum), &one_leader, false, true),
+        ],
+        vec![
+            (None, &one_leader, true, true),
+            (Some(Quorum), &one_leader, true, false),
+        ],
+        vec![
+            (Some(OneLeader), &one_leader, false, true),
+            (Some(Quorum), &one_leader, false, true),
+        ],
+    ] {
+        let (mut cluster, mut observed) = (samples::cluster(), observed(true));
+        for (mode, nodes, is_provisional, is_ready) in steps {
+            (cluster.spec.mode, observed.nodes) = (mode, plan::samples::reports(nodes));
+            let status = report(&cluster, &observed, &ReconcileResult::new(Activity::Idle), 1);
+            assert_eq!(
+                status.mode.as_ref().map(|mode| mode.provisional),
+                Some(is_provisional)
+            );
+            assert_eq!(reason(&status, ConditionType::Ready).0 == "True", is_ready);
+            cluster.status = Some(status);
+        }
+    }
+}
+
+#[test]
+fn cluster_with_a_pending_switch_does_not_match_the_spec() {
+    let mut result = ReconcileResult::new(Activity::Idle);
+    result.cluster = Some(ClusterReport {
+        mode: ModeState::Pending(crate::maintenance::window_permits::Permit::Never),
+        promotion: None,
+        windows: window_status::WindowStatus::default(),
+        has_windows: true,
+        recheck_at: None,
+    });
+    let status = report(&samples::cluster(), &observed(true), &result, 1);
+    assert_eq!(
+        reason(&status, ConditionType::Progressing),
+        found("False", "WaitingForWindow")
+    );
+}

@@ -42,15 +42,22 @@ impl Reconciliation<'_> {
         }
         let before = cluster.status.clone().unwrap_or_default();
         // The progress of a move changes all the time, and must not cause an immediate reconciliation.
-        let reduced = without_progress(&now);
-        let has_changed = reduced != without_progress(&before);
+        let has_changed = without_progress(&now) != without_progress(&before);
         let mut written = write_status(context, cluster, &now).await;
-        // The installed CRD may predate `status.restore`, or even rebalancing.
+        // The installed CRD may predate `status.mode.provisional`, `status.restore`, or even rebalancing.
+        let mut without_provisional = now.clone();
+        if let Some(mode) = &mut without_provisional.mode {
+            mode.provisional = false;
+        }
         let without_restore = PliantClusterStatus {
             restore: None,
-            ..now.clone()
+            ..without_provisional.clone()
         };
-        for older in [&without_restore, &reduced] {
+        for older in [
+            &without_provisional,
+            &without_restore,
+            &without_progress(&without_restore),
+        ] {
             if written.as_ref().is_err_and(is_unknown_field) {
                 written = write_status(context, cluster, older).await;
             }

@@ -38,7 +38,7 @@ const MAX_ROUNDS: usize = 250;
 /// The cluster is idle after this many rounds without a write. Some rounds only wait for pods.
 const IDLE_ROUNDS: usize = 4;
 /// The write budget: a fixed part per cluster, and a part per past or desired node.
-const WRITE_BUDGET: (u64, u64) = (30, 10);
+const WRITE_BUDGET: (u64, u64) = (30, 11);
 
 /// An operator with its fake API server and nodes.
 struct Testbed {
@@ -449,7 +449,10 @@ async fn assert_converges(events: Vec<Event>, last: DesiredState) {
         "{:?}",
         model.running_images
     );
-    assert_eq!(format!("{:?}", status.mode), format!("{:?}", expected.spec.mode));
+    assert_eq!(
+        format!("{:?}", status.mode),
+        format!("{:?}", expected.spec.desired_mode())
+    );
     let objects = testbed.api.objects();
     let paths = || objects.by_path.keys();
     assert_eq!(

@@ -2,6 +2,8 @@
 
 mod admission;
 mod convergence;
+mod exposure;
+mod kept_volumes;
 mod name_conflicts;
 mod restores;
 mod storage;

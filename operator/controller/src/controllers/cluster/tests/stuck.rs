@@ -47,7 +47,11 @@ async fn missing_pod_degrades_the_cluster_and_its_correction_needs_no_window() {
 #[tokio::test]
 async fn load_balancer_failure_is_reported_until_there_is_an_address() {
     let (api, context) = reconciled().await;
-    set_spec(&api, "services", json!({"any": {"type": "LoadBalancer"}}));
+    set_spec(
+        &api,
+        "services",
+        json!({"any": {"type": "LoadBalancer", "allowPlaintext": true}}),
+    );
     run_reconcile(&context, &cluster(true)).await;
     let service = format!("{CORE}/services/shop");
     warn(&api, &service, "no subnet");

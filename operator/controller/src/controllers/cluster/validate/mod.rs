@@ -59,8 +59,8 @@ pub struct ValidCluster {
     pub promotion: Option<Promotion>,
     pub services: Services,
     pub schedule: Schedule,
-    /// The errors in the maintenance windows. If there are any, `schedule` has no windows.
-    pub window_errors: Vec<FieldError>,
+    /// The errors that disable only the maintenance windows or the exposure of a Service.
+    pub nonfatal_errors: Vec<FieldError>,
     pub image: String,
     /// `None` if the spec sets an image.
     pub version: Option<String>,
@@ -254,14 +254,14 @@ pub fn validate(cluster: &PliantCluster, settings: &Settings) -> Result<ValidClu
         uid,
         owner,
         domain: settings.cluster_domain.clone(),
-        mode: spec.mode,
+        mode: spec.desired_mode(),
         groups,
         replication_factor: u8::try_from(spec.replication_factor).unwrap_or_default(),
         failover: spec.failover.clone(),
         promotion: spec.promotion.clone(),
         services: spec.services.clone().unwrap_or_default(),
-        schedule,
-        window_errors,
+        schedule: schedule.for_cluster(cluster),
+        nonfatal_errors: window_errors,
         image,
         version,
         retention: spec.storage.retention,
@@ -357,7 +357,7 @@ fn check_nodes(name: &str, spec: &PliantClusterSpec, errors: &mut Errors) {
         [3, 5, 7].contains(&spec.replication_factor),
         || format!("{} must be 3, 5 or 7", spec.replication_factor),
     );
-    if spec.mode == Mode::Quorum {
+    if spec.desired_mode() == Mode::Quorum {
         errors.check("spec.mode", nodes >= MIN_QUORUM_NODES, || {
             format!("Quorum mode needs at least {MIN_QUORUM_NODES} nodes, but the spec has {nodes}")
         });
@@ -694,7 +694,7 @@ mod tests {
     #[test]
     fn a_minimal_resource_gets_the_defaults() {
         let valid = validate(&samples::cluster(), &samples::settings()).expect("valid");
-        assert_eq!(valid.image, "docker.io/pliantdb/pliant-node:1.2.3");
+        assert_eq!(valid.image, "example.test/pliant-node:1.2.3");
         assert_eq!(valid.version.as_deref(), Some("1.2.3"));
         assert_eq!(valid.termination_grace_period_seconds, 30);
         assert_eq!(valid.retention, Retention::Retain);
@@ -769,5 +769,17 @@ mod tests {
         for name in ["a", "a9", "quick-start", &"a".repeat(40)] {
             assert!(is_name(name), "{name}");
         }
+    }
+
+    #[test]
+    fn default_mode_is_quorum_from_three_nodes() {
+        let mode = |nodes, mode| {
+            let mut cluster = samples::cluster();
+            (cluster.spec.nodes, cluster.spec.mode) = (Some(nodes), mode);
+            validate(&cluster, &samples::settings()).expect("valid").mode
+        };
+        assert_eq!(mode(2, None), Mode::OneLeader);
+        assert_eq!(mode(3, None), Mode::Quorum);
+        assert_eq!(mode(3, Some(Mode::OneLeader)), Mode::OneLeader);
     }
 }

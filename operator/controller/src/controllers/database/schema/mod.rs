@@ -2,6 +2,7 @@
 //!
 //! - `planner`: the next schema change
 //! - `history`: whether that change would skip a migration
+//! - `rollback`: whether it would end a migration without the owner's confirmation
 //! - `permit`: when stored documents may be converted
 //! - `report`: the `SchemaReady` condition and `status.schema`
 //! - `empty_keys`: the keys without a value that kubectl has removed
@@ -13,6 +14,7 @@ pub(super) mod history;
 mod permit;
 mod planner;
 mod report;
+mod rollback;
 
 use std::collections::BTreeSet;
 
@@ -70,6 +72,12 @@ async fn converge(
     // A migration that is already open can be finished.
     let live = live.filter(|_| observed.status.next_version != desired.version);
     let obstacle = live.and_then(|live| history::obstacle(database, &desired, live, is_restored));
+    let obstacle = obstacle
+        .map(|message| Report::migration_missing(message, &observed.status))
+        .or_else(|| {
+            let message = rollback::obstacle(database, &desired, &observed.status)?;
+            Some(Report::rollback_unconfirmed(message, &observed.status))
+        });
     let changes = if obstacle.is_some() { 0 } else { MAX_CHANGES };
     for _ in 0..changes {
         let now = Timestamp::now();
@@ -107,7 +115,7 @@ async fn converge(
         client.change_schema(node, name, &command).await?;
     }
     Ok(match obstacle {
-        Some(message) => Report::migration_missing(message, status),
+        Some(held) => held,
         None => Report::new(&desired, status, &errors, permit, now).with_warnings(&warnings),
     })
 }

@@ -28,12 +28,19 @@ pub(super) fn decide(
 ) -> Permit {
     let needs_window =
         !status.conversions.is_empty() && maintenance_window.unwrap_or(status.convert_until.is_some());
-    let Some(spec) = maintenance.filter(|spec| needs_window && !spec.windows.is_empty()) else {
+    let Some(spec) = maintenance.filter(|_| needs_window) else {
         return Permit::Unlimited;
     };
     let Ok(maintenance) = Maintenance::from_spec(spec) else {
         return Permit::InvalidWindows;
     };
+    if spec.windows.is_empty() {
+        let opening = maintenance.outside_exclusions(now);
+        return match opening.opens.filter(|opens| *opens > now) {
+            Some(opens) => Permit::NotBefore(opens),
+            None => opening.closes.map_or(Permit::Unlimited, Permit::Until),
+        };
+    }
     // A conversion can pause at any time, so any opening is long enough. The cutoff does not stop a running one.
     let (kind, expected) = (OperationKind::Migration, SignedDuration::ZERO);
     if let Gate::Open(opening) = maintenance.gate(Some(kind), now)
@@ -81,19 +88,23 @@ mod tests {
         json!([{"name": "nights", "start": "0 2 * * *", "duration": "3h", "startCutoff": "30m", "allow": [allow]}])
     }
 
+    fn converting(until: Option<u64>) -> Status {
+        let conversion = json!([{"collection": "orders", "name": "conversion", "state": "Building", "documents": 0, "percent": 0}]);
+        let conversions = serde_json::from_value(conversion).expect("progress");
+        Status {
+            conversions,
+            convert_until: until,
+            ..Status::default()
+        }
+    }
+
     fn decided(
         flag: Option<bool>,
         until: Option<u64>,
         windows: &Value,
         now: &str,
     ) -> (Permit, Option<Command>) {
-        let conversion = json!([{"collection": "orders", "name": "conversion", "state": "Building", "documents": 0, "percent": 0}]);
-        let conversions = serde_json::from_value(conversion).expect("progress");
-        let status = Status {
-            conversions,
-            convert_until: until,
-            ..Status::default()
-        };
+        let status = converting(until);
         let maintenance = serde_json::from_value(json!({"windows": windows})).expect("windows");
         let permit = decide(flag, &status, Some(&maintenance), at(now));
         (permit, permit.command(&status, at(now)))
@@ -153,5 +164,18 @@ mod tests {
     fn conversion_after_a_rollback_waits_for_a_window() {
         let waiting = (Permit::NotBefore(at("20T02:00")), None);
         assert_eq!(decided(None, Some(0), &nights("Migration"), "19T12:00"), waiting);
+    }
+
+    #[test]
+    fn conversion_pauses_for_an_exclusion_without_windows() {
+        let (from, to) = (at("19T00:00"), at("21T00:00"));
+        let freeze =
+            serde_json::from_value(json!({"exclusions": [{"from": from, "to": to}]})).expect("maintenance");
+        let permits = ["18T12:00", "19T12:00", "21T00:00"]
+            .map(|now| decide(Some(true), &converting(None), Some(&freeze), at(now)));
+        assert_eq!(
+            permits,
+            [Permit::Until(from), Permit::NotBefore(to), Permit::Unlimited]
+        );
     }
 }

@@ -27,6 +27,7 @@ enum Reason {
     Building,
     InvalidSchema,
     MigrationMissing,
+    RollbackUnconfirmed,
     IndexFailed,
     UpgradeRequired,
     Retrying,
@@ -93,6 +94,13 @@ impl Report {
         }
     }
 
+    pub(super) fn rollback_unconfirmed(message: String, status: &Status) -> Self {
+        Self {
+            reason: Reason::RollbackUnconfirmed,
+            ..Self::migration_missing(message, status)
+        }
+    }
+
     pub(super) fn upgrade_required(cluster: &str) -> Self {
         Self {
             reason: Reason::UpgradeRequired,
@@ -132,6 +140,7 @@ impl Report {
             Reason::Building => ("False", "Building"),
             Reason::InvalidSchema => ("False", "InvalidSchema"),
             Reason::MigrationMissing => ("False", "MigrationMissing"),
+            Reason::RollbackUnconfirmed => ("False", "RollbackUnconfirmed"),
             Reason::IndexFailed => ("False", "IndexFailed"),
             Reason::UpgradeRequired => ("False", "UpgradeRequired"),
             Reason::Retrying => ("Unknown", "Retrying"),

@@ -114,7 +114,10 @@ async fn rotation_waits_for_a_window_unless_expiry_is_near() {
     let second = fixture.value(NODES, "tls.crt");
     fixture.now = "2026-06-05T00:00:00Z".parse().expect("a time");
     assert_eq!(fixture.ensure().await.expect("ensured").pending.len(), 1);
-    let name = "shop-nodes-tls-2026-06-30";
+    let name = fixture
+        .cluster
+        .schedule
+        .published_name("shop-nodes-tls-2026-06-30");
     let decided = json!({"apply": {"certificateRotation": "InWindow"}, "decisions": [{"operation": name}], "windows": quarterly()["windows"]});
     fixture.cluster = cluster(Value::Null, decided);
     assert!(

@@ -1,0 +1,99 @@
+//! A cluster that is created over the PVCs of an earlier one, and a master key that differs from theirs.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+
+use super::*;
+
+const BUDGET: &str = "/apis/policy/v1/namespaces/store/poddisruptionbudgets/shop";
+
+fn put_pvc(api: &Api, annotations: &Value) {
+    let metadata = json!({"name": "data-shop-0", "namespace": "store", "labels": names::labels("shop"), "annotations": annotations});
+    let size = json!({"storage": "1Gi"});
+    let pvc = json!({"metadata": metadata, "spec": {"resources": {"requests": size}}, "status": {"phase": "Bound", "capacity": size}});
+    put(api, &format!("{CORE}/persistentvolumeclaims/data-shop-0"), pvc);
+}
+
+#[tokio::test]
+async fn start_empty_manifest_uses_volumes_that_have_data() {
+    let member = json!({names::MEMBER_ANNOTATION: "true"});
+    for (mut backup, annotations, is_used) in [
+        (json!({"ifMissing": "StartEmpty"}), &member, true),
+        (json!({"ifMissing": "StartEmpty"}), &json!({}), false),
+        (json!({"ifMissing": "StartEmpty", "id": "b1"}), &member, false),
+        (json!({}), &member, false),
+    ] {
+        let api = api(&cluster(false));
+        backup["source"] = json!({"url": "s3://b"});
+        set_spec(&api, "bootstrap", json!({"backup": backup}));
+        put_pvc(&api, annotations);
+        for _ in 0..2 {
+            run_reconcile(&samples::context(&api), &cluster(false)).await;
+        }
+        assert_eq!(
+            get(&api, &format!("{SETS}/shop")).is_object(),
+            is_used,
+            "{backup}"
+        );
+        let phase = get(&api, &format!("{CLUSTERS}/shop"))["status"]["restore"]["phase"].take();
+        assert_eq!(phase == "Skipped", is_used, "{backup}");
+        assert_eq!(
+            condition(&api, "Degraded").0 == "RestoreFailed",
+            !is_used,
+            "{backup}"
+        );
+        assert!(!api.objects().by_path.keys().any(|path| path.contains("/jobs/")));
+    }
+}
+
+#[tokio::test]
+async fn changed_master_key_degrades_the_cluster_and_stops_no_node() {
+    let (api, key) = (api(&cluster(true)), "a1".repeat(32));
+    let context = samples::context(&api);
+    let (set, pod) = (format!("{SETS}/shop"), format!("{CORE}/pods/shop-0"));
+    let reconcile_with = async |data: Value| {
+        put(
+            &api,
+            &format!("{CORE}/secrets/key"),
+            json!({"metadata": {"name": "key"}, "data": data}),
+        );
+        run_reconcile(&context, &cluster(true)).await;
+        condition(&api, "Degraded")
+    };
+    let secret = |key: &str| json!({"key": STANDARD.encode(key)});
+    set_spec(&api, "encryption", json!({"secretName": "key"}));
+    reconcile_with(secret(&key)).await;
+    put_pvc(&api, &json!({}));
+    let container = json!({"name": "node", "image": "", "imageID": "", "ready": true, "restartCount": 0, "state": {"running": {}}});
+    let running = json!({
+        "metadata": {"name": "shop-0", "namespace": "store", "labels": names::labels("shop")},
+        "status": {"conditions": [{"type": "Ready", "status": "True"}], "containerStatuses": [container]}
+    });
+    put(&api, &pod, running);
+    reconcile_with(secret(&key)).await;
+    let same = format!("{}\n", key.to_uppercase());
+    assert_eq!(reconcile_with(secret(&same)).await.0, "AsExpected");
+
+    // The pod is outdated, and the spec asks for a new image, more nodes and then hibernation.
+    edit(&api, &set, |set| {
+        set["status"] = json!({"replicas": 1, "observedGeneration": set["metadata"]["generation"], "updateRevision": "new"});
+    });
+    let before = get(&api, &set)["spec"].take();
+    set_spec(&api, "version", json!("9"));
+    set_spec(&api, "nodes", json!(2));
+    for (data, is_hibernated) in [(secret(&"b2".repeat(32)), false), (json!({}), true)] {
+        set_spec(&api, "hibernated", json!(is_hibernated));
+        let (reason, message) = reconcile_with(data).await;
+        assert!(
+            reason == "MasterKeyChanged" && message.contains("data-shop-0"),
+            "{message}"
+        );
+        assert_eq!(condition(&api, "Progressing").0, "Blocked");
+        assert!(get(&api, &pod).is_object() && get(&api, &set)["spec"] == before);
+        assert_eq!(get(&api, BUDGET)["spec"]["maxUnavailable"], 0);
+    }
+
+    set_spec(&api, "hibernated", json!(false));
+    assert_eq!(reconcile_with(secret(&key)).await.0, "AsExpected");
+    assert_eq!(get(&api, &set)["spec"]["replicas"], 2);
+}
