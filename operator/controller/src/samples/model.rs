@@ -47,6 +47,8 @@ pub struct Model {
     pub status: Option<ClusterStatus>,
     pub cluster_id: Option<String>,
     pub bootstraps: usize,
+    /// Whether the nodes were told not to enter quorum mode by themselves.
+    pub has_chosen_mode: bool,
     pub promoted: Option<PromotionStatus>,
     reported: MembershipStatus,
     last_node: usize,
@@ -71,6 +73,7 @@ impl Model {
             status: None,
             cluster_id: None,
             bootstraps: 0,
+            has_chosen_mode: false,
             promoted: None,
             reported: MembershipStatus::default(),
             last_node: 0,
@@ -361,7 +364,7 @@ impl Model {
             }
             Step::Mode(desired) => match &mut status.switch {
                 Some(switch) => switch.phase = SwitchPhase::Aborting,
-                None if status.nodes.len() == 1 && desired.mode == status.mode => {}
+                None if status.nodes.len() == 1 && desired.mode == status.mode => self.has_chosen_mode = true,
                 None => {
                     assert!(
                         desired.mode != admin::Mode::Quorum

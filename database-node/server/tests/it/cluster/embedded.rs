@@ -242,6 +242,7 @@ async fn a_programs_placement_rule_applies_to_new_databases() {
     let send = |method, path: &str, body: &str| {
         http_request(&agent(), admin, method, &format!("{ADMIN}{path}"), &[], body).unwrap()
     };
+    eventually(|| send("PUT", "/mode", r#"{"mode": "OneLeader"}"#), 200);
     for name in ["b", "c", "d"] {
         let join_token = eventually(|| send("POST", "/join-tokens", "{}"), 201).json();
         let token = directory.path().join(format!("{name}.token"));

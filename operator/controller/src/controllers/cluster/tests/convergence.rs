@@ -443,6 +443,7 @@ async fn assert_converges(events: Vec<Event>, last: DesiredState) {
         "{:#}",
         current_conditions()
     );
+    assert!(nodes == 1 || model.has_chosen_mode);
     assert!(model.names().iter().eq(model.pods.keys()), "{:?}", model.pods);
     assert!(
         model.running_images.values().all(|image| image == "node:3"),
