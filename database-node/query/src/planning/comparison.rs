@@ -187,7 +187,7 @@ impl Comparison {
         }
     }
 
-    pub(super) fn constraint(&self, keys: KeySet) -> Constraint<'_> {
+    pub(crate) fn constraint(&self, keys: KeySet) -> Constraint<'_> {
         Constraint {
             path: &self.path,
             selectivity: self.selectivity(),

@@ -9,7 +9,7 @@ use crate::rebalancing::apply;
 fn every_rule_rejects_with_its_message() {
     let _shared = TESTBED_LOCK.read();
     let namespace = Namespace::new("refusals");
-    let cases: [(&str, Value, &str); 34] = [
+    let cases: [(&str, Value, &str); 35] = [
         ("no nodes", json!({"nodes": 0}), "spec.nodes"),
         (
             "JWTs without keys",
