@@ -93,7 +93,8 @@ fn hidden_in<'l>(step: &Step, lookup: &'l Lookup, usage: Use) -> Option<(&'l Que
 /// tenant does. A rule on `user.id` does so only if no endpoint can show the document to another user.
 fn is_shared(step: &Step, rule: &Condition) -> bool {
     let declared = step.collection.definition.rule.as_deref().unwrap_or_default();
-    let reads_id = rule.expression.user_paths().iter().any(|path| path == &["id"]);
+    let user_fields = rule.user_fields();
+    let reads_id = user_fields.iter().any(|field| field == "id");
     let is_partition = match &rule.form {
         Form::Comparison(comparison) => {
             let constraint = comparison.constraint(KeySet::default());
@@ -105,7 +106,7 @@ fn is_shared(step: &Step, rule: &Condition) -> bool {
     is_partition
         && step.rules.iter().any(|own| {
             own.implies(rule)
-                && rule.expression.reads_user()
+                && !user_fields.is_empty()
                 && (!reads_id || !rule.reads_document() || declared.contains(&own.source))
         })
 }

@@ -187,7 +187,7 @@ impl<'a> Context<'a> {
                 .parse(inherited, shape, params)
                 .at(format_args!("{}.access.rule", self.at))?,
         });
-        let is_deliberate = |rule: &Condition| rule.expression.reads_user() || rule.source.trim() == "true";
+        let is_deliberate = |rule: &Condition| !rule.user_fields().is_empty() || rule.source.trim() == "true";
         if !self.separates_users || conditions.iter().any(is_deliberate) {
             return Ok(conditions);
         }

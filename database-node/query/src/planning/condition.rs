@@ -106,6 +106,11 @@ impl Condition {
         alternatives.any(|alternative| tree::print(alternative) == tree::print(&own))
     }
 
+    /// The fields of `user` that it reads, also within the loops over relations.
+    pub(crate) fn user_fields(&self) -> Vec<String> {
+        syntax::parse(&self.source).map_or(Vec::new(), |source| tree::names(&source, "user"))
+    }
+
     pub(crate) fn reads_document(&self) -> bool {
         self.expression.fields().next().is_some()
     }

@@ -277,7 +277,7 @@ fn copied_values_are_stored_as_written() {
         let endpoint = schema.current().endpoints().next().unwrap();
         let call = endpoint.call(&schema, &parameters, &User::default(), 0).unwrap();
         let writes = Memory::new(&schema, 1, true, &posts).plan(&call).unwrap();
-        let ChangeAction::Put { body, .. } = &writes.changes[0].action else {
+        let ChangeAction::Put { body, .. } = &writes.changes.last().unwrap().action else {
             panic!("{writes:?}")
         };
         assert_eq!(body.read::<Value>().unwrap()[field], expected, "{expression}");

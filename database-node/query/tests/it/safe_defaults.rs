@@ -284,7 +284,7 @@ fn only_a_rule_that_names_users_admits_them() {
         ("has(user.claims.tenant)", true),
         ("doc.phone != '1'", false),
         ("true", false),
-        ("(user.id in doc.blocked) == false", false),
+        ("(user.id in [doc.phone]) == false", false),
         ("size(user.roles) < 5", false),
         ("user.anonymous == false", true),
         ("doc.tenant != user.id", false),

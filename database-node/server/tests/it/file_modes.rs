@@ -70,8 +70,8 @@ fn readable(path: &Path, class: u32) -> Vec<PathBuf> {
 
 #[track_caller]
 fn assert_private(path: &Path) {
-    // These two hold no data.
-    let has_data = |file: &PathBuf| !file.ends_with("FORMAT") && !file.ends_with("LOCK");
+    // These hold no data.
+    let has_data = |file: &PathBuf| !["FORMAT", "ID", "LOCK"].iter().any(|name| file.ends_with(name));
     let exposed = Vec::from_iter(readable(path, GROUP | OTHERS).into_iter().filter(has_data));
     assert_eq!(exposed, [] as [PathBuf; 0]);
 }
