@@ -45,10 +45,13 @@ pub(crate) fn client_address(
             "the request has the header {name}, so it came through a proxy, but this node has no authentication and \
              serves only local callers: set tokenFile, configure JWTs, or create a user"
         );
-        let title = "A node without authentication refuses proxied requests";
-        return Err(
-            Problem::new(StatusCode::FORBIDDEN, "proxied-request", title, detail).with("field", name),
-        );
+        return Err(Problem::new(
+            StatusCode::FORBIDDEN,
+            "proxied-request",
+            "A node without authentication refuses proxied requests",
+            detail,
+        )
+        .with("field", name));
     }
     Ok(access.client_address(peer, headers))
 }
