@@ -159,7 +159,13 @@ impl<'a> Hazards<'a> {
                 self.next_version
             )
         };
-        let change_type = || migrate(format!("{{changeType: {top}}}"));
+        let change_type = || {
+            migrate(if path.segments.len() == 1 {
+                format!("{{changeType: {top}}}")
+            } else {
+                format!("{{changeType: {top}, up: EXPRESSION, down: EXPRESSION}}")
+            })
+        };
         let message = match edit {
             Edit::Replaced(added) => format!(
                 "it is replaced by {added}, but {subject} a value under the old name, which rules and conditions would no longer see; {}. If the fields are unrelated, remove one and add the other in separate applies",

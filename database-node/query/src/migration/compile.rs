@@ -8,7 +8,7 @@ use super::{Converter, Migration, Step};
 use crate::endpoint::refuse_keys;
 use crate::error::{At, SchemaError, ensure};
 use crate::expression::{Expression, Variables};
-use crate::schema::definition::{Collection, Definition, Field, Fields, MigrationStep};
+use crate::schema::definition::{Collection, Definition, Field, FieldType, Fields, MigrationStep};
 use crate::schema::validation::validate;
 use crate::values::json::Object;
 use crate::values::path::{ID, Shape};
@@ -163,6 +163,11 @@ pub(crate) fn check_compatible(
                     "the new version no longer has this field, so its values would be lost".to_owned(),
                     format!("{{drop: {name}}} or {{rename: {name}, to: NEW}}"),
                 ),
+                Some(other) if changes_members(field, other) => report(
+                    name,
+                    "its members change".to_owned(),
+                    format!("{{changeType: {name}, up: EXPRESSION, down: EXPRESSION}}"),
+                ),
                 Some(other) if !is_same_type(field, other) => report(
                     name,
                     "its type changes".to_owned(),
@@ -200,6 +205,19 @@ fn is_same_type(old: &Field, new: &Field) -> bool {
             .as_ref()
             .zip(new.items.as_ref())
             .is_none_or(|(old, new)| is_same_type(old, new))
+}
+
+/// Whether an object or an array loses a declared member, or changes its type. The built-in conversion keeps members as they are.
+fn changes_members(old: &Field, new: &Field) -> bool {
+    let differs = |old: &Field, new: &Field| {
+        let widens = old.kind == FieldType::Integer && new.kind == FieldType::Number;
+        (old.kind != new.kind && !widens) || changes_members(old, new)
+    };
+    let is_changed =
+        |(name, old): (&String, &Field)| new.fields.get(name).is_none_or(|new| differs(old, new));
+    let items = old.items.as_deref().zip(new.items.as_deref());
+    old.kind == new.kind
+        && (old.fields.iter().any(is_changed) || items.is_some_and(|(old, new)| differs(old, new)))
 }
 
 #[derive(Clone, Copy)]
@@ -381,6 +399,13 @@ impl Versions<'_> {
                         format!("the old version declares no field {field:?}, so its type is unknown"),
                     )
                 })?;
+                ensure(
+                    !self.is_checked || up.is_some() || !changes_members(old, new()?),
+                    at,
+                    format_args!(
+                        "members of {field} are removed or change their type, but without up their values stay as they are, and rules and conditions would misread them; write {{changeType: {field}, up: EXPRESSION, down: EXPRESSION}}"
+                    ),
+                )?;
                 let (up, down) = (
                     up.map_or(Converter::Builtin(new()?.kind), Converter::Expression),
                     down.map_or(Converter::Builtin(old.kind), Converter::Expression),

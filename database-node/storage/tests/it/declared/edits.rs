@@ -82,6 +82,28 @@ fn rename_or_new_type_of_a_field_with_values_needs_a_migration() {
 }
 
 #[test]
+fn change_of_an_objects_members_needs_up() {
+    let (_directory, database) = with_notes();
+    for source in [
+        NOTES.replace("lang", "language"),
+        NOTES.replace("lang: {type: string}", "lang: {type: integer}"),
+    ] {
+        for steps in ["", "{changeType: meta}"] {
+            let error = refusal(database.apply_schema(&migrated(&source, steps)));
+            assert!(
+                error.contains("{changeType: meta, up: EXPRESSION, down:"),
+                "{error}"
+            );
+        }
+    }
+    let error = refusal(database.apply_schema(&NOTES.replace("lang", "language")));
+    assert!(
+        error.contains("{changeType: meta, up: EXPRESSION, down:"),
+        "{error}"
+    );
+}
+
+#[test]
 fn migration_cannot_restrict_access() {
     let (_directory, database) = with_notes();
     let dry_run = |source| {
