@@ -76,7 +76,7 @@ fn admits_fewer(old: &Access, new: &Access) -> bool {
 }
 
 /// The key and the row rule of each part of an endpoint, by what identifies the part in both versions.
-fn rules(endpoint: &Endpoint) -> BTreeMap<String, (String, Option<&str>)> {
+pub(super) fn rules(endpoint: &Endpoint) -> BTreeMap<String, (String, Option<&str>)> {
     let shared = endpoint.access.rule.as_deref();
     let mut rules = BTreeMap::from([(String::new(), ("access.rule".to_owned(), shared))]);
     let mut includes: Vec<(String, &[Include])> = vec![("include".to_owned(), &endpoint.include)];

@@ -6,10 +6,11 @@ use std::fmt;
 use pliantdb_core::{CollectionName, Document, Order};
 
 use super::listing::{self, Budget};
-use super::{Failure, Host};
+use super::{Failure, Host, access};
 use crate::error::SchemaError;
 use crate::schema::Schema;
 use crate::schema::definition::{Field, FieldType, Fields};
+use crate::schema::model::Model;
 use crate::schema::validation::{has_type, missing_default};
 use crate::values::json::{Doc, Value};
 use crate::values::path::FieldPath;
@@ -32,6 +33,8 @@ pub(super) struct Hazards<'a> {
 enum Edit {
     /// The field is removed, and this one is added next to it. A condition on the new one would see no stored value.
     Replaced(String),
+    /// The field is removed, and a rule read it. Whichever field the rule reads now lacks the stored values.
+    Removed,
     /// A condition reads the field, and would compare values of the old type with this one.
     Retyped(FieldType),
 }
@@ -46,12 +49,48 @@ fn edits(old: &Fields, new: &Fields, parent: &[String]) -> Vec<(Vec<String>, Edi
     for (name, before) in old {
         let path = [parent, std::slice::from_ref(name)].concat();
         match new.get(name) {
-            None => found.extend(added.map(|added| (path, Edit::Replaced(added.clone())))),
+            None => found.push((path, added.cloned().map_or(Edit::Removed, Edit::Replaced))),
             Some(after) if after.kind != before.kind => found.push((path, Edit::Retyped(after.kind))),
             Some(after) => found.extend(edits(&members(before).fields, &members(after).fields, &path)),
         }
     }
     found
+}
+
+fn mentions(rule: &str, name: &str) -> bool {
+    let is_word = |letter: char| letter.is_alphanumeric() || letter == '_';
+    rule.match_indices(name).any(|(start, _)| {
+        let (before, after) = (rule.get(..start), rule.get(start + name.len()..));
+        !before.unwrap_or_default().ends_with(is_word) && !after.unwrap_or_default().starts_with(is_word)
+    })
+}
+
+/// Whether a row rule may read the field, also through a relation. It compares names, so that it covers the
+/// variables of loops. A false match only asks for a migration.
+fn is_read_by_rule(model: &Model, collection: &CollectionName, path: &FieldPath) -> bool {
+    let collections = &model.definition.collections;
+    let (top, is_tested) = (path.top(), model.tests_field(collection, path.top()));
+    let of_collections = collections
+        .iter()
+        .filter_map(|(name, declared)| Some((declared.rule.as_deref()?, name == collection)));
+    let of_endpoints = model
+        .definition
+        .endpoints
+        .values()
+        .flat_map(|endpoint| access::rules(endpoint).into_values())
+        .filter_map(|(_, rule)| Some((rule?, is_tested)));
+    of_collections.chain(of_endpoints).any(|(rule, applies)| {
+        let names_field = path.segments.iter().all(|name| mentions(rule, name));
+        (applies && names_field)
+            || collections.iter().any(|(owner, declared)| {
+                declared.relations.iter().any(|(name, relation)| {
+                    let is_target = relation.collection == *collection;
+                    let is_key = (owner == collection && relation.field.as_deref() == Some(top))
+                        || (is_target && relation.foreign_field.as_deref() == Some(top));
+                    mentions(rule, name) && (is_key || (is_target && names_field))
+                })
+            })
+    })
 }
 
 impl<'a> Hazards<'a> {
@@ -75,13 +114,15 @@ impl<'a> Hazards<'a> {
         let Some(fields) = hazards.fields else {
             return hazards;
         };
-        if before.is_some_and(|before| before.version() == after.version()) {
+        if let Some(before) = before.filter(|before| before.version() == after.version()) {
             for (segments, edit) in edits(&hazards.known, fields, &[]) {
                 // A path that ends in an array stands for the whole array.
                 let path = FieldPath::resolve(&hazards.known, segments.clone(), false)
                     .or_else(|_| FieldPath::resolve(&hazards.known, segments, true));
-                let matters = |path: &FieldPath| {
-                    matches!(edit, Edit::Replaced(_)) || after.tests_field(collection, path.top())
+                let matters = |path: &FieldPath| match edit {
+                    Edit::Replaced(_) => true,
+                    Edit::Removed => is_read_by_rule(before, collection, path),
+                    Edit::Retyped(_) => after.tests_field(collection, path.top()),
                 };
                 hazards
                     .edits
@@ -171,6 +212,14 @@ impl<'a> Hazards<'a> {
                 "it is replaced by {added}, but {subject} a value under the old name, which rules and conditions would no longer see; {}. If the fields are unrelated, remove one and add the other in separate applies",
                 if path.segments.len() == 1 {
                     migrate(format!("{{rename: {top}, to: {added}}}"))
+                } else {
+                    change_type()
+                }
+            ),
+            Edit::Removed => format!(
+                "it is removed, but a rule reads it and {subject} a value, which rules would no longer see; {}",
+                if path.segments.len() == 1 {
+                    migrate(format!("{{rename: {top}, to: NEW}} or {{drop: {top}}}"))
                 } else {
                     change_type()
                 }

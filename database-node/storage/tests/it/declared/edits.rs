@@ -192,3 +192,29 @@ fn migration_gives_a_declared_field_its_default() {
     let values = ["secret", "public", "new", "null"].map(|id| get(&database, "notes", id)["private"].clone());
     assert_eq!(values, [json!(true), json!(false), json!(true), Value::Null]);
 }
+
+#[test]
+fn removal_of_a_field_that_a_rule_reads_needs_a_migration() {
+    let (_directory, database) = with_notes();
+    let without = |source: &str| source.replace("private: {type: boolean}, ", "");
+    let assert_refused = |source: String| {
+        let error = refusal(database.apply_schema(&source));
+        assert!(
+            error.contains("fields.private: it is removed") && error.contains("\"secret\""),
+            "{error}"
+        );
+    };
+    assert_refused(
+        without(NOTES)
+            .replace("{lang:", "{private: {type: boolean}, lang:")
+            .replace("doc.private", "doc.meta.private"),
+    );
+    let both = NOTES.replace("owner: {", "hidden: {type: boolean}, owner: {");
+    database.apply_schema(&both).unwrap();
+    assert_refused(without(&both).replace("doc.private", "doc.hidden"));
+    // No rule reads the language.
+    database
+        .apply_schema(&both.replace(", fields: {lang: {type: string}}", ""))
+        .unwrap();
+    assert_eq!(listed(&database), ["public"]);
+}
