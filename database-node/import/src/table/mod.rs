@@ -232,7 +232,7 @@ impl Table {
             (Some(ExtraRows::Skip), _) => return Ok(None),
             (None, Some(what)) => {
                 return Err(format!(
-                    "it {what}; pass --extra-rows skip to ignore such rows, or --extra-rows keep to import them"
+                    "it {what}; pass --extra-rows skip to ignore such rows, or --extra-rows keep to import them; if you repeat an import of rows without ids, add --on-conflict skip"
                 ));
             }
         }

@@ -99,7 +99,10 @@ fn totals_and_repeated_headers_are_rejected_unless_skipped_or_kept() {
         ("_id,n\nx,1\n_id,n\ny,2\n", "repeats the header"),
     ] {
         let found = csv(content);
-        assert_mentions(&found.rejected, &["3: ", reason, "--extra-rows"]);
+        assert_mentions(
+            &found.rejected,
+            &["3: ", reason, "--extra-rows", "--on-conflict skip"],
+        );
         let with_action = |action| {
             let options = with(|options| (options.extra_rows, options.infer_types) = (Some(action), true));
             read("t.csv", content, &options).unwrap().clean()

@@ -120,6 +120,19 @@ fn row_of_totals_fails_the_command() {
 }
 
 #[test]
+fn advice_for_a_row_of_totals_works_without_ids() {
+    let directory = directory();
+    let directory = directory.path();
+    write(directory, "t.csv", "item,n\na,1\nb,2\nTotal,3\n");
+    failed(&run(directory, "import t --from t.csv"), 2);
+    ok(&run(
+        directory,
+        "import t --from t.csv --extra-rows skip --on-conflict skip",
+    ));
+    assert_eq!(exported(directory, "t").lines().count(), 2);
+}
+
+#[test]
 fn csv_round_trip_is_exact_without_flags() {
     let directory = directory();
     let directory = directory.path();
