@@ -77,3 +77,21 @@ collections: {items: {fields: {price: {type: number}, color: {type: string}, siz
         .unwrap();
     assert_eq!(read(), expected);
 }
+
+#[test]
+fn rounding_keeps_negative_amounts() {
+    let (_directory, database) = open();
+    database.apply_schema(OLD).unwrap();
+    put(&database, "items", "a", &json!({"price": 19.99})).unwrap();
+    put(&database, "items", "b", &json!({"price": -19.99})).unwrap();
+    let rounded = "'int(doc.price * 100.0 + (doc.price < 0.0 ? -0.5 : 0.5))'";
+    database
+        .apply_schema(&in_cents(rounded, ", down: double(doc.cents) / 100.0"))
+        .unwrap();
+    wait_for(&database, State::Migrating);
+    database.change_schema(&Command::Confirm).unwrap();
+    assert_eq!(
+        ["a", "b"].map(|id| get(&database, "items", id)["cents"].clone()),
+        [1999, -1999]
+    );
+}
