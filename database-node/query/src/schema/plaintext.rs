@@ -48,7 +48,10 @@ impl Collection {
 impl Schema {
     /// Refuses the fields that would enter keys without being listed in `plaintext`. Those that `old` has in keys are on the
     /// disk already, and block no other change.
-    pub(crate) fn refuse_new_plaintext(&self, old: Option<&Self>) -> Result<(), SchemaErrors> {
+    ///
+    /// # Errors
+    /// One for each collection with such fields.
+    pub fn refuse_new_plaintext(&self, old: Option<&Self>) -> Result<(), SchemaErrors> {
         let mut errors = Vec::new();
         for (name, collection) in &self.newest().collections {
             let stored = old

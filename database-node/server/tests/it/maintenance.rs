@@ -192,6 +192,37 @@ fn encrypted_backup_restore_rotate_and_dump() {
 }
 
 #[test]
+fn load_into_an_encrypted_directory_indexes_only_listed_fields() {
+    let root = tempfile::tempdir().unwrap();
+    let path = |name: &str| root.path().join(name).to_str().unwrap().to_owned();
+    let (plain, key) = (path("plain"), key_file(&root.path().join("key"), "ab"));
+    let load_with = |name: &str, keys: &str| {
+        let schema = format!(
+            "version: 1\ncollections:\n  users:\n    fields: {{email: {{type: string}}}}\n    indexes: [{{fields: [email]}}]\n    {keys}"
+        );
+        let node = Node::start(Path::new(&plain));
+        let applied = node.send("POST", "/v1/default/_schema/apply", &[], &schema);
+        assert_eq!(applied.status, 200, "{applied:?}");
+        stop(node);
+        let (dump, data) = (path(&format!("{name}.jsonl")), path(name));
+        run_ok(&["dump", "--data", &plain, "--to", &dump]);
+        run(&[
+            "load",
+            "--data",
+            &data,
+            "--from",
+            &dump,
+            "--master-key-file",
+            &key,
+        ])
+    };
+    let error = one_line(&load_with("refused", ""));
+    assert!(error.contains("plaintext: [email]"), "{error}");
+    let loaded = load_with("listed", "plaintext: [email]");
+    assert!(loaded.status.success(), "{}", text(&loaded.stderr));
+}
+
+#[test]
 fn reports_corruption_and_failed_commands_create_nothing() {
     let root = tempfile::tempdir().unwrap();
     let path = |name: &str| root.path().join(name).to_str().unwrap().to_owned();

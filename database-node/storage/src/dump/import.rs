@@ -262,6 +262,16 @@ impl<'a> Loader<'a> {
                 "the database {name} already has a declared schema; load into an empty directory"
             )));
         }
+        if self.storage.engine().store.is_encrypted() {
+            schema.refuse_new_plaintext(None).map_err(|refused| {
+                let problems: Vec<_> = refused.errors.iter().map(ToString::to_string).collect();
+                Error::Invalid(format!(
+                    "in the schema of the database {name}, {}. Apply the changed schema to the dump's source, or to an \
+                     unencrypted directory that you load this dump into; then dump that, and load it into an empty directory",
+                    problems.join(". ")
+                ))
+            })?;
+        }
         if let Some(shard_fields) = schema.only_shard_fields() {
             record::install(&database, 0, &shard_fields)?;
         }
