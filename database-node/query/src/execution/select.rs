@@ -125,7 +125,8 @@ impl Query {
             .filter(|sort| !sort.is_deferred() && *output != Output::Count);
         let ideal = Planner::new(self, &filter, sort.as_ref());
         let side = strategy.map_or_else(|| ideal.preferred(), |strategy| strategy.side);
-        let is_ready = |index: &Index| store.is_ready(&self.collection.name, &index.view);
+        let is_ready =
+            |index: &Index| !index.is_outdated() && store.is_ready(&self.collection.name, &index.view);
         let mut passes = ideal.passes(side).unwrap_or_else(|| vec![ideal.own()]);
         let lacks_index = passes
             .iter()

@@ -7,6 +7,7 @@ use crate::execution::call::Arguments;
 use crate::expression::tree::{self, Loop, segments};
 use crate::expression::{Expression, Variables, syntax, values};
 use crate::planning::filter::Constraint;
+use crate::schema::index::Index;
 use crate::values::json::Doc;
 use crate::values::key::{self, Key, KeySet};
 use crate::values::path::FieldPath;
@@ -60,7 +61,7 @@ impl Comparison {
     pub(super) fn recognize(tree: &IdedExpr, variables: Variables<'_>) -> Option<Self> {
         let shape = variables.doc?;
         let indexed = |tree: &IdedExpr, is_multiple: bool| {
-            let mut paths = shape.indexes.iter().flat_map(|index| &index.paths);
+            let mut paths = shape.indexes.iter().flat_map(Index::query_paths);
             paths
                 .find(|path| {
                     path.derived.is_some()

@@ -199,8 +199,7 @@ impl<'c, 'a> Constraints<'c, 'a> {
     /// The key, if the constraints select at most one document of a unique index.
     pub(crate) fn unique_key(self, index: &Index) -> Option<Key> {
         let part = |path| self.fixed_key(path).filter(|key| key != key::NULL);
-        let parts = index
-            .unique
+        let parts = (index.unique && !index.is_outdated())
             .then(|| index.paths.iter().map(part).collect::<Option<Vec<_>>>())??;
         Some(index.key(&parts, ""))
     }

@@ -18,6 +18,7 @@ use crate::planning::filter::{Constraint, Filter};
 use crate::planning::plan::Constraints;
 use crate::planning::sort::Sort;
 use crate::schema::collection::Collection;
+use crate::schema::index::Index;
 use crate::values::json::Doc;
 use crate::values::key::{Key, KeySet};
 use crate::values::path::FieldPath;
@@ -112,6 +113,11 @@ impl Query {
     /// `others` follows the name of the collection.
     pub(crate) fn over_budget(&self, lacks_index: bool, others: &str) -> Error {
         let (name, collection, budget) = (&self.name, &self.collection.name, self.max_documents());
+        if lacks_index && self.collection.indexes.iter().any(Index::is_outdated) {
+            return Error::Unavailable(format!(
+                "{name} needs an index of {collection}{others} that is not built or has the keys of an earlier release, and a scan exceeds {budget} documents; once all nodes are upgraded, apply the schema again to rebuild it"
+            ));
+        }
         if lacks_index {
             return Error::Unavailable(format!(
                 "{name} needs an index of {collection}{others} that is not built, and a scan exceeds {budget} documents; retry when the schema status shows it as ready"

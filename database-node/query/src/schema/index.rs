@@ -32,6 +32,8 @@ pub(crate) struct Index {
     pub(crate) unique: bool,
     /// As it was written.
     expression: Option<String>,
+    /// The paths as queries evaluate them, if the stored keys lack their corrections.
+    corrected_paths: Option<Vec<FieldPath>>,
 }
 
 fn expression_path(source: &str, shape: Shape<'_>) -> Result<FieldPath, String> {
@@ -150,6 +152,7 @@ impl Index {
             paths,
             unique: definition.unique,
             expression: definition.expression.clone(),
+            corrected_paths: None,
         })
     }
 
@@ -159,12 +162,24 @@ impl Index {
 
     /// See [`Expression::remove_corrections`].
     pub(crate) fn remove_corrections(&mut self) {
+        if self.has_corrections() {
+            self.corrected_paths = Some(self.paths.clone());
+        }
         for path in &mut self.paths {
             if let Some(mut expression) = path.expression().cloned() {
                 expression.remove_corrections();
                 path.derived = Some(Arc::new(Derived::Expression(expression)));
             }
         }
+    }
+
+    /// Whether its keys can differ from the values that queries compute. Queries then treat it as not built.
+    pub(crate) fn is_outdated(&self) -> bool {
+        self.corrected_paths.is_some()
+    }
+
+    pub(crate) fn query_paths(&self) -> &[FieldPath] {
+        self.corrected_paths.as_deref().unwrap_or(&self.paths)
     }
 
     /// Whether other documents can have this key too. One with a null ends in the document's id.

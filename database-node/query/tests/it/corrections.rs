@@ -123,9 +123,10 @@ endpoints: {e: {from: c, where: timestamp(doc.s).getHours() == 4}}";
     cluster.apply(11, source).unwrap();
     let before = cluster.stored();
     assert!(!json!(before.record()).to_string().contains("corrected"));
-    assert!(
-        cluster.items(&json!({})).is_empty(),
-        "the keys are those of older nodes"
+    assert_eq!(
+        cluster.items(&json!({})).len(),
+        1,
+        "a scan replaces the index, whose keys are those of older nodes"
     );
 
     let report = cluster.apply(12, source).unwrap();
