@@ -2,6 +2,7 @@
 //!
 //! A backup names its origin in the file `ORIGIN.<id>`. Unlike a field of the manifest, a file survives when an older
 //! release pulls the backup. A restored directory keeps that file, and its own backups name it as `PARENT.<id>`.
+//! Likewise, a restore names its backup in `RESTORED-FROM.<name>`, which later backups record as `PARENT-BACKUP.<name>`.
 
 use std::path::Path;
 use std::{fs, io};
@@ -11,6 +12,8 @@ use crate::error::StorageError;
 
 pub(super) const FILE_PREFIX: &str = "ORIGIN.";
 const PARENT_PREFIX: &str = "PARENT.";
+pub(super) const RESTORED_PREFIX: &str = "RESTORED-FROM.";
+const PARENT_BACKUP_PREFIX: &str = "PARENT-BACKUP.";
 /// No backup contains this file, so a restored directory gets a new id.
 const DIRECTORY_ID_FILE: &str = "ID";
 
@@ -38,7 +41,7 @@ pub(super) fn record(checkpoint: &Path, id: u128) -> Result<(), StorageError> {
     write_id(&checkpoint.join(format!("{FILE_PREFIX}{id:032x}")), id)
 }
 
-/// Adds the origin that `directory` was restored from, if any, to the files of its backup.
+/// Adds the origin and the backup that `directory` was restored from, if any, to the files of its backup.
 pub(super) fn record_parent(checkpoint: &Path, directory: &Path) -> Result<(), StorageError> {
     let failed = |error| StorageError::io("read", directory, error);
     for entry in fs::read_dir(directory).map_err(failed)? {
@@ -46,6 +49,10 @@ pub(super) fn record_parent(checkpoint: &Path, directory: &Path) -> Result<(), S
         let parent = name.to_str().and_then(|name| name.strip_prefix(FILE_PREFIX));
         if let Some(id) = parent.and_then(|id| u128::from_str_radix(id, 16).ok()) {
             write_id(&checkpoint.join(format!("{PARENT_PREFIX}{id:032x}")), id)?;
+        }
+        if let Some(backup) = name.to_str().and_then(|name| name.strip_prefix(RESTORED_PREFIX)) {
+            let file = checkpoint.join(format!("{PARENT_BACKUP_PREFIX}{backup}"));
+            fs::write(&file, backup).map_err(|error| StorageError::io("write", &file, error))?;
         }
     }
     Ok(())
@@ -64,11 +71,10 @@ impl BackupInfo {
             .find_map(|file| file.path.strip_prefix(FILE_PREFIX))
     }
 
-    /// The origin of the backup that this backup's data directory was restored from.
-    pub(super) fn parent(&self) -> Option<&str> {
-        self.files
-            .iter()
-            .find_map(|file| file.path.strip_prefix(PARENT_PREFIX))
+    /// The origin and the name of the backup that this backup's data directory was restored from.
+    pub(super) fn parent(&self) -> Option<(&str, &str)> {
+        let find = |prefix: &str| self.files.iter().find_map(|file| file.path.strip_prefix(prefix));
+        find(PARENT_PREFIX).zip(find(PARENT_BACKUP_PREFIX))
     }
 }
 

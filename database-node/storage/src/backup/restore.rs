@@ -51,6 +51,10 @@ pub fn restore(target: &BackupTarget, id: Option<&str>, path: &Path) -> Result<B
             synced.map_err(|error| BackupError::from(StorageError::io("write", &destination, error)))
         })?;
     }
+    if backup.origin().is_some() {
+        let name = format!("{}{}", origin::RESTORED_PREFIX, backup.id);
+        directory.write(&name, backup.id.as_bytes())?;
+    }
     directory.finish()?;
     Ok(backup)
 }

@@ -102,8 +102,8 @@ fn publish(
     let (sent_files, sent_bytes) = (missing.len(), missing.iter().map(|file| file.size).sum::<u64>());
     send_all(missing, backup.bytes() - sent_bytes)?;
     reuse.finish(&backup.id)?;
-    if let Some(parent) = backup.parent() {
-        replace_parent(target, parent)?;
+    if let Some((parent, restored)) = backup.parent() {
+        replace_parent(target, parent, restored)?;
     }
     target.publish(&backup)?;
     Ok(BackupReport {

@@ -9,6 +9,7 @@
 //! log/        on a cluster node: RocksDB with the groups' Raft logs
 //! ID          once a standalone directory has been backed up or followed: the origin of its backups and feed cursors
 //! ORIGIN.*    after a restore: the origin of that backup
+//! RESTORED-FROM.*  after a restore of format 1: the name of that backup
 //! SEED        after a restore of only the accounts and the database names: the report of that restore
 //! unpacking/  after a restore without the master key: the objects that the first open turns into ENCRYPTION and state/
 //! backup/     temporary files of a backup in progress

@@ -196,6 +196,26 @@ fn newest_backup_is_restored_only_along_one_line_of_restores() {
 }
 
 #[test]
+fn copy_does_not_replace_a_source_that_has_a_newer_backup() {
+    let root = tempfile::tempdir().unwrap();
+    let target = local(&root.path().join("backups"));
+    let back_up = |name: &str| {
+        backup(&open(&root.path().join(name), None).unwrap(), &target)
+            .unwrap()
+            .backup
+    };
+    back_up("production");
+    restore(&target, None, &root.path().join("copy")).unwrap();
+    let newest = [back_up("production"), back_up("copy")];
+    let refused = restore(&target, None, &root.path().join("restored"))
+        .unwrap_err()
+        .to_string();
+    for backup in &newest {
+        assert!(refused.contains(backup.origin().unwrap()), "{refused}");
+    }
+}
+
+#[test]
 fn origin_survives_a_restart_but_not_a_restore() {
     let root = tempfile::tempdir().unwrap();
     let target = local(&root.path().join("backups"));

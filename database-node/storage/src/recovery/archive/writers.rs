@@ -6,7 +6,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::histories::History;
-use super::inventory::Inventory;
+use super::inventory::{BackupEntry, Inventory};
 use super::store::to_json;
 use super::time::Time;
 use crate::backup::{BackupError, BackupTarget, is_id};
@@ -105,17 +105,29 @@ pub(crate) fn replace_named(target: &BackupTarget, own: Option<&str>) -> Result<
     named.try_for_each(|history| replace(target, &inventory, history))
 }
 
-/// Lets a restored standalone directory continue the history of its source, unless that was replaced before.
-pub(crate) fn replace_parent(target: &BackupTarget, parent: &str) -> Result<(), RecoveryError> {
+/// Lets a restored standalone directory continue the history of its source, unless that was replaced before, or has
+/// written since the backup `restored`.
+pub(crate) fn replace_parent(
+    target: &BackupTarget,
+    parent: &str,
+    restored: &str,
+) -> Result<(), RecoveryError> {
     if !is_id(parent) || Record::read(target, parent)?.is_some() {
         return Ok(());
     }
     let inventory = Inventory::read(target)?;
+    // Names order backups within a second. The time also covers an archive.
+    let restored_time = BackupEntry::named(restored.to_owned()).time;
+    let has_newer_backup = inventory
+        .backups
+        .iter()
+        .any(|backup| backup.id.as_str() > restored && backup.may_belong_to(&[Some(parent)]));
     match inventory
         .histories()
         .iter()
         .find(|history| history.origin == Some(parent))
     {
+        Some(history) if has_newer_backup || history.last_write > restored_time => Ok(()),
         Some(history) => replace(target, &inventory, history),
         // The record spares later backups the search.
         None => Record::default().write(target, parent),
