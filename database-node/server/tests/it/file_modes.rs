@@ -110,12 +110,13 @@ fn backup_closes_the_folders_of_earlier_backups() {
     let directory = tempfile::tempdir().unwrap();
     let directory = directory.path();
     serve(directory, "data", &[]).stop();
-    for folder in ["old", "old/files", "old/backups"] {
+    let folders = ["old", "old/files", "old/backups", "old/archive"];
+    for folder in folders {
         create_folder(&directory.join(folder), 0o755);
     }
     assert_eq!(run(directory, "backup --to old --data data"), Some(0));
-    let modes = ["old", "old/files", "old/backups"].map(|folder| mode(&directory.join(folder)));
-    assert_eq!(modes, [0o755, 0o700, 0o700]);
+    let modes = folders.map(|folder| mode(&directory.join(folder)));
+    assert_eq!(modes, [0o755, 0o700, 0o700, 0o700]);
 }
 
 #[test]

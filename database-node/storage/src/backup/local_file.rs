@@ -11,6 +11,7 @@ use std::thread;
 
 use pliantdb_core::sync::Mutex;
 
+use super::BackupTarget;
 use crate::directory::{permissions, sync_directory};
 
 const SYNC_BYTES: usize = 512 << 10;
@@ -91,6 +92,18 @@ impl LocalDirectory {
         // If the thread has ended, this drops `done`.
         drop(self.syncs.send((file, done)));
         result.recv().map_err(io::Error::other)?.inspect(evict)
+    }
+}
+
+impl BackupTarget {
+    /// Closes the folders of a directory to other users. Earlier releases left them open, and the archive's objects get the
+    /// default modes.
+    pub(crate) fn restrict_folders(&self) {
+        if let Some(directory) = &self.directory {
+            for folder in ["archive", "backups", "files"] {
+                permissions::restrict(&directory.path.join(folder));
+            }
+        }
     }
 }
 

@@ -36,6 +36,7 @@ pub struct Lock<'a> {
 impl<'a> Lock<'a> {
     /// Waits for running prunes. Backups do not exclude each other.
     pub(crate) fn for_backup(target: &'a BackupTarget) -> Result<Self, BackupError> {
+        target.restrict_folders();
         Self::write(target, BACKUP)?.wait_for_prunes()
     }
 

@@ -274,6 +274,8 @@ impl Archiver {
             admit_cluster(store.target, &cluster)?;
             store.check_conditional_writes()
         })?;
+        // After the check, which creates the archive's folder.
+        self.context.target.restrict_folders();
         self.cluster = Some(cluster.clone());
         Ok(cluster)
     }

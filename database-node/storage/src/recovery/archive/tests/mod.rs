@@ -1,5 +1,6 @@
 mod archiver;
 mod histories;
 mod model;
+mod permissions;
 mod planning;
 mod retention;
