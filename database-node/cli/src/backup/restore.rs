@@ -335,13 +335,21 @@ fn revoke(data: &Path, args: &RestoreArgs, out: Output) -> Result<(), Failure> {
 
 fn check_encrypted(client: Client<'_>, source: &Source) -> Result<(), Failure> {
     let (cluster, _) = client.call(None, &Describe::default(), &[]).map_err(failed)?;
-    cluster.key.map(drop).ok_or_else(|| {
-        Failure::usage(format!(
-            "the {} is encrypted, but the cluster of --into is not; restore it into a cluster with a master key, or pass \
-             --allow-unencrypted to store it in plain text",
-            source.title
-        ))
-    })
+    let problem = if cluster.key.is_none() {
+        "the cluster of --into is not".to_owned()
+    } else if cluster.unencrypted_nodes.is_empty() {
+        return Ok(());
+    } else {
+        format!(
+            "these nodes of --into are not: {}",
+            cluster.unencrypted_nodes.join(", ")
+        )
+    };
+    Err(Failure::usage(format!(
+        "the {} is encrypted, but {problem}; restore it into a cluster whose nodes all have a master key, or pass \
+         --allow-unencrypted to store it in plain text",
+        source.title
+    )))
 }
 
 fn check_master_key(source: &Source, own: Option<&dyn KeyVault>) -> Result<(), Failure> {

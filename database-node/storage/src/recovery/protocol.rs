@@ -128,6 +128,9 @@ pub struct Description {
     pub databases: Vec<DatabaseDescription>,
     /// The databases that the cluster lacks until their restore has finished.
     pub missing: Vec<DatabaseName>,
+    /// The names of the nodes without a master key. Releases up to 0.1.2 report none.
+    #[serde(default)]
+    pub unencrypted_nodes: Vec<String>,
 }
 
 impl Description {

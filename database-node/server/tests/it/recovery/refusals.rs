@@ -11,7 +11,7 @@ use super::cluster::Cluster;
 use super::commands::{Store, parse_time};
 use super::data::{DOCUMENTS, body, contents, fill, shop};
 use super::{between_writes, request, urls};
-use crate::cluster::nodes::TestCluster;
+use crate::cluster::nodes::{TestCluster, is_settled, names, token, until};
 use crate::node::Node;
 
 #[test]
@@ -185,6 +185,25 @@ fn encrypted_backup_restores_into_a_plain_cluster_only_if_allowed() {
         store.restored(&plain, &[&key, "--allow-unencrypted"]),
         contents(source.http(), "shop")
     );
+}
+
+#[test]
+fn encrypted_backup_is_refused_by_a_cluster_with_one_plain_node() {
+    let store = Store::directory();
+    let key = master_key(&store, "a1");
+    let source = Cluster::start_in(TestCluster::new(), 1, &[&key]);
+    source.create("shop", 1);
+    store.backup(&source.urls(), &[]).succeeds();
+    let mixed = TestCluster::new();
+    let encrypted = mixed.start("a", &[&key]);
+    let _plain = mixed.join("b", &token(&encrypted), &["--allow-unencrypted"]);
+    until(&encrypted, |status| {
+        names(status).len() == 2 && is_settled(status)
+    });
+    store
+        .restore_copy(&urls(&[encrypted.admin]), &[&key])
+        .fails("these nodes of --into are not: b;");
+    assert_eq!(encrypted.get("/v1/copy").status, 404);
 }
 
 #[test]

@@ -184,6 +184,7 @@ impl State {
             policy: database.policy.clone(),
         });
         let description = Description {
+            unencrypted_nodes: Vec::new(),
             missing: Vec::new(),
             cluster: format!("{:032x}", self.id),
             node: "a".to_owned(),

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use pliantdb_cluster::meta::ShardMap;
 use pliantdb_cluster::{Meta, NodeId};
+use pliantdb_core::admin::ENCRYPTED;
 use pliantdb_core::{DatabaseName, Error, Timestamp};
 use pliantdb_storage::DatabaseId;
 use pliantdb_storage::recovery::protocol::{
@@ -80,6 +81,12 @@ impl ClusterNode {
             last_database: u32::try_from(meta.last_group()).unwrap_or(u32::MAX),
             databases,
             missing: meta.missing_databases().cloned().collect(),
+            unencrypted_nodes: meta
+                .nodes()
+                .values()
+                .filter(|node| !node.attributes.contains_key(ENCRYPTED))
+                .map(|node| node.name.clone())
+                .collect(),
         };
         Ok((
             description,

@@ -68,6 +68,7 @@ impl Model {
     /// The databases `shop` and `logs` are recoverable.
     pub fn new(cluster: &str, start: Time) -> Self {
         let cluster = Description {
+            unencrypted_nodes: Vec::new(),
             missing: Vec::new(),
             cluster: cluster.to_owned(),
             node: String::new(),
