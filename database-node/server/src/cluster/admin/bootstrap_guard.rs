@@ -5,7 +5,7 @@
 
 use std::future::pending;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 use std::{fs, io};
 
 use pliantdb_cluster_driver::MetaView;
@@ -23,6 +23,8 @@ const STARTUP_WAIT: Duration = Duration::from_secs(3);
 const WATCH_PERIOD: Duration = Duration::from_secs(3600);
 /// It holds the peer's address, and keeps a restarted node from serving the second cluster.
 const MARKER_FILE: &str = "SECOND-CLUSTER";
+/// It holds the time of the bootstrap in Unix seconds, so that a restart does not end the watch.
+const TIME_FILE: &str = "BOOTSTRAPPED";
 
 #[derive(Clone)]
 pub(crate) struct BootstrapGuard {
@@ -60,14 +62,33 @@ pub(super) fn check_directory(directory: &Path, name: &str) -> Result<(), StartE
     }
 }
 
+fn unix_seconds() -> u64 {
+    UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()
+}
+
 impl BootstrapGuard {
     /// For a member that has just bootstrapped its cluster.
     pub(super) fn new(member: &Member, directory: &Path, clustering: &Clustering) -> Self {
+        if let Err(error) = fs::write(directory.join(TIME_FILE), format!("{}\n", unix_seconds())) {
+            tracing::warn!(%error, "Cannot store the bootstrap time; after a restart, this node does not detect a second cluster");
+        }
+        Self::with_period(member, directory, clustering, WATCH_PERIOD)
+    }
+
+    /// For a restarted member that is its cluster's only one. `None` unless it bootstrapped within the watch period.
+    pub(super) fn resume(member: &Member, directory: &Path, clustering: &Clustering) -> Option<Self> {
+        let stored = fs::read_to_string(directory.join(TIME_FILE)).ok()?;
+        let elapsed = unix_seconds().saturating_sub(stored.trim().parse::<u64>().ok()?);
+        let remaining = WATCH_PERIOD.checked_sub(Duration::from_secs(elapsed))?;
+        Some(Self::with_period(member, directory, clustering, remaining))
+    }
+
+    fn with_period(member: &Member, directory: &Path, clustering: &Clustering, period: Duration) -> Self {
         Self {
             directory: directory.to_owned(),
             name: clustering.name.clone(),
             needs_authentication: matches!(clustering.certificate, NodeCertificate::Files { .. }),
-            deadline: Instant::now() + WATCH_PERIOD,
+            deadline: Instant::now() + period,
             peer: member.network().foreign_peer(),
             meta: member.handle().meta_view(),
         }

@@ -133,7 +133,7 @@ pub(crate) struct Cluster {
     /// The master key, if the node is encrypted.
     pub(super) vault: Option<Arc<dyn KeyVault>>,
     placement_rule: Option<Arc<dyn PlacementRule>>,
-    /// Set if this process has bootstrapped the cluster without an instruction.
+    /// Set if this node has recently bootstrapped the cluster without an instruction.
     pub(super) bootstrap_guard: Option<BootstrapGuard>,
 }
 
@@ -234,6 +234,9 @@ impl Cluster {
             joined = member.joined() => joined?.1,
             refusal = member.refused() => return Err(StartError::from(refusal).into()),
         };
+        if !is_new && meta.nodes().len() == 1 {
+            bootstrap_guard = BootstrapGuard::resume(&member, &settings.data, clustering);
+        }
         // Refusing to restart could stop most of a cluster that is being encrypted node by node.
         if vault.is_none() && !member_options.allows_unencrypted && meta.has_encrypted_node() {
             tracing::warn!(

@@ -80,6 +80,21 @@ fn second_cluster_stops_when_the_first_returns_and_stays_stopped() {
     cluster.start_at("a", address, &[]).wait_until_ready();
 }
 
+#[test]
+fn restarted_second_cluster_stops_when_the_first_returns() {
+    let (cluster, address) = (TestCluster::new(), reserved_address());
+    let a = cluster.start_at("a", address, &[]);
+    let b = cluster.join("b", &token(&a), &[]);
+    lose_disk(&cluster, a);
+    b.signal(Signal::STOP);
+    let mut second = cluster.start_at("a", address, &[]);
+    second.wait_until_ready();
+    second.kill();
+    let restarted = cluster.start_at("a", address, &[]);
+    b.signal(Signal::CONT);
+    assert_stops(restarted);
+}
+
 /// As in the Compose example: the nodes share a CA, and start together.
 #[test]
 fn joining_node_does_not_stop_a_new_cluster_but_a_former_member_does() {
