@@ -71,11 +71,12 @@ fn take_over(target: &BackupTarget, cluster: &str) -> Result<(), RecoveryError> 
     if others.iter().any(|history| history.origin == Some(cluster)) {
         return Ok(());
     }
-    others.retain(|other| other.is_cluster && !other.is_replaced);
+    others.retain(|other| !other.is_replaced && (other.is_cluster || is_converted(other, cluster)));
     let is_predecessor = |other: &History<'_>| {
-        other.name.is_some()
-            && other.name == writer.name.as_deref()
-            && Some(other.last_write) < writer.restored_at
+        is_converted(other, cluster)
+            || (other.name.is_some()
+                && other.name == writer.name.as_deref()
+                && Some(other.last_write) < writer.restored_at)
     };
     if let Some(other) = others.iter().find(|other| !is_predecessor(other)) {
         return Err(RecoveryError::Invalid(format!(
@@ -88,6 +89,13 @@ fn take_over(target: &BackupTarget, cluster: &str) -> Result<(), RecoveryError> 
     others
         .iter()
         .try_for_each(|other| replace(target, &inventory, other))
+}
+
+/// Whether `history` belongs to the standalone directory that became `cluster`. Their ids share the low 32 bits, which are the
+/// last 8 of 32 hexadecimal digits.
+fn is_converted(history: &History<'_>, cluster: &str) -> bool {
+    let low_bits = history.origin.and_then(|origin| origin.get(24..));
+    !history.is_cluster && low_bits.is_some() && low_bits == cluster.get(24..)
 }
 
 /// Applies [`Writer::replaces`]. It ignores origins without data, which may have been pruned.

@@ -6,7 +6,8 @@ use std::time::Duration;
 use object_store::memory::InMemory;
 
 use super::model::name;
-use crate::backup::BackupTarget;
+use crate::backup::checksum::Hasher;
+use crate::backup::{BackupFile, BackupInfo, BackupTarget, origin_file, upload};
 use crate::recovery::archive::{Archiver, Choice, Inventory, Selector, Settings, Time, Writer};
 use crate::recovery::testing::MemoryCluster;
 use crate::recovery::{RecoveryError, backup};
@@ -128,6 +129,26 @@ fn successor_takes_over_until_its_predecessor_writes_again() {
             [id(1), id(2)].iter().all(|id| refused.contains(id)) && refused.contains("clusterId"),
             "{refused}"
         );
+    }
+}
+
+#[test]
+fn converted_cluster_replaces_only_its_own_standalone_directory() {
+    let converted = 0x0002_0000_0007;
+    for (directory, is_own) in [(0x0001_0000_0007, true), (0x0001_0000_0008, false)] {
+        let location = Location::default();
+        let (path, content) = origin_file(&id(directory));
+        let file = BackupFile {
+            path,
+            size: content.len() as u64,
+            sha256: Hasher::sha256().hash(&content),
+        };
+        let standalone = BackupInfo::new("20200101T000000.000Z-0000".to_owned(), None, vec![file]);
+        let target = location.target(&Writer::default());
+        upload(standalone, &target, |_| Ok(content.as_slice()), |_| {}).unwrap();
+        location.back_up(&cluster(converted), &Writer::default()).unwrap();
+        let latest = location.latest(Selector::default());
+        assert_eq!(latest == id(converted), is_own, "{latest}");
     }
 }
 
