@@ -44,18 +44,28 @@ impl Decisions {
 
     /// The decision about an operation. An approval needs the published name. A cancellation or deferral holds with any
     /// suffix, because a cluster that is recreated over its volumes still has its plans.
-    pub fn find(&self, operation: &str) -> Option<&Decision> {
+    /// Of an approval with another suffix, only `notBefore` remains, as a deferral.
+    pub fn find(&self, operation: &str) -> Option<Decision> {
         let published = self.published_name(operation);
-        let holds = |decision: &&Decision| {
-            let is_hold = decision.cancelled || (decision.not_before.is_some() && !decision.in_window);
-            let suffix = decision.operation.strip_prefix(operation);
-            is_hold && suffix.is_some_and(|suffix| suffix.is_empty() || suffix.starts_with('-'))
-        };
-        let exact = self
+        if let Some(exact) = self
             .entries
             .iter()
-            .find(|decision| decision.operation == published);
-        exact.or_else(|| self.entries.iter().find(holds))
+            .find(|decision| decision.operation == published)
+        {
+            return Some(exact.clone());
+        }
+        // `applies_to` in the kubectl plugin must match the same decisions, or it prunes them.
+        let holds = self.entries.iter().filter(|decision| {
+            let is_hold = decision.cancelled || decision.not_before.is_some();
+            let suffix = decision.operation.strip_prefix(operation);
+            is_hold && suffix.is_some_and(|suffix| suffix.is_empty() || suffix.starts_with('-'))
+        });
+        let strictest =
+            holds.max_by_key(|hold| (hold.cancelled, hold.not_before.as_ref().map(|time| time.0)))?;
+        Some(Decision {
+            in_window: false,
+            ..strictest.clone()
+        })
     }
 }
 
@@ -80,10 +90,7 @@ mod tests {
         let time = "2027-01-01T00:00:00Z";
         for (decision, outlasts) in [
             (json!({"operation": name}), false),
-            (
-                json!({"operation": name, "inWindow": true, "notBefore": time}),
-                false,
-            ),
+            (json!({"operation": name, "inWindow": true}), false),
             (json!({"operation": name, "notBefore": time}), true),
             (json!({"operation": name, "cancelled": true}), true),
         ] {
@@ -96,5 +103,18 @@ mod tests {
         }
         let other = json!([{"operation": "rebalance-1"}, {"operation": "rebalance-10", "cancelled": true}]);
         assert_eq!(decisions("new", &other).find("rebalance-1"), None);
+    }
+
+    #[test]
+    fn earlier_approval_for_a_later_window_remains_as_a_deferral() {
+        let time = "2030-01-01T00:00:00Z";
+        let entries = json!([
+            {"operation": "rebalance-1-0ddba1", "notBefore": "2020-01-01T00:00:00Z"},
+            {"operation": "rebalance-1", "notBefore": time, "inWindow": true},
+        ]);
+        assert_eq!(
+            json!(decisions("new", &entries).find("rebalance-1")),
+            json!({"operation": "rebalance-1", "notBefore": time})
+        );
     }
 }

@@ -128,6 +128,7 @@ impl Schedule {
 
     pub fn permit(&self, operation: &Operation, now: Timestamp) -> Permit {
         let decision = self.decisions.find(&operation.name);
+        let decision = decision.as_ref();
         if decision.is_some_and(|decision| decision.cancelled) {
             return Permit::Cancelled;
         }

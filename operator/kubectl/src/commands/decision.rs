@@ -155,20 +155,34 @@ pub(crate) fn select_operation<'a>(
 fn merge_decision(cluster: &PliantCluster, decision: Decision) -> Vec<Decision> {
     let is_pending = |existing: &Decision| {
         let mut pending = pending_operations(cluster).iter();
-        pending.any(|operation| operation.name == existing.operation)
+        pending.any(|operation| applies_to(existing, &operation.name))
     };
     let existing = cluster
         .spec
         .maintenance
         .iter()
         .flat_map(|maintenance| &maintenance.decisions);
-    let others = existing.filter(|existing| existing.operation != decision.operation);
+    let others = existing.filter(|existing| !applies_to(existing, &decision.operation));
     let mut decisions: Vec<_> = others
         .filter(|existing| is_busy(cluster) || is_pending(existing))
         .cloned()
         .collect();
     decisions.push(decision);
     decisions
+}
+
+/// Whether the operator applies a decision to the operation with this published name. An approval needs the exact name. A
+/// cancellation or deferral holds with any suffix, or none.
+fn applies_to(decision: &Decision, published: &str) -> bool {
+    let is_hash = |hash: &str| hash.len() == 6 && hash.bytes().all(|digit| digit.is_ascii_hexdigit());
+    let short = match published.rsplit_once('-') {
+        Some((short, hash)) if is_hash(hash) => short,
+        _ => published,
+    };
+    let is_hold = decision.cancelled || decision.not_before.is_some();
+    let suffix = decision.operation.strip_prefix(short);
+    decision.operation == published
+        || (is_hold && suffix.is_some_and(|suffix| suffix.is_empty() || suffix.starts_with('-')))
 }
 
 /// Whether a mode switch or another change is in progress.
@@ -253,6 +267,24 @@ mod tests {
             merged_names(&busy, "a"),
             ["by-this", "a"],
             "the running operation may need it"
+        );
+    }
+
+    #[test]
+    fn holds_without_the_current_suffix_are_not_pruned() {
+        let pending = ["a-1-c0ffee", "b-1-c0ffee", "c-1-c0ffee"];
+        let mut cluster = cluster(&[], &pending, Value::Null);
+        let decisions = json!({"decisions": [
+            {"operation": "a-1", "cancelled": true},
+            {"operation": "a-10", "cancelled": true},
+            {"operation": "b-1"},
+            {"operation": "b-1-0ddba1", "notBefore": "2030-01-01T00:00:00Z", "inWindow": true},
+            {"operation": "c-1", "cancelled": true},
+        ]});
+        cluster.spec.maintenance = serde_json::from_value(decisions).expect("maintenance");
+        assert_eq!(
+            merged_names(&cluster, "c-1-c0ffee"),
+            ["a-1", "b-1-0ddba1", "c-1-c0ffee"]
         );
     }
 }

@@ -124,8 +124,8 @@ pub(super) fn schedule(
 ) -> Scheduling {
     let given = cluster.spec.maintenance.clone().unwrap_or_default();
     let operation = report::identity(cluster, plan).operation();
-    let decisions = Decisions::of(cluster);
-    let decision = decisions.find(&operation);
+    let decision = Decisions::of(cluster).find(&operation);
+    let decision = decision.as_ref();
     let deferred = decision.and_then(|decision| Some(decision.not_before.as_ref()?.0));
     let in_window = decision.is_some_and(|decision| decision.in_window);
     let is_manual = cluster
