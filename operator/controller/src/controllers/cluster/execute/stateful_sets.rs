@@ -139,6 +139,11 @@ async fn choose_release(
     is_broken: bool,
     now: Timestamp,
 ) -> Result<(Record, Held, Option<String>), Error> {
+    // A newer image would not start. Validation reports the missing issuer.
+    let lacks_issuer = valid.jwt.as_ref().is_some_and(|jwt| jwt.issuer.is_none());
+    if let Some(recorded) = set.record.as_ref().filter(|_| lacks_issuer) {
+        return Ok((recorded.clone(), Held::No, None));
+    }
     let built = build::release(valid, group);
     let (chosen, held) = release::choose(group, set.record.clone(), built, &valid.schedule, is_broken, now);
     if let Some(recorded) = set

@@ -177,3 +177,28 @@ async fn no_reconcile_starts_during_shutdown() {
     assert_eq!(run_reconcile(&context, &cluster).await, Action::await_change());
     assert!(api.objects().reads.is_empty());
 }
+
+#[tokio::test]
+async fn nodes_keep_their_release_while_the_jwt_issuer_is_missing() {
+    let api = api(&cluster(true));
+    let context = samples::context(&api);
+    let template = || get(&api, &format!("{SETS}/shop"))["spec"]["template"].take();
+    let mut jwt = json!({"jwksUrl": "https://login.test/keys", "audience": "us"});
+    set_spec(&api, "jwt", jwt.clone());
+    run_reconcile(&context, &cluster(true)).await;
+    let before = template();
+
+    set_spec(&api, "version", json!("9"));
+    run_reconcile(&context, &cluster(true)).await;
+    assert_eq!(template(), before);
+    let (reason, message) = condition(&api, "Degraded");
+    assert!(
+        reason == "InvalidSpec" && message.contains("spec.jwt.issuer"),
+        "{message}"
+    );
+
+    jwt["issuer"] = json!("https://login.test");
+    set_spec(&api, "jwt", jwt);
+    run_reconcile(&context, &cluster(true)).await;
+    assert_ne!(template(), before);
+}

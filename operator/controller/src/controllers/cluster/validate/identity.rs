@@ -7,7 +7,7 @@ use ipnet::IpNet;
 use pliant_crds::PliantClusterSpec;
 use pliantdb_core::RoleName;
 
-use super::Errors;
+use super::{Errors, FieldError};
 
 pub(super) fn check(spec: &PliantClusterSpec, errors: &mut Errors) {
     for (index, proxy) in spec.trusted_proxies.iter().enumerate() {
@@ -46,6 +46,17 @@ pub(super) fn check(spec: &PliantClusterSpec, errors: &mut Errors) {
             format!("{path:?} must be a claim's name, or a path such as realm_access.roles")
         });
     }
+}
+
+/// A stored spec may lack the issuer. Its nodes keep their release, and the operator still manages them.
+pub(super) fn missing_issuer(spec: &PliantClusterSpec) -> Option<FieldError> {
+    let is_missing = spec.jwt.as_ref().is_some_and(|jwt| jwt.issuer.is_none());
+    is_missing.then(|| FieldError {
+        field: "spec.jwt.issuer".to_owned(),
+        problem: "is missing, and current nodes do not start without it; set it to the iss claim of your tokens. Until then, \
+                  the nodes keep their image and settings"
+            .to_owned(),
+    })
 }
 
 fn is_discoverable(issuer: &str) -> bool {

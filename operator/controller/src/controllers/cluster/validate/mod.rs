@@ -59,7 +59,7 @@ pub struct ValidCluster {
     pub promotion: Option<Promotion>,
     pub services: Services,
     pub schedule: Schedule,
-    /// The errors that disable only the maintenance windows or the exposure of a Service.
+    /// The errors that disable only the maintenance windows, new releases or the exposure of a Service.
     pub nonfatal_errors: Vec<FieldError>,
     pub image: String,
     /// `None` if the spec sets an image.
@@ -261,7 +261,10 @@ pub fn validate(cluster: &PliantCluster, settings: &Settings) -> Result<ValidClu
         promotion: spec.promotion.clone(),
         services: spec.services.clone().unwrap_or_default(),
         schedule: schedule.for_cluster(cluster),
-        nonfatal_errors: window_errors,
+        nonfatal_errors: window_errors
+            .into_iter()
+            .chain(identity::missing_issuer(spec))
+            .collect(),
         image,
         version,
         retention: spec.storage.retention,
