@@ -125,7 +125,10 @@ fn missing_annotations(
     }
     let mut serving = observed.pods().filter(|pod| pods::is_serving(pod));
     if let Some(pod) = serving.find(|pod| names::pvc(&pod.name_any()) == pvc.name_any()) {
-        let digest = observed.master_key.digest.clone();
+        // Serving proves only that the volume has the key that the node read when it started.
+        let times = pods::started_at(pod).zip(observed.master_key.written_at);
+        let has_current_key = times.is_some_and(|(started, written)| started > written);
+        let digest = observed.master_key.digest.clone().filter(|_| has_current_key);
         missing.extend(digest.map(|digest| (DIGEST_ANNOTATION.to_owned(), digest)));
         let is_complete = !observed
             .restore

@@ -3,6 +3,8 @@
 //! A node reads the key only when it starts, so it keeps serving after the Secret has changed, and then cannot restart.
 //! Each PVC therefore records a digest of its key. That record outlasts the PliantCluster, as the volume does.
 
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
 use pliant_crds::PliantCluster;
 
@@ -19,6 +21,8 @@ pub const DIGEST_ANNOTATION: &str = "pliantdb.dev/master-key-digest";
 pub struct MasterKey {
     /// The digest of the key in the Secret, if there is one.
     pub digest: Option<String>,
+    /// The last write to the Secret. A node that started earlier may have another key.
+    pub written_at: Option<Timestamp>,
     /// Why some nodes could not start with this Secret, and the fix.
     pub conflict: Option<String>,
 }
@@ -33,6 +37,7 @@ pub(super) async fn observe(
     };
     let (name, key) = (&encryption.secret_name, &encryption.key);
     let secret = credentials::secret(context, &cluster.namespace().unwrap_or_default(), name).await?;
+    let written_at = secret.as_ref().and_then(last_write);
     let digest = secret.and_then(|secret| Some(digest_of(&secret.data?.get(key)?.0)));
     let others = observed.pvcs().filter(|pvc| {
         let recorded = pvc.annotations().get(DIGEST_ANNOTATION);
@@ -48,7 +53,20 @@ pub(super) async fn observe(
             others.join(", ")
         )
     });
-    Ok(MasterKey { digest, conflict })
+    Ok(MasterKey {
+        digest,
+        written_at,
+        conflict,
+    })
+}
+
+fn last_write(secret: &Secret) -> Option<Timestamp> {
+    let writes = secret
+        .managed_fields()
+        .iter()
+        .filter_map(|entry| entry.time.as_ref());
+    let created = secret.metadata.creation_timestamp.as_ref();
+    writes.chain(created).map(|time| time.0).max()
 }
 
 /// Ignores case and surrounding white space, as the nodes do. The key has 256 random bits, so the digest does not reveal it.

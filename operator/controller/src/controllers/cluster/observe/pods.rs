@@ -28,6 +28,12 @@ pub fn is_running(pod: &Pod) -> bool {
     state.is_some_and(|state| state.running.is_some())
 }
 
+/// When the node's running container started.
+pub fn started_at(pod: &Pod) -> Option<Timestamp> {
+    let running = node(pod)?.state.as_ref()?.running.as_ref()?;
+    running.started_at.as_ref().map(|Time(time)| *time)
+}
+
 /// Whether the pod is failing in a way that a different image or setting might fix.
 pub fn is_failing(pod: &Pod) -> bool {
     failure_message(pod).is_some() && (!is_running(pod) || added_container_failure(pod).is_some())

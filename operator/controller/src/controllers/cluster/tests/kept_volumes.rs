@@ -4,6 +4,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
 use super::*;
+use crate::controllers::cluster::observe::master_key::DIGEST_ANNOTATION;
 
 const BUDGET: &str = "/apis/policy/v1/namespaces/store/poddisruptionbudgets/shop";
 
@@ -12,6 +13,17 @@ fn put_pvc(api: &Api, annotations: &Value) {
     let size = json!({"storage": "1Gi"});
     let pvc = json!({"metadata": metadata, "spec": {"resources": {"requests": size}}, "status": {"phase": "Bound", "capacity": size}});
     put(api, &format!("{CORE}/persistentvolumeclaims/data-shop-0"), pvc);
+}
+
+fn put_serving_pod(api: &Api, started_at: &str) {
+    let state = json!({"running": {"startedAt": started_at}});
+    let container =
+        json!({"name": "node", "image": "", "imageID": "", "ready": true, "restartCount": 0, "state": state});
+    let running = json!({
+        "metadata": {"name": "shop-0", "namespace": "store", "labels": names::labels("shop")},
+        "status": {"conditions": [{"type": "Ready", "status": "True"}], "containerStatuses": [container]}
+    });
+    put(api, &format!("{CORE}/pods/shop-0"), running);
 }
 
 #[tokio::test]
@@ -55,7 +67,7 @@ async fn changed_master_key_degrades_the_cluster_and_stops_no_node() {
         put(
             &api,
             &format!("{CORE}/secrets/key"),
-            json!({"metadata": {"name": "key"}, "data": data}),
+            json!({"metadata": {"name": "key", "creationTimestamp": "2020-01-01T00:00:00Z"}, "data": data}),
         );
         run_reconcile(&context, &cluster(true)).await;
         condition(&api, "Degraded")
@@ -64,12 +76,7 @@ async fn changed_master_key_degrades_the_cluster_and_stops_no_node() {
     set_spec(&api, "encryption", json!({"secretName": "key"}));
     reconcile_with(secret(&key)).await;
     put_pvc(&api, &json!({}));
-    let container = json!({"name": "node", "image": "", "imageID": "", "ready": true, "restartCount": 0, "state": {"running": {}}});
-    let running = json!({
-        "metadata": {"name": "shop-0", "namespace": "store", "labels": names::labels("shop")},
-        "status": {"conditions": [{"type": "Ready", "status": "True"}], "containerStatuses": [container]}
-    });
-    put(&api, &pod, running);
+    put_serving_pod(&api, "2020-01-02T00:00:00Z");
     reconcile_with(secret(&key)).await;
     let same = format!("{}\n", key.to_uppercase());
     assert_eq!(reconcile_with(secret(&same)).await.0, "AsExpected");
@@ -96,4 +103,27 @@ async fn changed_master_key_degrades_the_cluster_and_stops_no_node() {
     set_spec(&api, "hibernated", json!(false));
     assert_eq!(reconcile_with(secret(&key)).await.0, "AsExpected");
     assert_eq!(get(&api, &set)["spec"]["replicas"], 2);
+}
+
+#[tokio::test]
+async fn digest_is_recorded_only_for_a_node_that_started_after_the_secret_was_written() {
+    let api = api(&cluster(true));
+    let context = samples::context(&api);
+    let writes = json!([{"manager": "kubectl", "time": "2020-01-03T00:00:00Z"}]);
+    let metadata =
+        json!({"name": "key", "creationTimestamp": "2020-01-01T00:00:00Z", "managedFields": writes});
+    let secret = json!({"metadata": metadata, "data": {"key": STANDARD.encode("a1".repeat(32))}});
+    put(&api, &format!("{CORE}/secrets/key"), secret);
+    set_spec(&api, "encryption", json!({"secretName": "key"}));
+    run_reconcile(&context, &cluster(true)).await;
+    put_pvc(&api, &json!({}));
+    for (started_at, is_recorded) in [("2020-01-02T00:00:00Z", false), ("2020-01-04T00:00:00Z", true)] {
+        put_serving_pod(&api, started_at);
+        run_reconcile(&context, &cluster(true)).await;
+        let pvc = get(&api, &format!("{CORE}/persistentvolumeclaims/data-shop-0"));
+        assert_eq!(
+            pvc["metadata"]["annotations"][DIGEST_ANNOTATION].is_string(),
+            is_recorded
+        );
+    }
 }
