@@ -2,7 +2,42 @@
 
 use std::collections::BTreeMap;
 
+use k8s_openapi::api::apps::v1::StatefulSet;
+
 use super::ValidCluster;
+use super::pod::CONTAINER;
+
+/// The variables of `spec.jwt`.
+pub(super) const JWT_VARIABLES: [&str; 3] = ["PLIANT_JWKS_FILE", "PLIANT_JWT_AUDIENCE", "PLIANT_JWT_ISSUER"];
+
+/// The JWT and proxy settings of a release. The variables belong with the flags: without its flags, a provider's tokens
+/// would pass without their required claims.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct IdentitySettings {
+    pub(super) flags: Vec<String>,
+    pub(super) variables: Vec<(String, String)>,
+}
+
+impl IdentitySettings {
+    /// Reads the settings from the nodes' pod template.
+    pub fn of(stateful_set: &StatefulSet) -> Option<Self> {
+        let pod = stateful_set.spec.as_ref()?.template.spec.as_ref()?;
+        let node = pod
+            .containers
+            .iter()
+            .find(|container| container.name == CONTAINER)?;
+        let flags = node.args.iter().flatten();
+        let flags = flags.filter(|flag| flag.starts_with("--jwt-") || flag.starts_with("--trusted-proxies="));
+        let variables = node.env.iter().flatten();
+        let variables = variables
+            .filter(|variable| JWT_VARIABLES.contains(&variable.name.as_str()))
+            .filter_map(|variable| Some((variable.name.clone(), variable.value.clone()?)));
+        Some(Self {
+            flags: flags.cloned().collect(),
+            variables: variables.collect(),
+        })
+    }
+}
 
 /// `serve`, followed by `own` and the claim and proxy settings.
 ///

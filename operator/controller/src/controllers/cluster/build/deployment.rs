@@ -83,7 +83,13 @@ fn make_stateless(spec: &mut PodSpec, cluster: &ValidCluster, component: Compone
     container.image = Some(image);
     // A flag, because an image without roles would ignore a variable and serve an empty database.
     let role = format!("--role={}", component.name());
-    container.args = Some(arguments::serve(cluster, &[&role]));
+    container.args = Some(match &cluster.topology.held_identity {
+        Some(held) => ["serve".to_owned(), role]
+            .into_iter()
+            .chain(held.flags.iter().cloned())
+            .collect(),
+        None => arguments::serve(cluster, &[&role]),
+    });
     container.env = Some(environment(cluster, component));
     let is_server = component == Component::Server;
     let ports = container.ports.get_or_insert_default();
@@ -135,9 +141,18 @@ fn environment(cluster: &ValidCluster, component: Component) -> Vec<EnvVar> {
     own.extend(pod::ENABLED_BY_DEFAULT.map(|name| (name, "true".into())));
     let added = &cluster.pod_template.env;
     own.retain(|(name, _)| added.iter().all(|added| added.name != *name));
+    let mut features: Vec<EnvVar> = pod::feature_variables(cluster).collect();
+    if let Some(held) = &cluster.topology.held_identity {
+        features.retain(|feature| !arguments::JWT_VARIABLES.contains(&feature.name.as_str()));
+        for (name, value) in &held.variables {
+            if added.iter().all(|added| added.name != *name) {
+                own.push((name.as_str(), value.clone()));
+            }
+        }
+    }
     own.into_iter()
         .map(|(name, value)| variable(name, value))
-        .chain(pod::feature_variables(cluster))
+        .chain(features)
         .chain(added.iter().cloned())
         .collect()
 }

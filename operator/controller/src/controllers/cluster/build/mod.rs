@@ -22,6 +22,7 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{Service, ServiceAccount};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 
+pub use arguments::IdentitySettings;
 pub use config_map::{RECORD_KEY, config_map, record};
 pub use deployment::deployment;
 pub use job::{JobBase, archiver, job};

@@ -42,6 +42,8 @@ pub struct Topology {
     pub routes_to_servers: bool,
     /// The image of the Deployments, if they should exist. It follows the nodes, and so their maintenance windows.
     pub image: Option<String>,
+    /// The settings of the nodes' release, while its image is not the spec's. That image may refuse the spec's flags.
+    pub held_identity: Option<build::IdentitySettings>,
     pub workers: i32,
     pub deletes_deployments: bool,
     /// The step of a switch that is in progress, apart from node restarts.
@@ -128,6 +130,15 @@ impl Topology {
     /// Sets the cluster's topology. A change of the nodes' role counts as a change of their spec.
     pub fn choose(cluster: &mut ValidCluster, observed: &Observed) {
         cluster.topology = Self::next(cluster, observed);
+        if cluster
+            .topology
+            .image
+            .as_ref()
+            .is_some_and(|image| *image != cluster.image)
+        {
+            let mut sets = observed.sets.values().filter_map(|set| set.stateful_set.as_ref());
+            cluster.topology.held_identity = sets.find_map(build::IdentitySettings::of);
+        }
         for group in cluster
             .groups
             .iter_mut()
@@ -181,6 +192,7 @@ impl Topology {
                 has_storage_nodes: false,
                 routes_to_servers,
                 image,
+                held_identity: None,
                 workers,
                 deletes_deployments,
                 progress,
@@ -205,6 +217,7 @@ impl Topology {
             has_storage_nodes: roles.routes_to_servers || has_storage_template || is_new,
             routes_to_servers: roles.routes_to_servers || is_ready,
             image: image.filter(|_| is_supported),
+            held_identity: None,
             workers,
             deletes_deployments: false,
             progress,
@@ -335,5 +348,41 @@ mod tests {
                 workers
             );
         }
+    }
+
+    #[test]
+    fn deployments_take_their_jwt_settings_from_the_release_of_their_image() {
+        let with_jwt = |image: &str, jwt: serde_json::Value| {
+            let mut valid = cluster(Roles::ServerWorker);
+            valid.image = image.into();
+            valid.jwt = serde_json::from_value(jwt).expect("jwt");
+            valid
+        };
+        let old = with_jwt(
+            "node:1",
+            json!({"issuer": "https://a.test", "audience": "a", "rolesClaim": "r"}),
+        );
+        let new = with_jwt(
+            "node:2",
+            json!({"issuer": "https://b.test", "audience": "b", "roleMapping": {"ops": "writer"}}),
+        );
+        let servers = |spec: &ValidCluster, nodes: &ValidCluster| {
+            let template = build::release(nodes, &nodes.groups[0]).template;
+            let mut state = observed(["storage", "storage"], Some(1), true);
+            for set in state.sets.values_mut() {
+                let live = json!({"spec": {"selector": {}, "template": template}});
+                set.stateful_set = serde_json::from_value(live).expect("a StatefulSet");
+            }
+            let mut valid = spec.clone();
+            Topology::choose(&mut valid, &state);
+            let built = build::deployment(&valid, Component::Server).expect("a Deployment");
+            json!(built)["spec"]["template"]["spec"]["containers"][0].take()
+        };
+        assert_eq!(servers(&new, &old), servers(&old, &old));
+        assert!(
+            servers(&new, &new)["args"]
+                .to_string()
+                .contains("--jwt-role-mapping")
+        );
     }
 }
