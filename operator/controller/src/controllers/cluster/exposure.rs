@@ -43,8 +43,20 @@ pub(super) fn restrict(valid: &mut ValidCluster, observed: &Observed) {
             });
         }
         let live = observed.services.iter().find(|live| live.name_any() == name);
-        let live_type = live.and_then(|live| live.spec.as_ref()?.type_.as_deref());
-        if live_type != Some(&format!("{:?}", template.type_)) {
+        let live = live.and_then(|live| live.spec.as_ref());
+        let live_type = match live.and_then(|live| live.type_.as_deref()) {
+            Some("NodePort") => ServiceType::NodePort,
+            Some("LoadBalancer") => ServiceType::LoadBalancer,
+            _ => ServiceType::ClusterIP,
+        };
+        if live_type == template.type_ {
+            continue;
+        }
+        let mut ports = live.into_iter().flat_map(|live| live.ports.iter().flatten());
+        if live_type != ServiceType::ClusterIP && ports.any(|port| port.port == build::HTTP_PORT) {
+            template.type_ = live_type;
+            template.load_balancer_class = live.and_then(|live| live.load_balancer_class.clone());
+        } else {
             template.type_ = ServiceType::ClusterIP;
             (template.load_balancer_class, template.external_traffic_policy) = (None, None);
         }

@@ -38,7 +38,7 @@ use super::validate::{Group, ValidCluster};
 use crate::runtime::names;
 
 /// The port of HTTP and WebSocket.
-const HTTP_PORT: i32 = 6480;
+pub const HTTP_PORT: i32 = 6480;
 const QUIC_PORT: i32 = 6481;
 /// The port for traffic between nodes.
 const NODES_PORT: i32 = 6482;

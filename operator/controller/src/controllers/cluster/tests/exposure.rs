@@ -55,3 +55,18 @@ async fn service_is_exposed_once_every_pod_serves_tls() {
     edit(&api, &path, |pod| pod["spec"] = restarted);
     assert_eq!(expose(&api, &context, load_balancer()).await.0, "LoadBalancer");
 }
+
+#[tokio::test]
+async fn service_that_exposes_plain_http_keeps_its_type() {
+    for (live, kept) in [
+        (json!({"type": "NodePort", "allowPlaintext": true}), "NodePort"),
+        (json!({"type": "NodePort", "protocols": ["QUIC"]}), "ClusterIP"),
+    ] {
+        let (api, context) = reconciled().await;
+        expose(&api, &context, live).await;
+        assert_eq!(
+            expose(&api, &context, json!({"type": "LoadBalancer"})).await,
+            (json!(kept), "InvalidSpec".to_owned())
+        );
+    }
+}
