@@ -8,6 +8,7 @@
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use pliantdb_core::Error;
@@ -26,6 +27,8 @@ pub(crate) struct AccountsLease {
     started: Instant,
     /// How long a request waits for a lease.
     wait_timeout: Duration,
+    /// Whether the latest check was past [`MAX_UNCONFIRMED`], so that each outage is logged once.
+    was_cut_off: AtomicBool,
 }
 
 /// When the latest checks began.
@@ -45,6 +48,7 @@ impl AccountsLease {
             checks: watch::Sender::default(),
             started: Instant::now(),
             wait_timeout,
+            was_cut_off: AtomicBool::new(false),
         }
     }
 
@@ -54,6 +58,19 @@ impl AccountsLease {
             checks.any = checks.any.max(Some(at));
             checks.confirmed = checks.confirmed.max(is_confirmed.then_some(at));
         });
+        if self.is_newly_cut_off() {
+            tracing::error!(
+                "No contact with the meta leader for five minutes; refusing passwords, sessions and API keys until it \
+                 returns. The admin token and JWTs still work"
+            );
+        }
+    }
+
+    /// True once per outage, when it exceeds [`MAX_UNCONFIRMED`].
+    fn is_newly_cut_off(&self) -> bool {
+        let is_cut_off = self.unconfirmed_for() > MAX_UNCONFIRMED;
+        let was_cut_off = self.was_cut_off.swap(is_cut_off, Ordering::Relaxed);
+        is_cut_off && !was_cut_off
     }
 
     pub(crate) fn is_confirmed(&self) -> bool {
@@ -161,5 +178,16 @@ mod tests {
         assert!(granted.wait_for(8).now_or_never().is_none());
         advance(LEASE).await;
         assert!(granted.wait_for(8).now_or_never().is_some());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn each_outage_is_reported_once() {
+        let lease = AccountsLease::new(Duration::from_secs(15));
+        for _ in 0..2 {
+            lease.renew(Instant::now(), true);
+            advance(MAX_UNCONFIRMED + LEASE).await;
+            assert!(lease.is_newly_cut_off());
+            assert!(!lease.is_newly_cut_off());
+        }
     }
 }
