@@ -1,6 +1,6 @@
 {{/*
 Refuses images that the user has not named. `helm upgrade --reuse-values` keeps the defaults of an older chart, so those are
-refused too, unless the images are loaded into the Kubernetes nodes.
+refused too. The exception for `image.pullPolicy=Never` is for the testbed only, because that policy reaches only the operator's pod.
 */}}
 {{- define "pliant-operator.checkImages" -}}
 {{- $fix := "PliantDB publishes no images. Build them in a clone, push them to your registry, and name them:\n\n  docker build --push --target pliant-operator --tag REGISTRY/pliant-operator:TAG .\n  docker build --push --target pliant-node --tag REGISTRY/pliant-node:TAG .\n  helm ... --set image.repository=REGISTRY/pliant-operator,image.tag=TAG --set node.image=REGISTRY/pliant-node,node.version=TAG" -}}
@@ -8,7 +8,7 @@ refused too, unless the images are loaded into the Kubernetes nodes.
 {{- if not $repository -}}
 {{- fail (printf "%s is not set. %s" $name $fix) -}}
 {{- else if and (hasPrefix "docker.io/pliantdb/" $repository) (ne $.Values.image.pullPolicy "Never") -}}
-{{- fail (printf "%s is %s, which the project does not control. %s\n\nIf you have loaded these images into every Kubernetes node, set image.pullPolicy=Never." $name $repository $fix) -}}
+{{- fail (printf "%s is %s, which the project does not control. %s" $name $repository $fix) -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}
