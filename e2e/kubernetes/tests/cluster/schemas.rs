@@ -92,13 +92,11 @@ fn schema_is_served_survives_an_invalid_edit_and_converts_in_a_window() {
     await_customer(&cluster, "name");
 
     let mut risky = schema(1, "name");
-    risky["endpoints"]["remove"] = json!({
-        "parameters": {"country": {"type": "string"}},
-        "write": [{"delete": "customers", "where": "doc.country == params.country"}],
-    });
+    risky["endpoints"]["vips"] =
+        json!({"from": "customers", "where": "doc.country == 'Spain' && doc.vip == true"});
     declare(&risky);
     let message = await_schema("Applied");
-    assert!(message.contains("required: true"), "{message}");
+    assert!(message.contains("its type is not checked"), "{message}");
     namespace.await_event("SchemaWarning");
 
     // The window is always open, apart from the exclusion.
