@@ -79,7 +79,10 @@ fn backs_up_and_restores(target: &BackupTarget, files: &Path) {
     drop(old);
 
     let newest = root.path().join("newest");
-    assert_eq!(restore(target, None, &newest), Ok(third.backup));
+    // The original has a later backup than the one that was restored, so the caller must choose.
+    let ambiguous = restore(target, None, &newest).unwrap_err();
+    assert!(ambiguous.to_string().contains("several clusters"), "{ambiguous}");
+    assert_eq!(restore(target, Some(&third.backup.id), &newest), Ok(third.backup));
     assert_eq!(get(&open(&newest, None).unwrap(), "ada").as_deref(), Some("-1"));
     let new = root.path().join("second");
     restore(target, Some(&second.backup.id), &new).unwrap();
