@@ -13,6 +13,7 @@ use std::collections::HashSet;
 use pliantdb_core::{Body, DocumentId, shorten};
 
 use crate::options::{find_id_names, find_name};
+use crate::values::numbers::Marks;
 use crate::{ColumnType, Error, ExtraRows, HeaderMarks, Options, SchemaFields, escaping, ids, matching};
 use cells::{Cell, Dialect};
 use column::Column;
@@ -211,11 +212,15 @@ impl Table {
     }
 
     pub(crate) fn settle(&mut self) {
-        let has_comma = |column: &Column| column.holds_numbers() && column.marks.has_decimal_comma();
-        // Spreadsheets choose the semicolon where the comma is the decimal mark.
-        let file_has_comma = self.dialect.delimiter == b';' || self.columns.iter().any(has_comma);
+        let any_column = |has: fn(&Marks) -> bool| {
+            let mut numeric = self.columns.iter().filter(|column| column.holds_numbers());
+            numeric.any(|column| has(&column.marks))
+        };
+        let uses_point = any_column(Marks::has_decimal_point) && !any_column(Marks::has_decimal_comma);
         for column in &mut self.columns {
-            column.marks.file_has_comma = file_has_comma;
+            if uses_point {
+                column.marks.adopt_decimal_point();
+            }
             column.infer(&self.options);
         }
     }
@@ -346,11 +351,6 @@ impl Table {
                 (
                     column.holds_numbers() && column.kind == ColumnType::String,
                     "has ambiguous numbers, and was left as strings; pass --decimal point or --decimal comma",
-                ),
-                (
-                    column.marks.assumed_point,
-                    "has values such as 1.234, which were read with a decimal point; pass --decimal to confirm or \
-                     change that",
                 ),
                 (
                     column.dates.assumed_utc,

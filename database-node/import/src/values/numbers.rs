@@ -120,10 +120,6 @@ struct Usage {
 pub(crate) struct Marks {
     point: Usage,
     comma: Usage,
-    /// Whether the delimiter or any column of the file suggests a decimal comma.
-    pub(crate) file_has_comma: bool,
-    /// Whether a value such as 1.234 was read as JSON reads it, for lack of evidence.
-    pub(crate) assumed_point: bool,
     /// Whether any value that has two readings was written.
     has_resolved: bool,
 }
@@ -131,8 +127,17 @@ pub(crate) struct Marks {
 const AMBIGUOUS: &str = "ambiguous; pass --decimal point or --decimal comma to name the decimal mark";
 
 impl Marks {
+    pub(crate) fn has_decimal_point(&self) -> bool {
+        self.point.as_decimal
+    }
+
     pub(crate) fn has_decimal_comma(&self) -> bool {
         self.comma.as_decimal
+    }
+
+    /// Takes the decimal point of the file's other columns, if this one has values such as 1.234 and no evidence of its own.
+    pub(crate) fn adopt_decimal_point(&mut self) {
+        self.point.as_decimal |= self.point.ambiguously && !self.point.as_separator;
     }
 
     /// Whether some values imply a decimal point and others a decimal comma.
@@ -189,7 +194,6 @@ impl Marks {
             _ if self.is_contradictory() => None,
             (true, false) => Some(same),
             (false, true) => Some(other),
-            (false, false) if has_point && !self.file_has_comma && !self.comma.as_decimal => Some(same),
             _ => None,
         }
     }
@@ -211,10 +215,6 @@ impl Marks {
         let was_consistent = !self.is_contradictory();
         match self.readings(text) {
             (None, None) => Err("not a number"),
-            (None, Some(_)) if self.assumed_point => Err(
-                "written with a decimal comma, but earlier values such as 1.234 were read with a decimal point; \
-                 import again with --decimal",
-            ),
             _ if self.has_resolved && was_consistent && self.is_contradictory() => Err(
                 "written with another decimal mark than earlier values, so those such as 1,234 may have been misread; \
                  import again with --decimal",
@@ -224,10 +224,7 @@ impl Marks {
                 let decimal = self.resolve(text.contains('.')).ok_or(AMBIGUOUS)?;
                 self.has_resolved = true;
                 match decimal {
-                    Decimal::Point => {
-                        self.assumed_point |= text.contains('.') && !self.point.as_decimal;
-                        point.write(json)
-                    }
+                    Decimal::Point => point.write(json),
                     Decimal::Comma => comma.write(json),
                 }
             }
@@ -254,7 +251,6 @@ mod tests {
             "0",
             "-0",
             "1.50",
-            "1.234",
             "-1.5e3",
             "1E+05",
             "0.001",
@@ -296,6 +292,7 @@ mod tests {
     fn ambiguous_values_need_evidence_or_a_declaration() {
         for column in [
             &["1,234"][..],
+            &["12", "1.234"],
             &["1.5", "1,234"],
             &["3,5", "1.234"],
             &["3,5", "1,000.5", "1,234"],
@@ -306,6 +303,7 @@ mod tests {
             assert_eq!(read(column, None), Err(AMBIGUOUS), "{column:?}");
         }
         assert_eq!(read(&["3,5", "1,234"], None).unwrap(), "1.234");
+        assert_eq!(read(&["3.5", "1.234"], None).unwrap(), "1.234");
         assert_eq!(read(&["2,000.5", "1,234"], None).unwrap(), "1234");
         assert_eq!(read(&["2.000,5", "1.234"], None).unwrap(), "1234");
         assert_eq!(read(&["1.234"], Some(Decimal::Comma)).unwrap(), "1234");
@@ -319,6 +317,8 @@ mod tests {
     #[test]
     fn late_decimal_comma_reports_the_earlier_assumption() {
         let (mut marks, mut json) = (Marks::default(), String::new());
+        marks.observe("1.234");
+        marks.adopt_decimal_point();
         marks.write("1.234", None, &mut json).unwrap();
         assert!(
             marks

@@ -196,16 +196,13 @@ fn commas_in_amounts_and_prose_do_not_win_a_tie() {
 }
 
 #[test]
-fn assumed_decimal_point_causes_a_warning_and_is_rejected_with_semicolons() {
+fn point_that_may_separate_thousands_is_rejected_unless_another_column_has_a_decimal_point() {
     for delimiter in [",", ";", "\t", "|"] {
-        let content = "item,count\nTea,1.234\nMilk,12\n".replace(',', delimiter);
-        let found = read("t.csv", content, &typed("count:number")).unwrap();
-        let messages = if delimiter == ";" {
-            found.rejected
-        } else {
-            found.warnings
-        };
-        assert_mentions(&messages, &["\"count\"", "--decimal"]);
+        let content = "_id,count,price\na,1.234,3.5\nb,12,4\n".replace(',', delimiter);
+        let found = read("t.csv", content.as_str(), &typed("count:number")).unwrap();
+        assert_mentions(&found.rejected, &["\"count\"", "--decimal"]);
+        let found = read("t.csv", content, &typed("count:number,price:number")).unwrap();
+        assert_eq!(found.clean()[0], r#"a {"count":1.234,"price":3.5}"#);
     }
 }
 
