@@ -121,7 +121,8 @@ pub struct BackupLocation {
     pub volume: Option<BackupVolume>,
 
     /// For a destination: the status.cluster of former clusters whose place this one takes. Otherwise a destination that
-    /// another cluster has written to is refused, unless this one was restored later under the same namespace and name.
+    /// another cluster has written to is refused, unless this one was restored later under the same namespace and name,
+    /// in the same Kubernetes cluster.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16), inner(length(max = 32), regex(pattern = r"^[0-9a-f]{32}$")))]
     pub replaces: Vec<String>,

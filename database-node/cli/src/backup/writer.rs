@@ -12,7 +12,7 @@ pub(super) struct WriterArgs {
     #[arg(long, env = "PLIANT_BACKUP_REPLACES", value_name = "ID,…", value_delimiter = ',', value_parser = parse_id)]
     pub(super) replaces: Vec<String>,
 
-    /// Set by the operator: the namespace and name of the PliantCluster
+    /// Set by the operator: identifies the PliantCluster and its Kubernetes cluster
     #[arg(long, env = "PLIANT_BACKUP_WRITER", hide = true)]
     writer: Option<String>,
 

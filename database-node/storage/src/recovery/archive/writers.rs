@@ -18,7 +18,7 @@ const ACTIVE_MILLIS: u64 = 15_000;
 /// What the process that writes to a location knows about its cluster.
 #[derive(Debug, Clone, Default)]
 pub struct Writer {
-    /// Stays the same when the cluster is recreated, unlike its id.
+    /// Stays the same when the cluster is recreated, unlike its id. It must differ for a clone, wherever that runs.
     pub name: Option<String>,
     /// When the cluster was restored. It then succeeds the clusters of the same name that stopped writing before.
     pub restored_at: Option<Time>,

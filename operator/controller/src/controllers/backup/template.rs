@@ -1,5 +1,6 @@
 //! The pod template that Jobs derive from.
 
+use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, PodTemplateSpec, Secret};
 use kube::ResourceExt;
 use pliant_crds::{BackupLocation, PliantCluster, RestorePhase};
@@ -58,8 +59,26 @@ pub async fn job_base(
         template,
         secret_keys: data.into_keys().collect(),
         is_volume_shared: modes.iter().any(|mode| mode.ends_with("Many")),
+        writer: writer(context, cluster).await?,
         restored_at: restore.and_then(|restore| Some(restore.finished_at.as_ref()?.0)),
     })
+}
+
+/// `NAMESPACE/NAME@UID`, with the UID of the operator's Lease. Backup locations store it, so the format must not change.
+///
+/// A clone in another Kubernetes cluster can have the same namespace, name and even CA, but not that UID. The Lease outlives
+/// the PliantCluster, its namespace and the Helm release, and reading it needs no cluster-wide permission.
+async fn writer(context: &Context, cluster: &PliantCluster) -> Result<Option<String>, Error> {
+    let name = &context.settings.lease;
+    let lease = context
+        .api::<Lease>(context.client.default_namespace())
+        .get_opt(name)
+        .await
+        .map_err(Error::api(format!("read the Lease {name}")))?;
+    let namespace = cluster.namespace().unwrap_or_default();
+    Ok(lease
+        .and_then(|lease| lease.metadata.uid)
+        .map(|uid| format!("{namespace}/{}@{uid}", cluster.name_any())))
 }
 
 #[cfg(test)]
@@ -91,5 +110,26 @@ mod tests {
             json!(template.expect("read"))["spec"]["nodeSelector"]["pool"],
             "running"
         );
+    }
+
+    #[tokio::test]
+    async fn writer_differs_between_kubernetes_clusters() {
+        let location: BackupLocation = serde_json::from_value(json!({"url": "s3://b"})).expect("a location");
+        for (lease_uid, expected) in [
+            (Some("production"), Some("store/shop@production")),
+            (Some("staging"), Some("store/shop@staging")),
+            (None, None),
+        ] {
+            let api = Api::default();
+            if let Some(uid) = lease_uid {
+                api.objects().by_path.insert(
+                    "/apis/coordination.k8s.io/v1/namespaces/store/leases/pliant-operator".into(),
+                    json!({"metadata": {"name": "pliant-operator", "uid": uid}}),
+                );
+            }
+            let (context, cluster) = (samples::context(&api), samples::cluster());
+            let base = job_base(&context, &cluster, PodTemplateSpec::default(), &location).await;
+            assert_eq!(base.expect("read").writer.as_deref(), expected);
+        }
     }
 }

@@ -133,6 +133,24 @@ fn successor_takes_over_until_its_predecessor_writes_again() {
 }
 
 #[test]
+fn owner_keeps_writing_under_a_new_name_and_only_that_name_succeeds_it() {
+    let (location, production) = (Location::default(), cluster(1));
+    for name in ["prod/db@old", "prod/db@new"] {
+        location.back_up(&production, &named(name, None)).unwrap();
+    }
+    let restored = |name: &str| location.back_up(&cluster(2), &named(name, Some(&production)));
+    for name in ["prod/db@old", "prod/db@staging"] {
+        let refused = restored(name).unwrap_err().to_string();
+        assert!(
+            refused.contains("prod/db@new") && refused.contains("destination.replaces"),
+            "{refused}"
+        );
+    }
+    restored("prod/db@new").unwrap();
+    assert_eq!(location.latest(Selector::default()), id(2));
+}
+
+#[test]
 fn converted_cluster_replaces_only_its_own_standalone_directory() {
     let converted = 0x0002_0000_0007;
     for (directory, is_own) in [(0x0001_0000_0007, true), (0x0001_0000_0008, false)] {

@@ -56,6 +56,8 @@ pub struct JobBase {
     pub secret_keys: Vec<String>,
     /// Whether several Kubernetes nodes can mount the location's volume at once.
     pub is_volume_shared: bool,
+    /// Identifies the PliantCluster to a destination, also after it is recreated. Without it, a takeover needs `replaces`.
+    pub writer: Option<String>,
     /// When the cluster's restore completed, if it was restored.
     pub restored_at: Option<Timestamp>,
 }
@@ -282,6 +284,7 @@ mod tests {
         cluster.encryption = serde_json::from_value(json!({"secretName": "key"})).expect("a key");
         let base = JobBase {
             is_volume_shared: false,
+            writer: Some("store/shop@lease".into()),
             restored_at: Some(Timestamp::UNIX_EPOCH),
             template: pod::template(&cluster, &cluster.groups[0], "config"),
             cluster: cluster.name,
@@ -346,7 +349,7 @@ mod tests {
         assert_eq!(
             variables,
             [
-                json!({"name": "PLIANT_BACKUP_WRITER", "value": "store/shop"}),
+                json!({"name": "PLIANT_BACKUP_WRITER", "value": "store/shop@lease"}),
                 json!({"name": "PLIANT_BACKUP_RESTORED_AT", "value": "1970-01-01T00:00:00Z"}),
                 json!({"name": "PLIANT_BACKUP_REPLACES", "value": ids.join(",")}),
             ]

@@ -199,10 +199,7 @@ pub(super) fn environment(
 fn writer(base: &JobBase, destination: &BackupLocation) -> impl Iterator<Item = EnvVar> {
     let replaces = (!destination.replaces.is_empty()).then(|| destination.replaces.join(","));
     let values = [
-        (
-            "PLIANT_BACKUP_WRITER",
-            Some(format!("{}/{}", base.namespace, base.cluster)),
-        ),
+        ("PLIANT_BACKUP_WRITER", base.writer.clone()),
         (
             "PLIANT_BACKUP_RESTORED_AT",
             base.restored_at.map(|at| at.to_string()),
