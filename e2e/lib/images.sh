@@ -1,7 +1,8 @@
 # shellcheck shell=bash
 # Builds the images of the operator and the node, tagged by the content of the binary.
 
-IMAGES_DIR=$CACHE/images
+# An archive contains its full image name, so the cache is per registry.
+IMAGES_DIR=$CACHE/images/pliantdb.invalid
 
 # Copies of the binaries: a build in another clone must not replace one between tagging and packing.
 PROGRAMS_DIR=$CACHE/programs

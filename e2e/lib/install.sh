@@ -2,9 +2,9 @@
 # Installs the operator with Helm into the cluster that $KUBECONFIG and $CONTEXT select.
 
 OPERATOR_NAMESPACE=pliant-system
-# The chart values for the images that are loaded into the testbed.
+# The chart values for the images that are loaded into the testbed. No registry can have a name under .invalid.
 # shellcheck disable=SC2034
-TESTBED_IMAGES=image.repository=docker.io/pliantdb/pliant-operator,image.pullPolicy=Never,node.image=docker.io/pliantdb/pliant-node
+TESTBED_IMAGES=image.repository=pliantdb.invalid/pliant-operator,node.image=pliantdb.invalid/pliant-node
 
 kubectl_() { "$KUBECTL" ${CONTEXT:+--context "$CONTEXT"} "$@"; }
 helm_() { "$HELM_PROGRAM" ${CONTEXT:+--kube-context "$CONTEXT"} "$@"; }

@@ -18,7 +18,8 @@ impl Testbed {
     pub const OPERATOR_NAMESPACE: &'static str = "pliant-system";
 
     /// The chart values for the images that are loaded into the testbed.
-    pub const IMAGES: &'static str = "image.repository=docker.io/pliantdb/pliant-operator,image.pullPolicy=Never,node.image=docker.io/pliantdb/pliant-node";
+    pub const IMAGES: &'static str =
+        "image.repository=pliantdb.invalid/pliant-operator,node.image=pliantdb.invalid/pliant-node";
 
     /// Takes exclusive use of the testbed until the guard is dropped. Waits until no other test holds [`TESTBED_LOCK`],
     /// and until all databases have recovered from the previous exclusive test.

@@ -62,6 +62,14 @@ fn images_must_be_named_and_not_those_of_a_foreign_registry() {
             "node.image is not set",
         ),
         (&[IMAGES, foreign], "which the project does not control"),
+        (
+            &[IMAGES, foreign, "image.pullPolicy=Never"],
+            "which the project does not control",
+        ),
+        (
+            &[IMAGES, "image.repository=pliantdb/pliant-operator"],
+            "which the project does not control",
+        ),
     ] {
         let error = helm_with_only("template", values).refused();
         assert!(
@@ -70,6 +78,7 @@ fn images_must_be_named_and_not_those_of_a_foreign_registry() {
         );
     }
     helm_with_only("template", &[Testbed::IMAGES]).ok();
+    helm("template", &["node.image=example.test/pliantdb/pliant-node"]).ok();
 }
 
 #[test]

@@ -8,7 +8,7 @@ image_store() { # ARCHIVE
     read -r reference digest < <(tar -xOf "$archive" index.json 2>/dev/null | jq -r '.manifests[0] |
         .annotations["org.opencontainers.image.ref.name"] + " " + .digest' 2>/dev/null) || true
     [[ $reference == */*:* ]] ||
-        fail "$archive is not an OCI archive with a full image name such as docker.io/pliantdb/pliant-node:dev" \
+        fail "$archive is not an OCI archive with a full image name such as pliantdb.invalid/pliant-node:dev" \
             "(buildah push IMAGE oci-archive:FILE:IMAGE creates one); the name found is '$reference'"
     file=$STATE/images/${reference//[^A-Za-z0-9._-]/_}.tar
     [[ "$(cat "$file.digest" 2>/dev/null)" != "$digest" ]] || return 0

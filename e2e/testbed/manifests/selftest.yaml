@@ -34,7 +34,7 @@ spec:
         - {maxSkew: 1, topologyKey: topology.kubernetes.io/zone, whenUnsatisfiable: DoNotSchedule, labelSelector: {matchLabels: {app: web}}}
       containers:
         - name: web
-          image: docker.io/pliantdb/busybox:1
+          image: pliantdb.invalid/busybox:1
           command: [/bin/sh, -c, 'echo "boot of $HOSTNAME" | tee -a /data/boots; echo $HOSTNAME > /data/index.html; exec httpd -f -p 8080 -h /data']
           ports: [{containerPort: 8080}]
           readinessProbe: {httpGet: {port: 8080, path: /}, periodSeconds: 1}

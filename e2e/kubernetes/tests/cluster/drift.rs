@@ -84,7 +84,7 @@ fn foreign_pods_are_ignored() {
         "spec": {
             "securityContext": {"runAsNonRoot": true, "runAsUser": 65532, "seccompProfile": {"type": "RuntimeDefault"}},
             "containers": [{
-                "name": "node", "image": "docker.io/pliantdb/no-such-image:1",
+                "name": "node", "image": "pliantdb.invalid/no-such-image:1",
                 "securityContext": {"allowPrivilegeEscalation": false, "capabilities": {"drop": ["ALL"]}}
             }]
         }

@@ -3,7 +3,7 @@
 use e2e::{Database, Namespace, TESTBED_LOCK};
 use serde_json::json;
 
-const BUSYBOX: &str = "docker.io/pliantdb/busybox:1";
+const BUSYBOX: &str = "pliantdb.invalid/busybox:1";
 
 #[test]
 fn sidecar_shares_a_volume_and_a_failed_mount_is_reported() {

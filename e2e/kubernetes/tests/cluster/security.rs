@@ -37,7 +37,7 @@ fn servers_accept_jwts_signed_by_the_keys_at_the_url() {
         ])
         .ok();
     let provider = json!({
-        "name": "provider", "image": "docker.io/pliantdb/busybox:1", "command": ["httpd", "-f", "-p", "8080", "-h", "/keys"],
+        "name": "provider", "image": "pliantdb.invalid/busybox:1", "command": ["httpd", "-f", "-p", "8080", "-h", "/keys"],
         "volumeMounts": [{"name": "keys", "mountPath": "/keys"}],
     });
     namespace

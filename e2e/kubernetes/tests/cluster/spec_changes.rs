@@ -39,12 +39,12 @@ fn bad_image_is_reported_and_can_be_corrected() {
     namespace
         .patch(
             "db",
-            &json!({"spec": {"image": "docker.io/pliantdb/no-such-image:1"}}),
+            &json!({"spec": {"image": "pliantdb.invalid/no-such-image:1"}}),
         )
         .ok();
     let message = namespace.await_condition("db", "Degraded", "True", "NodesFailing");
     assert!(
-        message.contains("db-0 cannot pull the image docker.io/pliantdb/no-such-image:1"),
+        message.contains("db-0 cannot pull the image pliantdb.invalid/no-such-image:1"),
         "{message}"
     );
     assert_eq!(namespace.condition("db", "Ready").0, "False");

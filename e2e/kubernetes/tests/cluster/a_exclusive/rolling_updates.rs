@@ -88,7 +88,7 @@ fn bad_image_halts_the_rollout_and_can_be_corrected() {
     // A working image then rolls out to all nodes.
     let image = |pod: &str| namespace.get("pod", pod)["spec"]["containers"][0]["image"].clone();
     let old = image("db-0").as_str().expect("an image").to_string();
-    let new = "docker.io/pliantdb/pliant-node:98.0.0";
+    let new = "pliantdb.invalid/pliant-node:98.0.0";
     Testbed::tag_image(&old, new);
     namespace.patch("db", &json!({"spec": {"image": new}})).ok();
     wait_for(

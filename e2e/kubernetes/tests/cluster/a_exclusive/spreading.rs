@@ -37,7 +37,7 @@ fn ballast(node: &Value) -> Value {
     let half = format!("{}{unit}", amount.parse::<u64>().expect("a whole number") / 2);
     let name = &node["metadata"]["name"];
     let container = json!({
-        "name": "pause", "image": "docker.io/pliantdb/pause:1", "resources": {"requests": {"memory": half}},
+        "name": "pause", "image": "pliantdb.invalid/pause:1", "resources": {"requests": {"memory": half}},
         "securityContext": {
             "runAsNonRoot": true, "allowPrivilegeEscalation": false,
             "capabilities": {"drop": ["ALL"]}, "seccompProfile": {"type": "RuntimeDefault"}

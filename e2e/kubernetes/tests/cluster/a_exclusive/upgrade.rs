@@ -26,9 +26,9 @@ fn helm_upgrade_restarts_no_database() {
     let held = || namespace.await_condition("db", "Progressing", "False", "UpdateHeld");
     let (before, old_image) = (
         observe(),
-        format!("docker.io/pliantdb/pliant-node:{}", Testbed::node_tag()),
+        format!("pliantdb.invalid/pliant-node:{}", Testbed::node_tag()),
     );
-    let new_image = "docker.io/pliantdb/pliant-node:99.0.0";
+    let new_image = "pliantdb.invalid/pliant-node:99.0.0";
     Testbed::tag_image(&old_image, new_image);
 
     // Upgrade to an operator whose default node image differs.
