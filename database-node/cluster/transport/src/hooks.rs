@@ -22,7 +22,7 @@ pub enum TransportEvent {
     },
 }
 
-/// A peer that expects a node of another cluster at this node's address.
+/// A member of another cluster that expects one of that cluster's nodes at this node's address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ForeignPeer {
     /// The source address of its connection.

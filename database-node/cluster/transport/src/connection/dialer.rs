@@ -295,10 +295,14 @@ pub(crate) async fn connect(
         let endpoint = shared
             .endpoint()
             .ok_or_else(|| "this node is shutting down".to_owned())?;
+        let server_name = match us.peer {
+            Peer::Node(_) => tls::MEMBER_SNI,
+            Peer::Joiner(_) => tls::JOINER_SNI,
+        };
         let connecting = address::connect_any(resolved, move |to| {
             let (endpoint, config) = (endpoint.clone(), config.clone());
             async move {
-                let connecting = endpoint.connect_with(config, to, tls::SERVER_NAME);
+                let connecting = endpoint.connect_with(config, to, server_name);
                 let connection = connecting.map_err(|error| error.to_string())?.await;
                 connection.map_err(|error| describe_error(&error))
             }

@@ -16,7 +16,7 @@ use crate::connection::diagnostics::{LogLimiter, describe_error, failure_reason,
 use crate::connection::dialer::set_address;
 use crate::connection::hello::{Hello, Identity, MAX_HELLO, Welcome};
 use crate::connection::remote::Origin;
-use crate::connection::tls::{ENVELOPE_STREAMS, JOIN_ALPN, NODE_ALPN, REQUEST_STREAMS};
+use crate::connection::tls::{ENVELOPE_STREAMS, JOIN_ALPN, MEMBER_SNI, NODE_ALPN, REQUEST_STREAMS};
 use crate::hooks::{ForeignPeer, TransportEvent};
 use crate::join::{self, JoinLimiter};
 use crate::shared::Shared;
@@ -81,7 +81,7 @@ async fn accept(
             tracing::warn!(%remote, reason, "refused a peer connection");
         }
     };
-    let mut protocol = None;
+    let (mut protocol, mut server_name) = (None, None);
     let handshake = async {
         let mut connecting = incoming.accept()?;
         let data = connecting
@@ -89,14 +89,17 @@ async fn accept(
             .await?
             .downcast::<HandshakeData>()
             .ok();
-        protocol = data.and_then(|data| data.protocol);
+        (protocol, server_name) = data.map_or((None, None), |data| (data.protocol, data.server_name));
         connecting.await
     };
     let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await;
     let connection = match handshake {
         Ok(Ok(connection)) => connection,
         Ok(Err(error)) => {
-            if is_rejection(&error) && protocol.as_deref() == Some(NODE_ALPN) {
+            // A member dials only the addresses of its cluster's nodes. A joining node or a client can dial any address.
+            let is_member =
+                protocol.as_deref() == Some(NODE_ALPN) && server_name.as_deref() == Some(MEMBER_SNI);
+            if is_member && is_rejection(&error) {
                 shared.foreign_peer.send_replace(Some(ForeignPeer {
                     address: remote,
                     is_authenticated: false,

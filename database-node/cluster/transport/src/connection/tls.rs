@@ -19,8 +19,10 @@ pub(crate) const NODE_ALPN: &[u8] = b"pliantdb-node/1";
 /// The protocol for a node that has no certificate yet.
 pub(crate) const JOIN_ALPN: &[u8] = b"pliantdb-join/1";
 
-/// The SNI name. It is not verified.
-pub(crate) const SERVER_NAME: &str = "pliantdb-node";
+/// The SNI name that a member sends. SNI names are not verified.
+pub(crate) const MEMBER_SNI: &str = "pliantdb-node";
+/// The SNI name that a joining node sends. It distinguishes that node from a member even if the handshake fails.
+pub(crate) const JOINER_SNI: &str = "pliantdb-joiner";
 
 pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often the dialer sends keep-alives.

@@ -101,7 +101,7 @@ async fn request_certificate(
 
 async fn connect(to: SocketAddr, tls: ClientConfig) -> Result<(Endpoint, Connection), String> {
     let endpoint = Endpoint::client(address::wildcard_for(to)).map_err(|error| error.to_string())?;
-    let connecting = endpoint.connect_with(tls, to, tls::SERVER_NAME);
+    let connecting = endpoint.connect_with(tls, to, tls::JOINER_SNI);
     let connection = connecting.map_err(|error| error.to_string())?.await;
     Ok((endpoint, connection.map_err(|error| error.to_string())?))
 }

@@ -108,3 +108,22 @@ fn joining_node_does_not_stop_a_new_cluster_but_a_former_member_does() {
     lose_disk(&cluster, a);
     assert_stops(launch(&cluster, address, &flags));
 }
+
+#[test]
+fn joining_node_that_rejects_the_certificate_does_not_stop_a_new_cluster() {
+    let (cluster, address) = (TestCluster::new(), reserved_address());
+    let a = cluster.start_at("a", address, &[]);
+    assert_eq!(a.put("/v1/default/people/ada", "36").status, 201);
+
+    let authority = Authority::create(&cluster.path("authority"), "other", SystemTime::now()).unwrap();
+    let mut command = serve(&cluster.path("stranger"), &["--join", &address.to_string()]);
+    command.args(MemberConfig::new("stranger", reserved_address(), None).arguments());
+    command.args(certificate_flags(&authority, &cluster.path("certificate")));
+    let _stranger = Node::launch(command);
+    a.wait_for_log("the peer rejected this node's certificate");
+
+    let b = cluster.join("b", &token(&a), &[]);
+    until(&a, |status| names(status) == ["a", "b"] && is_settled(status));
+    assert_eq!(b.get("/v1/default/people/ada").body, "36");
+    assert!(!cluster.path("a").join("SECOND-CLUSTER").exists());
+}
