@@ -138,6 +138,12 @@ fn cut_off_node_refuses_a_key_after_five_minutes() {
     std::thread::sleep(Duration::from_secs(270));
     await_status(&a, &key, 200);
     await_status(&a, &key, 503);
+    let refused = send_as(&a, &format!("Bearer {key}"), "GET /v1/_whoami", "");
+    let detail = refused.problem(503, "unavailable")["detail"].to_string();
+    assert!(detail.contains("has not reached the meta leader"), "{detail}");
+    assert_eq!(refused.header("retry-after"), "1");
+    // The node still serves other credentials.
+    assert_eq!(a.admin_get("/readyz", &[]).status, 200);
     succeed(&a, "PUT /v1/default/c/a", "1");
     let _b = cluster.start(
         "b",
