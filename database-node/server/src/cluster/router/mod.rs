@@ -251,10 +251,8 @@ impl Router {
         options: RequestOptions,
     ) -> Result<Served, Failure> {
         let (access, generated) = (work.access(options.id), OnceLock::new());
-        let unconfirmed = (access != Access::Read)
-            .then(|| self.unconfirmed_catalog())
-            .flatten();
-        let unconfirmed = unconfirmed.as_deref();
+        let admission = (access != Access::Read).then(|| self.admission()).transpose()?;
+        let admission = admission.as_ref();
         let request_id = || {
             options
                 .id
@@ -282,8 +280,8 @@ impl Router {
             let sharded = catalog.map_of(first).filter(|map| map.is_sharded());
             let partitioner = sharded.map(|map| self.partitioner(map));
             async move {
-                if let Some(before) = unconfirmed.filter(|_| attempt.target != self.node) {
-                    Box::pin(self.check_accounts_with(attempt.target, before)).await?;
+                if let Some(held) = admission.filter(|held| self.may_miss_revocation(held, attempt.target)) {
+                    Box::pin(self.check_accounts_with(attempt.target, &held.catalog)).await?;
                 }
                 let mut work = original.clone();
                 if let Some(partitioner) = &partitioner {

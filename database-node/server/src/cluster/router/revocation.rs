@@ -3,18 +3,46 @@
 //! Such a node retries a write until it reaches the leader again, which can be before it learns of a revocation.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use pliantdb_cluster::NodeId;
 use pliantdb_cluster::routing::Failure;
 use pliantdb_core::Error;
+use pliantdb_core::access::Accounts;
 use tokio::time::timeout;
 
 use super::{Catalog, Router, rpc};
+use crate::security::accounts_lease::LEASE;
 
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The state in which this node accepted a write.
+pub(super) struct Admission {
+    pub(super) catalog: Arc<Catalog>,
+    at: Instant,
+    was_confirmed: bool,
+}
+
 impl Router {
+    pub(super) fn admission(&self) -> Result<Admission, Error> {
+        Ok(Admission {
+            catalog: self.catalog()?,
+            at: Instant::now(),
+            was_confirmed: self.accounts_lease.is_confirmed(),
+        })
+    }
+
+    /// Whether a revocation that this node has missed may return before an attempt reaches `target`.
+    ///
+    /// Such a revocation returns two leases after the last confirmed check at the earliest. An attempt that has to wait for a
+    /// connection can take longer.
+    pub(super) fn may_miss_revocation(&self, admission: &Admission, target: NodeId) -> bool {
+        let is_covered = admission.was_confirmed
+            && admission.at.elapsed() < LEASE
+            && (target == self.node || self.peers.is_connected(target));
+        !is_covered && *admission.catalog.meta.accounts() != Accounts::default()
+    }
+
     /// The state that a request starting now was authorized with, if the meta leader has not confirmed it.
     pub(crate) fn unconfirmed_catalog(&self) -> Option<Arc<Catalog>> {
         (!self.accounts_lease.is_confirmed()).then(|| self.catalog().ok())?
@@ -22,6 +50,9 @@ impl Router {
 
     /// Checks that `target` knows no change of the accounts since `before`.
     pub(super) async fn check_accounts_with(&self, target: NodeId, before: &Catalog) -> Result<(), Failure> {
+        if target == self.node {
+            return Ok(self.check_accounts(before)?);
+        }
         match timeout(
             PEER_TIMEOUT,
             self.peers.call(target, &rpc::AwaitMeta { index: 0 }),
@@ -44,7 +75,7 @@ impl Router {
             return Ok(());
         }
         Err(Error::Unavailable(
-            "users, roles or API keys changed while this node was cut off; retry".to_owned(),
+            "users, roles or API keys changed while this node held the request; retry".to_owned(),
         ))
     }
 }

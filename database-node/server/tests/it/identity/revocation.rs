@@ -1,10 +1,11 @@
 //! Revocation on processes that are paused or cut off.
 
 use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 use pliantdb_client::{Client, Credentials, Error, Options, Secret, StorageConnection};
+use pliantdb_conformance::ports::reserved_address;
 use rustix::process::Signal;
 use serde_json::json;
 
@@ -13,12 +14,22 @@ use crate::declared::ok;
 use crate::node::Node;
 use crate::queue::{Processes, TOKEN, eventually, send, send_as};
 
+fn token_flag(cluster: &TestCluster) -> String {
+    format!("--token-file={}", cluster.path("token").display())
+}
+
 fn three_nodes(cluster: &TestCluster) -> [Node; 3] {
+    three_nodes_at(cluster, reserved_address())
+}
+
+/// The leader `a` listens for the other nodes at `address`.
+fn three_nodes_at(cluster: &TestCluster, address: SocketAddr) -> [Node; 3] {
     std::fs::write(cluster.path("token"), TOKEN).unwrap();
-    let token_file = format!("--token-file={}", cluster.path("token").display());
-    let mut a = cluster.start("a", &[&token_file]);
+    let token_file = token_flag(cluster);
+    let mut a = cluster.start_at("a", address, &[&token_file]);
     a.token = Some(TOKEN);
-    let [b, c] = ["b", "c"].map(|name| cluster.join(name, &token(&a), &[&token_file]));
+    let [b, mut c] = ["b", "c"].map(|name| cluster.join(name, &token(&a), &[&token_file]));
+    c.token = Some(TOKEN);
     until(&a, |status| names(status).len() == 3 && is_settled(status));
     [a, b, c]
 }
@@ -44,15 +55,17 @@ fn await_status(node: &Node, token: &str, status: u16) {
     );
 }
 
+/// Sends a write without waiting for its response.
+fn begin_write(node: &Node, token: &str) -> TcpStream {
+    let mut stream = TcpStream::connect(node.address).unwrap();
+    let head = "PUT /v1/default/c/late HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Length: 1";
+    write!(stream, "{head}\r\nAuthorization: Bearer {token}\r\n\r\n1").unwrap();
+    stream
+}
+
 /// Puts a write into the socket of a paused process, so that it arrives before any news, and resumes the process.
 fn assert_write_fails_on_resume(node: &Node, tokens: &[&str]) {
-    let connections = Vec::from_iter(tokens.iter().map(|token| {
-        let mut stream = TcpStream::connect(node.address).unwrap();
-        let head =
-            "PUT /v1/default/c/late HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Length: 1";
-        write!(stream, "{head}\r\nAuthorization: Bearer {token}\r\n\r\n1").unwrap();
-        stream
-    }));
+    let connections = Vec::from_iter(tokens.iter().map(|token| begin_write(node, token)));
     node.signal(Signal::CONT);
     for (mut stream, token) in connections.into_iter().zip(tokens) {
         let mut response = String::new();
@@ -103,6 +116,54 @@ fn paused_node_refuses_a_revoked_key_and_an_ended_session() {
     assert!(matches!(client.databases(), Err(Error::Unauthenticated(_))));
 }
 
+/// Revokes a key while `c` holds a write for the dead leader. With `has_meta_quorum`, `c` accepts it with confirmed accounts.
+fn assert_held_write_is_not_applied(has_meta_quorum: bool) {
+    let (cluster, address) = (TestCluster::new(), reserved_address());
+    let [mut a, b, c] = three_nodes_at(&cluster, address);
+    let key = create_key(&a, &c);
+    a.kill();
+    if has_meta_quorum {
+        until(&c, |status| {
+            status["supervised"] == true && status["nodes"][0]["silentSeconds"].as_f64() > Some(3.0)
+        });
+    } else {
+        b.signal(Signal::STOP);
+        // Longer than a lease.
+        std::thread::sleep(Duration::from_secs(4));
+    }
+    await_status(&c, &key, 200);
+    let mut held = begin_write(&c, &key);
+    held.set_read_timeout(Some(Duration::from_millis(500))).unwrap();
+    assert!(held.read(&mut [0]).is_err(), "the write waits for the leader");
+
+    c.signal(Signal::STOP);
+    b.signal(Signal::CONT);
+    let a = cluster.start_at("a", address, &[&token_flag(&cluster)]);
+    eventually(
+        || send(&a, "DELETE /v1/_keys/app", ""),
+        |response| response.status < 500,
+    );
+    await_status(&a, &key, 401);
+    c.signal(Signal::CONT);
+
+    let mut response = String::new();
+    held.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+    held.read_to_string(&mut response).unwrap();
+    assert!(!response.starts_with("HTTP/1.1 2"), "{response}");
+    await_status(&c, &key, 401);
+    assert_eq!(send(&a, "GET /v1/default/c/late", "").status, 404);
+}
+
+#[test]
+fn write_accepted_before_a_node_is_cut_off_is_not_applied_after_a_revocation() {
+    assert_held_write_is_not_applied(true);
+}
+
+#[test]
+fn write_accepted_by_a_cut_off_node_is_not_applied_after_a_revocation() {
+    assert_held_write_is_not_applied(false);
+}
+
 #[test]
 fn paused_server_refuses_a_revoked_key() {
     let processes = Processes::new();
@@ -145,9 +206,6 @@ fn cut_off_node_refuses_a_key_after_five_minutes() {
     // The node still serves other credentials.
     assert_eq!(a.admin_get("/readyz", &[]).status, 200);
     succeed(&a, "PUT /v1/default/c/a", "1");
-    let _b = cluster.start(
-        "b",
-        &[&format!("--token-file={}", cluster.path("token").display())],
-    );
+    let _b = cluster.start("b", &[&token_flag(&cluster)]);
     await_status(&a, &key, 200);
 }
