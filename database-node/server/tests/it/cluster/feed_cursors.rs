@@ -11,20 +11,29 @@ use crate::node::{HttpResponse, Node, run};
 use crate::queue::eventually;
 
 fn read(node: &Node, query: &str) -> HttpResponse {
+    read_in(node, "default", query)
+}
+
+fn read_in(node: &Node, database: &str, query: &str) -> HttpResponse {
     eventually(
-        || node.get(&format!("/v1/default/_changes?{query}")),
+        || node.get(&format!("/v1/{database}/_changes?{query}")),
         |response| response.status != 503,
     )
 }
 
-/// Writes a document, and returns the cursor after it.
 fn write(node: &Node, id: &str) -> String {
+    write_in(node, "default", id)
+}
+
+/// Writes a document, and returns the cursor after it.
+fn write_in(node: &Node, database: &str, id: &str) -> String {
     let written = eventually(
-        || node.put(&format!("/v1/default/c/{id}"), "1"),
+        || node.put(&format!("/v1/{database}/c/{id}"), "1"),
         |response| response.status < 500,
     );
     assert!(written.status < 300, "{written:?}");
-    format!("after={}", ok(read(node, "from=now"))["next"].as_str().unwrap())
+    let page = ok(read_in(node, database, "from=now"));
+    format!("after={}", page["next"].as_str().unwrap())
 }
 
 fn assert_continues_with(node: &Node, cursor: &str, id: &str) {
@@ -74,6 +83,50 @@ fn cursor_survives_a_planned_promotion_but_not_a_forced_one() {
     );
     let resumed = snapshot.changes(FeedStart::Now, 1, Duration::ZERO).unwrap().next;
     assert_eq!(resumed.to_string()[..10], after["after=".len()..][..10]);
+}
+
+#[test]
+fn cursor_of_a_sharded_database_expires_when_a_forced_failover_loses_writes() {
+    let cluster = TestCluster::new();
+    let [mut a, mut b, mut c] = cluster.three();
+    text(&a, &["switch", "quorum"]);
+    until(&a, |status| status["mode"] == "Quorum" && is_settled(status));
+    let created = a.put("/v1/shop", r#"{"shards": 4}"#);
+    assert_eq!(created.status, 201, "{}", created.body);
+    let kept = write_in(&c, "shop", "kept");
+    until(&a, is_settled);
+
+    c.kill();
+    let lost = write_in(&a, "shop", "lost");
+    assert_eq!(
+        ok(read_in(&a, "shop", &kept))["transactions"][0]["changes"][0]["id"],
+        "lost"
+    );
+    a.kill();
+    b.kill();
+    let c = cluster.start("c", &[]);
+    let force = [
+        "promote",
+        "c",
+        "--force",
+        "--old-leader-is-gone",
+        "--unsafe-recovery",
+    ];
+    eventually(
+        || command_at(&c, &force).output().unwrap(),
+        |output| output.status.success(),
+    );
+
+    let after = write_in(&c, "shop", "first");
+    write_in(&c, "shop", "second");
+    assert_eq!(c.get("/v1/shop/c/lost").status, 404);
+    for cursor in [&kept, &lost] {
+        read_in(&c, "shop", cursor).problem(410, "cursor-expired");
+    }
+    assert_eq!(
+        ok(read_in(&c, "shop", &after))["transactions"][0]["changes"][0]["id"],
+        "second"
+    );
 }
 
 #[test]
