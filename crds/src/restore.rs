@@ -93,6 +93,11 @@ pub struct DatabaseSource {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63), regex(pattern = r"^[A-Za-z0-9][A-Za-z0-9._-]*$"))]
     pub database: Option<String>,
+
+    /// Restores an unencrypted backup into an encrypted cluster although it indexes or shards by fields that its schema does
+    /// not list in plaintext. Their values are then on the disk in plain text.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_plaintext_keys: bool,
 }
 
 /// The phase of a restore.

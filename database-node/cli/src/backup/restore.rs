@@ -11,8 +11,8 @@ use pliantdb_storage::backup::{self, BackupTarget, Lock};
 use pliantdb_storage::encryption::KeyVault;
 use pliantdb_storage::encryption::key_source::master_key;
 use pliantdb_storage::recovery::archive::Inventory;
-use pliantdb_storage::recovery::protocol::Describe;
-use pliantdb_storage::recovery::{self, Client};
+use pliantdb_storage::recovery::protocol::{Describe, Description};
+use pliantdb_storage::recovery::{self, Client, Plan};
 use serde_json::{Value, json};
 
 use super::source::{Report, Source, SourceArgs};
@@ -21,6 +21,9 @@ use super::{failed, open_existing, progress, write_report};
 use crate::cluster::connection::AccessArgs;
 use crate::failure::{Failure, Kind};
 use crate::output::Output;
+
+/// Keeps a refusal within a pod's termination message.
+const MAX_NAMED_FIELDS: usize = 10;
 
 #[derive(Debug, clap::Args)]
 pub struct RestoreArgs {
@@ -48,6 +51,11 @@ pub struct RestoreArgs {
     /// With --into: restore an encrypted backup although the cluster stores its data in plain text
     #[arg(long, requires = "into")]
     allow_unencrypted: bool,
+
+    /// Restore an unencrypted backup into an encrypted store although it indexes or shards by fields that its schemas do not
+    /// list in plaintext; their values are then on the disk in plain text
+    #[arg(long, conflicts_with = "verify")]
+    allow_plaintext_keys: bool,
 
     /// Verify everything that the restore would read, without restoring it
     #[arg(long)]
@@ -243,9 +251,19 @@ impl Restore<'_> {
                 recovery::restore_seed(self.location, plan, self.vault, data, &note).map_err(failed)?;
             }
             Some(plan) => {
+                if self.vault.is_some() {
+                    self.check_key_fields(plan, &source.title)?;
+                }
                 let progress = progress("restored", self.out);
                 recovery::restore_directory(self.location, plan, self.vault, data, &progress)
                     .map_err(failed)?;
+            }
+            None if report.master_key.is_none() && self.args.master_key()?.is_some() => {
+                return Err(Failure::usage(format!(
+                    "the {} is not encrypted, and has format 1, so a master key cannot encrypt it; restore it without \
+                     --master-key-file and PLIANT_MASTER_KEY, then dump it, and load the dump with the key",
+                    source.title
+                )));
             }
             None => {
                 backup::restore(self.location, report.backup.as_deref(), data).map_err(failed)?;
@@ -267,8 +285,13 @@ impl Restore<'_> {
             .plan
             .as_ref()
             .ok_or_else(|| source.lacks_support_for("--into"))?;
+        let client = Client::new(transport);
+        let (cluster, _) = client.call(None, &Describe::default(), &[]).map_err(failed)?;
         if plan.master_key().is_some() && !self.args.allow_unencrypted {
-            check_encrypted(Client::new(transport), source)?;
+            check_encrypted(&cluster, source)?;
+        }
+        if cluster.key.is_some() {
+            self.check_key_fields(plan, &source.title)?;
         }
         // The latest state moves, so a plain repetition would start another restore.
         self.out.note(&format!(
@@ -276,7 +299,7 @@ impl Restore<'_> {
             source.title,
             source.report.resume.join(" ")
         ));
-        let (client, progress) = (Client::new(transport), progress("restored", self.out));
+        let progress = progress("restored", self.out);
         let has_loaded = recovery::restore_into(
             client,
             self.location,
@@ -291,6 +314,27 @@ impl Restore<'_> {
 Some(name) => format!("was restored as {name:?}"),
             None => "was restored into the cluster".to_owned(),
         })
+    }
+
+    /// For an encrypted destination.
+    fn check_key_fields(&self, plan: &Plan, title: &str) -> Result<(), Failure> {
+        if self.args.allow_plaintext_keys {
+            return Ok(());
+        }
+        let mut fields = recovery::unlisted_key_fields(self.location, plan).map_err(failed)?;
+        if fields.is_empty() {
+            return Ok(());
+        }
+        if fields.len() > MAX_NAMED_FIELDS {
+            let omitted = fields.split_off(MAX_NAMED_FIELDS).len();
+            fields.push(format!("and {omitted} more"));
+        }
+        Err(Failure::usage(format!(
+            "the destination is encrypted, but its index keys and ids are not, so the {title} would put the values of {} on \
+             the disk in plain text. Accept that with --allow-plaintext-keys (on Kubernetes, allowPlaintextKeys). Or restore \
+             it without encryption, remove those indexes or list the fields in plaintext, and take a new backup",
+            fields.join(", ")
+        )))
     }
 
     fn verify(&self, source: &Source) -> Result<String, Failure> {
@@ -333,8 +377,7 @@ fn revoke(data: &Path, args: &RestoreArgs, out: Output) -> Result<(), Failure> {
     Ok(storage.close().map_err(Error::from)?)
 }
 
-fn check_encrypted(client: Client<'_>, source: &Source) -> Result<(), Failure> {
-    let (cluster, _) = client.call(None, &Describe::default(), &[]).map_err(failed)?;
+fn check_encrypted(cluster: &Description, source: &Source) -> Result<(), Failure> {
     let problem = if cluster.key.is_none() {
         "the cluster of --into is not".to_owned()
     } else if cluster.unencrypted_nodes.is_empty() {

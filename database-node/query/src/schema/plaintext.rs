@@ -46,6 +46,21 @@ impl Collection {
 }
 
 impl Schema {
+    /// The fields, as `collection.field`, that are in keys without being listed in `plaintext`. During a migration, both
+    /// versions have keys.
+    #[must_use]
+    pub fn unlisted_key_fields(&self) -> BTreeSet<String> {
+        let mut unlisted = BTreeSet::new();
+        for (name, collection) in self.models().flat_map(|model| &model.collections) {
+            let mut fields = collection.key_fields();
+            for version in self.models().filter_map(|model| model.collections.get(name)) {
+                fields.retain(|field| !version.definition.plaintext.contains(field));
+            }
+            unlisted.extend(fields.iter().map(|field| format!("{name}.{field}")));
+        }
+        unlisted
+    }
+
     /// Refuses the fields that would enter keys without being listed in `plaintext`. Those that `old` has in keys are on the
     /// disk already, and block no other change.
     ///

@@ -34,5 +34,6 @@ pub use parallel::Progress;
 pub use restore::cluster::restore_into;
 pub(crate) use restore::directory::finish_pending_restore;
 pub use restore::directory::{open_restored, restore_directory, restore_seed, seed_note};
+pub use restore::plaintext::unlisted_key_fields;
 pub use restore::plan::{DatabasePlan, Plan};
 pub use restore::verification::verify;

@@ -206,6 +206,83 @@ fn encrypted_backup_is_refused_by_a_cluster_with_one_plain_node() {
     assert_eq!(encrypted.get("/v1/copy").status, 404);
 }
 
+fn index_emails(cluster: &Cluster, plaintext: &str) {
+    let schema = format!(
+        "version: 1\ncollections:\n  users:\n    fields: {{email: {{type: string}}}}\n    \
+         indexes: [{{fields: [email]}}]\n    plaintext: [{plaintext}]"
+    );
+    let applied = cluster.nodes[0].send("POST", "/v1/shop/_schema/apply", &[], &schema);
+    assert_eq!(applied.status, 200, "{applied:?}");
+}
+
+#[test]
+fn plain_backup_brings_unlisted_keys_into_an_encrypted_store_only_if_allowed() {
+    let store = Store::directory();
+    let (key, data) = (master_key(&store, "a1"), store.scratch("restored"));
+    let (source, encrypted) = (
+        Cluster::start(1),
+        Cluster::start_in(TestCluster::new(), 1, &[&key]),
+    );
+    source.create("shop", 1);
+    index_emails(&source, "");
+    store.backup(&source.urls(), &[]).succeeds();
+    store
+        .restore_copy(&encrypted.urls(), &[])
+        .fails("copy/users.email");
+    assert_eq!(encrypted.nodes[0].get("/v1/copy").status, 404);
+    store.restore(&["--data", &data, &key]).fails("shop/users.email");
+    assert!(!Path::new(&data).exists());
+    store
+        .restore(&["--data", &data, &key, "--allow-plaintext-keys"])
+        .succeeds();
+    store
+        .restore_copy(&encrypted.urls(), &["--allow-plaintext-keys"])
+        .succeeds();
+
+    // An encrypted store that has such keys restores its own backups without the flag.
+    let own = Store::directory();
+    own.backup(&encrypted.urls(), &[]).succeeds();
+    own.restore(&["--data", &own.scratch("restored"), &key])
+        .succeeds();
+    own.restore(&["--into", &encrypted.urls(), "--database=copy", "--as=again", &key])
+        .succeeds();
+}
+
+#[test]
+fn restore_into_an_encrypted_store_checks_the_schema_of_the_restored_time() {
+    let (store, source) = (Store::directory(), Cluster::start(1));
+    let key = master_key(&store, "a1");
+    source.create("shop", 1);
+    let archiver = store.archive(&source.urls(), &[]);
+    let undeclared = archiver.catch_up();
+    let [unlisted, listed] = ["", "email"].map(|plaintext| {
+        index_emails(&source, plaintext);
+        archiver.catch_up()
+    });
+    archiver.terminate();
+    let restore = |name: &str, time: jiff::Timestamp| {
+        store.restore(&["--data", &store.scratch(name), "--time", &time.to_string(), &key])
+    };
+    restore("undeclared", undeclared).succeeds();
+    restore("unlisted", unlisted).fails("shop/users.email");
+    restore("listed", listed).succeeds();
+}
+
+#[test]
+fn plain_backup_of_format_1_is_refused_with_a_master_key() {
+    let store = Store::directory();
+    let (source, data) = (store.scratch("source"), store.scratch("restored"));
+    Node::start(Path::new(&source)).kill();
+    store
+        .spawn(&["backup", "--data", &source, "--to", &store.location], &[])
+        .succeeds();
+    store
+        .restore(&["--data", &data, &master_key(&store, "a1")])
+        .fails("cannot encrypt it");
+    assert!(!Path::new(&data).exists());
+    store.restore(&["--data", &data]).succeeds();
+}
+
 #[test]
 fn encrypted_cluster_stores_no_plaintext_and_needs_its_key() {
     assert_eq!(revealed(&Store::directory(), &Cluster::start(1)), [true; 4]);

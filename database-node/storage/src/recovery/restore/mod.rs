@@ -4,6 +4,7 @@ pub(super) mod cluster;
 pub(super) mod directory;
 mod ingestion;
 mod loads;
+pub(super) mod plaintext;
 pub(super) mod plan;
 mod reader;
 pub(super) mod verification;

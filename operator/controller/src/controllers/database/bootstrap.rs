@@ -66,13 +66,7 @@ async fn restore(
         owner: database,
         cluster: &target.cluster,
         source: &source.source,
-        selection: flags([
-            ("backup", source.id.as_deref()),
-            ("time", source.time.as_deref()),
-            ("cluster", source.cluster_id.as_deref()),
-            ("database", source.database.as_deref().or(Some(name))),
-            ("as", Some(name)),
-        ]),
+        selection: selection(source, name),
         request: fingerprint(&(source, &target.rule)),
     };
     // The Job is read first, so that the database of a successful one is seen.
@@ -131,6 +125,20 @@ async fn restore(
     };
     *status = running(progress);
     Err(obstacle)
+}
+
+fn selection(source: &DatabaseSource, name: &str) -> Vec<String> {
+    let mut arguments = flags([
+        ("backup", source.id.as_deref()),
+        ("time", source.time.as_deref()),
+        ("cluster", source.cluster_id.as_deref()),
+        ("database", source.database.as_deref().or(Some(name))),
+        ("as", Some(name)),
+    ]);
+    if source.allow_plaintext_keys {
+        arguments.push("--allow-plaintext-keys".into());
+    }
+    arguments
 }
 
 async fn is_served(target: &Target) -> Result<bool, NodeError> {
@@ -224,6 +232,16 @@ mod tests {
 
     use super::*;
     use crate::samples;
+
+    #[test]
+    fn job_allows_plaintext_keys_only_if_the_spec_does() {
+        for is_allowed in [false, true] {
+            let source = json!({"source": {"url": "s3://b"}, "allowPlaintextKeys": is_allowed});
+            let arguments = selection(&serde_json::from_value(source).expect("a source"), "shop");
+            let has_flag = arguments.iter().any(|flag| flag == "--allow-plaintext-keys");
+            assert_eq!(has_flag, is_allowed);
+        }
+    }
 
     #[test]
     fn existing_database_is_adopted_only_from_the_restore_of_its_cluster() {
