@@ -45,6 +45,11 @@ pub struct BackupSource {
     /// the PVCs that an earlier cluster of this name has left, and restores nothing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub if_missing: Option<IfMissing>,
+
+    /// Restores a time although the archive lacks the state of databases that were created or deleted around it. They are
+    /// left out.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_missing_databases: bool,
 }
 
 /// What happens if there is nothing to restore.

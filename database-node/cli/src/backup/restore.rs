@@ -186,7 +186,7 @@ pub(crate) fn restore(args: &RestoreArgs, out: Output) -> Result<(), Failure> {
         .then(|| args.connect(out))
         .transpose()?;
     let cluster = transport.as_ref().and_then(HttpTransport::cluster);
-    let mut source = args.source.resolve(&location, cluster.as_deref(), out)?;
+    let mut source = args.source.resolve(&location, cluster.as_deref())?;
     if args.check_master_key || (destination != Destination::Cluster && !args.revoke_api_keys.is_empty()) {
         check_master_key(&source, args.master_key()?.as_deref())?;
     }

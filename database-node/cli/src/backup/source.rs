@@ -8,9 +8,6 @@ use serde::Serialize;
 
 use super::failed;
 use crate::failure::Failure;
-use crate::output::Output;
-
-const MAX_REPORTED_WARNINGS: usize = 5;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct SourceArgs {
@@ -30,6 +27,10 @@ pub(super) struct SourceArgs {
     /// --into, that cluster]
     #[arg(long, value_name = "ID", conflicts_with = "backup")]
     cluster: Option<String>,
+
+    /// Restore a time although the archive lacks the state of databases that were created or deleted around it; they are left out
+    #[arg(long, conflicts_with = "database")]
+    allow_missing_databases: bool,
 
     /// With --into or --verify: restore only this database
     #[arg(long, value_name = "NAME")]
@@ -64,8 +65,6 @@ pub(super) struct Report {
     pub(super) databases: Option<usize>,
     /// The arguments that select exactly this state again.
     pub(super) resume: Vec<String>,
-    /// Why this may not be the expected state.
-    pub(super) warnings: Vec<String>,
 }
 
 impl SourceArgs {
@@ -74,9 +73,8 @@ impl SourceArgs {
         &self,
         location: &BackupTarget,
         destination: Option<&str>,
-        out: Output,
     ) -> Result<Source, Failure> {
-        let mut source = self.choose(location, destination, out)?;
+        let mut source = self.choose(location, destination)?;
         if let Some(name) = &self.database {
             let plan = source
                 .plan
@@ -91,12 +89,7 @@ impl SourceArgs {
         Ok(source)
     }
 
-    fn choose(
-        &self,
-        location: &BackupTarget,
-        destination: Option<&str>,
-        out: Output,
-    ) -> Result<Source, Failure> {
+    fn choose(&self, location: &BackupTarget, destination: Option<&str>) -> Result<Source, Failure> {
         let info = |id: &str| location.info(Some(id)).map_err(failed);
         let named = self.backup.as_deref().map(info).transpose()?;
         let cluster = match &named {
@@ -116,24 +109,21 @@ impl SourceArgs {
             cluster,
             database: self.database.as_ref(),
             destination,
+            allows_missing_databases: self.allow_missing_databases,
         };
-        let choice = inventory.select(selector, Time::now()).map_err(failed)?;
-        let mut warnings = inventory.warnings(selector, choice);
-        for warning in &warnings {
-            out.warning(warning);
-        }
-        let mut source = match choice {
-            Choice::Backup(backup) => Source::of_backup(location, &info(&backup.id)?)?,
+        match inventory.select(selector, Time::now()).map_err(failed)? {
+            Choice::Backup(backup) => Source::of_backup(location, &info(&backup.id)?),
             Choice::Archive(archive, time) => {
                 let plan = inventory
                     .plan(location, archive, selector.database, time)
                     .map_err(failed)?;
-                Source::of_archive(plan, time)
+                let mut source = Source::of_archive(plan, time);
+                if self.database.is_none() && inventory.has_missing_databases(archive, time) {
+                    source.report.resume.push("--allow-missing-databases".to_owned());
+                }
+                Ok(source)
             }
-        };
-        // The last ones concern the whole cluster.
-        source.report.warnings = warnings.split_off(warnings.len().saturating_sub(MAX_REPORTED_WARNINGS));
-        Ok(source)
+        }
     }
 }
 

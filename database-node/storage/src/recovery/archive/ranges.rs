@@ -78,7 +78,8 @@ impl<'a> Coverage<'a> {
         databases.filter(is_current).map(|database| database.id).collect()
     }
 
-    /// The ranges of the databases with this name, or those in which every existing database is recoverable.
+    /// The ranges of the databases with this name, or those of the cluster. There, every database is recoverable
+    /// except around its creation and deletion.
     pub fn spans(self, name: Option<&DatabaseName>) -> Vec<Span> {
         let databases = self.index.databases.iter();
         if let Some(name) = name {
@@ -87,19 +88,42 @@ impl<'a> Coverage<'a> {
         }
         let listed = Vec::from_iter(Span::new(Time::after(self.index.from), Time::of(self.index.at)));
         databases.fold(listed, |common, database| {
-            let mut allowed = self.of_database(database);
+            let mut allowed = self.known_spans(database);
             allowed.extend(Span::new(Time(0), Time::of(database.created)));
             allowed.extend(self.last_interval(database));
-            allowed.extend(
-                database
-                    .deleted
-                    .and_then(|at| Span::new(Time::after(at), Time(u64::MAX))),
-            );
             intersection(&common, &union(allowed))
         })
     }
 
-    /// The interval in which a database was deleted. Its last archived state stands in, because it may have existed throughout.
+    /// The times at which a database is recoverable, or certainly did not exist.
+    fn known_spans(self, database: &'a Database) -> Vec<Span> {
+        let mut known = self.of_database(database);
+        known.extend(Span::new(Time(0), Time::of(database.absent)));
+        known.extend(
+            database
+                .deleted
+                .and_then(|at| Span::new(Time::after(at), Time(u64::MAX))),
+        );
+        union(known)
+    }
+
+    /// The databases that may have existed at this time, but have no state then. Within the cluster's ranges, they were
+    /// created or deleted around it.
+    pub fn missing(self, time: Time) -> Vec<&'a Database> {
+        let mut databases = Vec::from_iter(&self.index.databases);
+        databases.retain(|&database| !self.known_spans(database).iter().any(|span| span.contains(time)));
+        databases
+    }
+
+    /// The parts of the cluster's ranges in which no database is missing.
+    pub fn complete_spans(self) -> Vec<Span> {
+        let databases = self.index.databases.iter();
+        databases.fold(self.spans(None), |common, database| {
+            intersection(&common, &self.known_spans(database))
+        })
+    }
+
+    /// The interval in which a database was deleted, unless the archiver was down.
     fn last_interval(self, database: &'a Database) -> Option<Span> {
         let deleted = Time::of(database.deleted?);
         let end = self.of_database(database).last()?.until;
@@ -118,10 +142,7 @@ impl<'a> Coverage<'a> {
             .iter()
             .filter(|database| name.is_none_or(|name| database.name == *name))
         {
-            let stand_in = self
-                .last_interval(database)
-                .filter(|span| name.is_none() && span.contains(time));
-            if let Some(replay) = self.replay(database, stand_in.map_or(time, |span| span.from)) {
+            if let Some(replay) = self.replay(database, time) {
                 // Clock skew can make a recreated database overlap its predecessor.
                 replays.retain(|earlier| earlier.database.name != database.name);
                 replays.push(replay);

@@ -45,6 +45,8 @@ pub struct Selector<'a> {
     pub database: Option<&'a DatabaseName>,
     /// The id of the running cluster that is restored into. Its own history takes precedence.
     pub destination: Option<&'a str>,
+    /// Accepts a state of the cluster without the databases that were created or deleted around its time.
+    pub allows_missing_databases: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -124,10 +126,17 @@ impl Inventory {
                 self.check_single_database(&backups, &archives, name)?;
             }
         }
-        match selector.goal {
-            Goal::Latest => self.latest(backups.last().copied(), &archives, selector.database),
-            Goal::At(time) => self.at(&backups, &archives, selector.database, time, now),
+        let choice = match selector.goal {
+            Goal::Latest => self.latest(backups.last().copied(), &archives, selector.database)?,
+            Goal::At(time) => self.at(&backups, &archives, selector.database, time, now)?,
+        };
+        if let Choice::Archive(archive, time) = choice
+            && selector.database.is_none()
+            && !selector.allows_missing_databases
+        {
+            self.check_no_database_is_missing(archive, time, selector.goal)?;
         }
+        Ok(choice)
     }
 
     fn latest<'a>(
@@ -281,34 +290,50 @@ impl Inventory {
         Vec::from_iter(described).join("; ")
     }
 
-    /// The ways in which the choice may differ from the user's intention.
-    pub fn warnings(&self, selector: Selector<'_>, choice: Choice<'_>) -> Vec<String> {
-        let (mut warnings, Choice::Archive(archive, time)) = (Vec::new(), choice) else {
-            return Vec::new();
-        };
-        let replays = archive.coverage(&self.backups).replays(selector.database, time);
-        for replay in replays.into_iter().flatten().filter(|replay| replay.time < time) {
-            warnings.push(format!(
-                "the database {:?} was deleted around that time; using its last archived state, of {}",
-                replay.database.name, replay.time
-            ));
+    /// Whether the cluster's state at this time lacks a database that may have existed then.
+    #[must_use]
+    pub fn has_missing_databases(&self, archive: &Archive, time: Time) -> bool {
+        !archive.coverage(&self.backups).missing(time).is_empty()
+    }
+
+    fn check_no_database_is_missing(
+        &self,
+        archive: &Archive,
+        time: Time,
+        goal: Goal,
+    ) -> Result<(), RecoveryError> {
+        let coverage = archive.coverage(&self.backups);
+        let mut missing = coverage.missing(time);
+        if goal == Goal::Latest {
+            // The latest state has no deleted database. One without any archived state is lost with the archive's lag,
+            // whichever time is chosen.
+            missing
+                .retain(|&database| database.deleted.is_none() && !coverage.of_database(database).is_empty());
         }
-        for database in archive
-            .head
-            .index
-            .databases
+        if missing.is_empty() {
+            return Ok(());
+        }
+        let complete = coverage.complete_spans();
+        let earlier = complete
             .iter()
-            .filter(|_| selector.database.is_none())
-        {
-            if Time::of(database.absent) < time && time <= Time::of(database.created) {
-                warnings.push(format!(
-                    "the database {:?} was created around that time, and is left out; to include it, choose a time after {}",
-                    database.name,
-                    Time::of(database.created)
-                ));
-            }
-        }
-        warnings
+            .map(|span| span.until)
+            .filter(|end| *end < time)
+            .max();
+        let later = complete
+            .iter()
+            .map(|span| span.from)
+            .filter(|start| *start > time)
+            .min();
+        let times = [("earlier", earlier), ("later", later)]
+            .into_iter()
+            .filter_map(|(direction, other)| Some(format!("choose the {direction} --time {}, or ", other?)));
+        Err(RecoveryError::Invalid(format!(
+            "the archive has no state at {time} of these databases, which were created or deleted around then: {}; {}restore \
+             the others with --allow-missing-databases (on Kubernetes, set time or allowMissingDatabases). `pliant-node \
+             backups` lists the times at which --database can restore each",
+            list(missing.iter().map(|database| database.name.as_str())),
+            String::from_iter(times)
+        )))
     }
 }
 

@@ -4,8 +4,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt;
 use pliant_crds::{PliantCluster, RestorePhase, RestoreStatus};
 
-use super::failed;
 use super::load::{Load, LoadState};
+use super::{failed, with_missing_databases};
 use crate::controllers::cluster::rebalance::restored;
 use crate::controllers::cluster::reconcile_result::{Activity, Problem, ReconcileResult};
 use crate::controllers::database;
@@ -35,7 +35,7 @@ pub async fn reconcile(
         owner: cluster,
         cluster,
         source: &bootstrap.backup.source,
-        selection: status.arguments.clone(),
+        selection: with_missing_databases(status.arguments.clone(), &bootstrap.backup),
         // Any edit may be the fix, such as a larger volume.
         request: fingerprint(&cluster.spec),
     };

@@ -15,7 +15,7 @@ pub(super) mod load;
 pub(super) mod seed;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use pliant_crds::{RestorePhase, RestoreStatus};
+use pliant_crds::{BackupSource, RestorePhase, RestoreStatus};
 use serde::Deserialize;
 
 use super::cluster::reconcile_result::Problem;
@@ -33,6 +33,7 @@ pub(super) struct Report {
     seeded: bool,
     missing: bool,
     resume: Vec<String>,
+    /// Only from images up to 0.1.2. Later ones refuse instead.
     warnings: Vec<String>,
 }
 
@@ -88,6 +89,15 @@ pub(super) fn flags<const N: usize>(values: [(&str, Option<&str>); N]) -> Vec<St
         .into_iter()
         .filter_map(|(name, value)| Some(format!("--{name}={}", value?)))
         .collect()
+}
+
+/// Adds the flag of `allowMissingDatabases`, which the arguments in a report may already have.
+fn with_missing_databases(mut arguments: Vec<String>, source: &BackupSource) -> Vec<String> {
+    let flag = "--allow-missing-databases".to_owned();
+    if source.allow_missing_databases && !arguments.contains(&flag) {
+        arguments.push(flag);
+    }
+    arguments
 }
 
 /// Whether a restore has failed only because a running archiver has yet to reach its time.

@@ -12,7 +12,7 @@ use kube::api::{Patch, PatchParams, PostParams};
 use pliant_crds::{BackupSource, IfMissing, PliantCluster, RestoreStatus};
 use serde_json::json;
 
-use super::{Report, failed, flags, is_early};
+use super::{Report, failed, flags, is_early, with_missing_databases};
 use crate::controllers::backup::jobs::{self, JobState};
 use crate::controllers::backup::template;
 use crate::controllers::cluster::build::{self, Task};
@@ -179,12 +179,13 @@ fn job_name(valid: &ValidCluster, pvc: &PersistentVolumeClaim) -> String {
 /// These are flags, so that an older image refuses them instead of restoring something else.
 fn selection(source: &BackupSource) -> Vec<String> {
     let starts_empty = source.if_missing == Some(IfMissing::StartEmpty);
-    flags([
+    let arguments = flags([
         ("backup", source.id.as_deref()),
         ("time", source.time.as_deref()),
         ("cluster", source.cluster_id.as_deref()),
         ("if-missing", starts_empty.then_some("start-empty")),
-    ])
+    ]);
+    with_missing_databases(arguments, source)
 }
 
 async fn run_job(

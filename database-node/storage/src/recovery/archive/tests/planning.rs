@@ -229,12 +229,6 @@ fn changed_database_list_breaks_the_range_only_while_the_archiver_is_down() {
         (model.coverage().spans(None).len(), model.head().index.gaps),
         (1, 0)
     );
-    let (stored, selector) = (inventory(&[&model]), at(Time(last.0 + 1)));
-    let warnings = stored.warnings(selector, stored.select(selector, model.now()).unwrap());
-    assert_contains(&warnings.concat(), &["\"shop\" was deleted", &last.to_string()]);
-    let selector = at(Time::of(model.head().index.databases.last().unwrap().created));
-    let warnings = stored.warnings(selector, stored.select(selector, model.now()).unwrap());
-    assert_contains(&warnings.concat(), &["was created around that time"]);
     let id = |time| {
         Some(
             model.coverage().replays(Some(&name("shop")), time)?[0]
@@ -261,6 +255,86 @@ fn changed_database_list_breaks_the_range_only_while_the_archiver_is_down() {
                 .is_some()
         );
     }
+}
+
+/// The databases in the cluster's state at this time.
+fn names_at(model: &Model, time: Time) -> Vec<&str> {
+    let replays = model.coverage().replays(None, time).unwrap();
+    Vec::from_iter(replays.iter().map(|replay| replay.database.name.as_str()))
+}
+
+#[test]
+fn time_around_a_creation_or_deletion_is_refused_with_the_nearest_complete_times() {
+    for is_deletion in [false, true] {
+        let mut model = Model::new("one", START);
+        let earlier = model.now();
+        let (changed, before, after) = if is_deletion {
+            model.delete("logs");
+            ("logs", vec!["shop", "logs"], vec!["shop"])
+        } else {
+            model.create("mail");
+            ("mail", vec!["shop", "logs"], vec!["shop", "logs", "mail"])
+        };
+        model.rounds(5);
+        let database = model.head().index.databases.last().unwrap();
+        let later = Time::after(database.deleted.unwrap_or(database.created));
+        let (stored, now) = (inventory(&[&model]), model.now());
+        for time in [Time(earlier.0 + 1), Time(later.0 - 1)] {
+            assert_contains(
+                &choice(&stored, at(time), now),
+                &[
+                    &format!("around then: {changed};"),
+                    &format!("earlier --time {earlier}"),
+                    &format!("later --time {later}"),
+                    "--allow-missing-databases",
+                ],
+            );
+            let allowed = Selector {
+                allows_missing_databases: true,
+                ..at(time)
+            };
+            assert_eq!(choice(&stored, allowed, now), "one");
+            assert!(!names_at(&model, time).contains(&changed));
+        }
+        for (time, expected) in [(earlier, before), (later, after)] {
+            assert_eq!(choice(&stored, at(time), now), "one");
+            assert_eq!(names_at(&model, time), expected);
+        }
+    }
+}
+
+#[test]
+fn latest_state_is_restorable_after_every_round_and_has_no_deleted_database() {
+    let mut model = Model::new("one", START);
+    model.delete("logs");
+    model.create("mail");
+    for _ in 0..5 {
+        model.rounds(1);
+        let stored = inventory(&[&model]);
+        let Choice::Archive(_, time) = stored.select(Selector::default(), model.now()).unwrap() else {
+            panic!("there is no backup");
+        };
+        // Until the new database has a base, the cluster's range ends before both changes.
+        let is_after_deletion = time > Time::of(model.head().index.databases[2].absent);
+        assert_eq!(names_at(&model, time).contains(&"logs"), !is_after_deletion);
+    }
+    assert_eq!(names_at(&model, model.now()), ["shop", "mail"]);
+}
+
+#[test]
+fn latest_state_does_not_omit_a_recoverable_database_unasked() {
+    let mut model = Model::new("one", START);
+    model.create("mail");
+    model.rounds(1);
+    for _ in 0..4 {
+        model.round(INTERVAL, |database| {
+            (database == "logs").then_some(Fault::Unavailable)
+        });
+    }
+    assert_contains(
+        &choice(&inventory(&[&model]), Selector::default(), model.now()),
+        &["around then: mail;", "--allow-missing-databases"],
+    );
 }
 
 #[test]

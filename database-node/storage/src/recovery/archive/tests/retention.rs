@@ -139,8 +139,10 @@ fn prune_keeps_every_time_since_the_oldest_backup_and_offers_only_complete_state
                     .filter(|(_, span)| query.0.is_none() && span.contains(time))
                 {
                     let is_new = model.head().index.is_prompt(span.from, time);
+                    let missing = model.coverage().missing(time);
+                    let is_reported = missing.iter().any(|database| database.id == *id);
                     assert!(
-                        is_new || restored.iter().any(|(known, ..)| known == id),
+                        is_new || is_reported || restored.iter().any(|(known, ..)| known == id),
                         "seed {seed}: {query:?} lacks {id:?}"
                     );
                 }

@@ -131,6 +131,23 @@ async fn ambiguous_source_starts_no_node_until_the_spec_names_a_cluster() {
 }
 
 #[tokio::test]
+async fn refused_time_is_retried_once_the_spec_allows_missing_databases() {
+    let api = after_seed(1, "pliant-node: the archive has no state at that time").await;
+    let has_flag = || {
+        let seed = get(&api, &job(&api).expect("a seed Job"));
+        seed.to_string().contains("--allow-missing-databases")
+    };
+    assert!(!has_flag());
+    let backup = json!({"source": {"url": "s3://b"}, "allowMissingDatabases": true});
+    set_spec(&api, "bootstrap", json!({"backup": backup}));
+    // These discard the PVC, create another, and start its Job.
+    for _ in 0..3 {
+        run_reconcile(&samples::context(&api), &cluster(false)).await;
+    }
+    assert!(has_flag());
+}
+
+#[tokio::test]
 async fn only_the_load_job_completes_a_restore_and_it_stays_completed() {
     let api = after_seed(0, SEEDED).await;
     settle(&api).await;
