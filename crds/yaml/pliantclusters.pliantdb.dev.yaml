@@ -68,6 +68,11 @@ spec:
                   backup:
                     description: The backup or point in time to restore.
                     properties:
+                      allowMissingDatabases:
+                        description: >-
+                          Restores a time although the archive lacks the state of databases that were
+                          created or deleted around it. They are left out.
+                        type: boolean
                       clusterId:
                         description: >-
                           The status.cluster of the original PliantCluster. If the source has the data of
@@ -120,7 +125,7 @@ spec:
                             pattern: ^[A-Za-z0-9_-]+$
                             type: string
                           replaces:
-                            description: "For a destination: the status.cluster of former clusters whose place this one takes. Otherwise a destination that another cluster has written to is refused, unless this one was restored later under the same namespace and name."
+                            description: "For a destination: the status.cluster of former clusters whose place this one takes. Otherwise a destination that another cluster has written to is refused, unless this one was restored later under the same namespace and name, in the same Kubernetes cluster."
                             items:
                               maxLength: 32
                               pattern: ^[0-9a-f]{32}$

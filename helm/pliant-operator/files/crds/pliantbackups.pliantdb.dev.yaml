@@ -89,7 +89,7 @@ spec:
                     pattern: ^[A-Za-z0-9_-]+$
                     type: string
                   replaces:
-                    description: "For a destination: the status.cluster of former clusters whose place this one takes. Otherwise a destination that another cluster has written to is refused, unless this one was restored later under the same namespace and name."
+                    description: "For a destination: the status.cluster of former clusters whose place this one takes. Otherwise a destination that another cluster has written to is refused, unless this one was restored later under the same namespace and name, in the same Kubernetes cluster."
                     items:
                       maxLength: 32
                       pattern: ^[0-9a-f]{32}$

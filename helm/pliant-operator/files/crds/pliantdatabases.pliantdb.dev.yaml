@@ -66,6 +66,12 @@ spec:
                   backup:
                     description: The backup or point in time to restore.
                     properties:
+                      allowPlaintextKeys:
+                        description: >-
+                          Restores an unencrypted backup into an encrypted cluster although it indexes or
+                          shards by fields that its schema does not list in plaintext. Their values are
+                          then on the disk in plain text.
+                        type: boolean
                       clusterId:
                         description: >-
                           The status.cluster of the original PliantCluster. Defaults to the database's
@@ -121,7 +127,7 @@ spec:
                             pattern: ^[A-Za-z0-9_-]+$
                             type: string
                           replaces:
-                            description: "For a destination: the status.cluster of former clusters whose place this one takes. Otherwise a destination that another cluster has written to is refused, unless this one was restored later under the same namespace and name."
+                            description: "For a destination: the status.cluster of former clusters whose place this one takes. Otherwise a destination that another cluster has written to is refused, unless this one was restored later under the same namespace and name, in the same Kubernetes cluster."
                             items:
                               maxLength: 32
                               pattern: ^[0-9a-f]{32}$
