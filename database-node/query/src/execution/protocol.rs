@@ -121,7 +121,7 @@ pub(crate) enum ReadKind {
     /// Scans for this many documents that have one of the keys of an index that is not built. A row's order is the key. Sent only
     /// from apply version 12 on.
     Holders(CollectionName, ViewName, BTreeSet<Key>, usize),
-    /// Executes a read, but responds with what it has examined. Sent only from apply version 12 on.
+    /// Executes a read, and also responds with what it has examined. Sent only from apply version 12 on.
     Trace(Box<ReadKind>),
 }
 

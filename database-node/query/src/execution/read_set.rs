@@ -10,20 +10,22 @@ use pliantdb_core::{Change, ChangeAction, Document, Error, Precondition, SCAN_CH
 
 use crate::execution::evaluation::ALL;
 use crate::execution::overlay::Written;
-use crate::execution::protocol::{Output, Partial, Read, ReadKind, Reader, Row};
+use crate::execution::protocol::{Output, Partial, Read, ReadKind, Reader, Row, Selection};
 use crate::execution::rewrite::Address;
-use crate::execution::scan_check::{SCAN_CHECK_VERSION, Tracer};
+use crate::execution::scan_check::{Examined, SCAN_CHECK_VERSION};
+use crate::planning::filter::{Constraint, Filter};
 use crate::planning::plan::Constraints;
+use crate::planning::query::Query;
 use crate::schema::Schema;
-use crate::values::key::KeySet;
+use crate::values::key::{Key, KeySet};
 
 #[derive(Default)]
 struct Dependencies {
     documents: BTreeMap<Address, Precondition>,
     /// Those of the documents that expressions have read through relations.
     related: BTreeSet<Address>,
-    /// The reads to trace, by their encoding.
-    scans: BTreeMap<Vec<u8>, Read>,
+    /// The reads that need a scan check, by their encoding, and their traces if they were executed with one.
+    scans: BTreeMap<Vec<u8>, (Read, Option<Examined>)>,
 }
 
 pub(crate) struct ReadSet<'a> {
@@ -45,6 +47,23 @@ fn rows(partials: &[Partial], list: usize) -> impl Iterator<Item = &Row> + Clone
     lists.flatten()
 }
 
+fn tests_existence(query: &Query, selection: &Selection) -> bool {
+    query.is_subquery && selection.limit < ALL
+}
+
+/// The constraints on the documents of one key of a join, or on all documents of another read.
+fn constraints<'a>(query: &'a Query, filter: &Filter<'a>, key: Option<&Key>) -> Vec<Constraint<'a>> {
+    let join = key.and_then(|key| query.join_constraint(KeySet::points(vec![key.clone()])));
+    join.into_iter()
+        .chain(filter.constraints.iter().cloned())
+        .collect()
+}
+
+fn is_unique(query: &Query, constraints: &Constraints<'_, '_>) -> bool {
+    let mut indexes = query.collection.indexes.iter();
+    indexes.any(|index| constraints.unique_key(index).is_some())
+}
+
 impl<'a> ReadSet<'a> {
     pub(crate) fn new(schema: &'a Schema, reader: &'a dyn Reader, apply_version: u16) -> Self {
         Self {
@@ -63,6 +82,15 @@ impl<'a> ReadSet<'a> {
         self.dependencies.take();
     }
 
+    fn trace(&self, read: &Read) -> Result<(Vec<Partial>, Examined), Error> {
+        let mut partials = self.reader.read(&Read {
+            generation: read.generation,
+            kind: ReadKind::Trace(Box::new(read.kind.clone())),
+        })?;
+        let examined = Examined::take(&mut partials);
+        Ok((partials, examined))
+    }
+
     /// The checks that a transaction needs besides its own preconditions. They must precede its changes: otherwise a change that
     /// was computed from an outdated read could be rejected for good, as a duplicate key is.
     pub(crate) fn checks(&self, changes: &[Change]) -> Result<Vec<Change>, Error> {
@@ -74,26 +102,24 @@ impl<'a> ReadSet<'a> {
             },
             mut checks,
         ) = (self.dependencies.take(), BTreeMap::new());
-        for read in scans.into_values() {
+        for (read, examined) in scans.into_values() {
             let Some((selection, _)) = read.kind.selection() else {
                 continue;
             };
             let collection = &self.schema.query_of(selection)?.collection.name;
-            let partials = self.reader.read(&Read {
-                generation: read.generation,
-                kind: ReadKind::Trace(Box::new(read.kind)),
-            })?;
+            let examined = match examined {
+                Some(examined) => examined,
+                None => self.trace(&read)?.1,
+            };
             let address = |row: &Row| (collection.clone(), row.document.id.clone());
-            for row in rows(&partials, Tracer::FOUND) {
+            for row in &examined.found {
                 documents.insert(address(row), Precondition::Revision(row.document.revision));
             }
-            // A shard also lacks the documents of other shards.
-            for row in rows(&partials, Tracer::MISSING) {
+            for row in &examined.missing {
                 documents.entry(address(row)).or_insert(Precondition::Absent);
             }
-            for Row { document, .. } in rows(&partials, Tracer::CHECKS) {
-                let key = (document.id.clone(), document.body.as_str().to_owned());
-                checks.insert(key, document.clone());
+            for Row { document, .. } in examined.checks {
+                checks.insert((document.id.clone(), document.body.as_str().to_owned()), document);
             }
         }
         let own: BTreeSet<_> = changes
@@ -120,7 +146,22 @@ impl<'a> ReadSet<'a> {
 }
 
 impl Recorder<'_> {
-    fn record(&self, read: &Read, partials: &[Partial]) -> Result<(), Error> {
+    /// Whether a read will need a scan check whatever it finds. Tracing it at once saves a second read.
+    fn scans_range(&self, read: &Read) -> Result<bool, Error> {
+        let Some((selection, strategy)) = read.kind.selection().filter(|_| self.set.can_trace) else {
+            return Ok(false);
+        };
+        let query = self.set.schema.query_of(selection)?;
+        let filter = query.filter(&selection.arguments, strategy);
+        let constraints = constraints(query, &filter, selection.keys.first());
+        let constraints = Constraints(&constraints);
+        Ok(!filter.is_impossible
+            && !tests_existence(query, selection)
+            && constraints.ids().is_none()
+            && !is_unique(query, &constraints))
+    }
+
+    fn record(&self, read: &Read, partials: &[Partial], trace: Option<Examined>) -> Result<(), Error> {
         let Some((selection, strategy)) = read.kind.selection() else {
             return Ok(());
         };
@@ -136,7 +177,6 @@ impl Recorder<'_> {
             let document = &row.document;
             (address(&document.id), Precondition::Revision(document.revision))
         };
-        let tests_existence = query.is_subquery && selection.limit < ALL;
         let is_indexed = partials.iter().all(|partial| !partial.lacks_index);
         let is_unconditional =
             query.conditions.is_empty() && !matches!(read.kind, ReadKind::Step(_, _, Output::Count));
@@ -144,13 +184,13 @@ impl Recorder<'_> {
         for list in 0..selection.keys.len().max(1) {
             let found = rows(partials, list);
             let is_stored = |row: &&Row| !self.written.contains_key(&address(&row.document.id));
-            if tests_existence && let Some(row) = found.clone().find(is_stored) {
+            if tests_existence(query, selection)
+                && let Some(row) = found.clone().find(is_stored)
+            {
                 documents.push(revision(row));
                 continue;
             }
-            let join = selection.keys.get(list);
-            let join = join.and_then(|key| query.join_constraint(KeySet::points(vec![key.clone()])));
-            let constraints = Vec::from_iter(join.into_iter().chain(filter.constraints.iter().cloned()));
+            let constraints = constraints(query, &filter, selection.keys.get(list));
             let (constraints, count) = (Constraints(&constraints), found.clone().count());
             documents.extend(found.map(revision));
             match constraints.ids() {
@@ -159,12 +199,7 @@ impl Recorder<'_> {
                 Some(ids) if count == 0 && is_unconditional => {
                     documents.extend(ids.iter().map(|id| (address(id), Precondition::Absent)));
                 }
-                _ => {
-                    let mut indexes = query.collection.indexes.iter();
-                    let is_unique =
-                        is_indexed && indexes.any(|index| constraints.unique_key(index).is_some());
-                    needs_trace |= !(is_unique && count == 1);
-                }
+                _ => needs_trace |= !(count == 1 && is_indexed && is_unique(query, &constraints)),
             }
         }
         let mut dependencies = self.set.dependencies.borrow_mut();
@@ -174,7 +209,7 @@ impl Recorder<'_> {
         }
         if needs_trace && self.set.can_trace {
             let encoded = postcard::to_stdvec(read).map_err(Error::invalid)?;
-            dependencies.scans.insert(encoded, read.clone());
+            dependencies.scans.insert(encoded, (read.clone(), trace));
         } else {
             dependencies.documents.extend(documents);
         }
@@ -184,7 +219,12 @@ impl Recorder<'_> {
 
 impl Reader for Recorder<'_> {
     fn read(&self, read: &Read) -> Result<Vec<Partial>, Error> {
-        let partials = self.set.reader.read(read)?;
-        self.record(read, &partials).map(|()| partials)
+        let (partials, trace) = if self.scans_range(read)? {
+            let (partials, examined) = self.set.trace(read)?;
+            (partials, Some(examined))
+        } else {
+            (self.set.reader.read(read)?, None)
+        };
+        self.record(read, &partials, trace).map(|()| partials)
     }
 }

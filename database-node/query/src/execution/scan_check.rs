@@ -259,16 +259,34 @@ struct Trace {
     name: Option<u64>,
 }
 
+/// What a traced read has examined on all its shards.
+#[derive(Default)]
+pub(crate) struct Examined {
+    /// The ids that were looked up and exist.
+    pub(crate) found: Vec<Row>,
+    /// The ids that a shard lacks, which may be those of another shard.
+    pub(crate) missing: Vec<Row>,
+    pub(crate) checks: Vec<Row>,
+}
+
+impl Examined {
+    /// Leaves the results as those of a read without a trace.
+    pub(crate) fn take(partials: &mut [Partial]) -> Self {
+        let mut examined = Self::default();
+        for partial in partials {
+            for list in [&mut examined.checks, &mut examined.missing, &mut examined.found] {
+                list.extend(partial.rows.pop().into_iter().flatten());
+            }
+        }
+        examined
+    }
+}
+
 fn row(id: DocumentId, revision: Revision, body: Body) -> Row {
     Row::new(Vec::new(), Document { id, revision, body })
 }
 
 impl<'s> Tracer<'s> {
-    /// The positions of the result's lists: the ids that were looked up and exist, those that this shard lacks, and its check.
-    pub(crate) const FOUND: usize = 0;
-    pub(crate) const MISSING: usize = 1;
-    pub(crate) const CHECKS: usize = 2;
-
     pub(crate) fn new(store: &'s dyn Store) -> Self {
         Self {
             store,
@@ -276,7 +294,8 @@ impl<'s> Tracer<'s> {
         }
     }
 
-    pub(crate) fn into_partial(self) -> Result<Partial, Error> {
+    /// Appends the trace to the result of the read. [`Examined::take`] removes it again.
+    pub(crate) fn append_to(self, mut partial: Partial) -> Result<Partial, Error> {
         let (trace, mut checks) = (self.trace.into_inner(), Vec::new());
         if let Some((mut check, slots)) = trace.check {
             if check.locks.len() > MAX_LOCKS {
@@ -285,10 +304,8 @@ impl<'s> Tracer<'s> {
             let id = ScanCheck::id(&slots, trace.name.unwrap_or_default())?;
             checks.push(row(id, trace.digest.revision(), check.encode()?));
         }
-        Ok(Partial {
-            rows: vec![trace.found, trace.missing, checks],
-            ..Partial::default()
-        })
+        partial.rows.extend([trace.found, trace.missing, checks]);
+        Ok(partial)
     }
 
     fn look_up(

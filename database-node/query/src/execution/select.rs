@@ -59,8 +59,8 @@ impl Schema {
         let (collection, ids) = match read {
             ReadKind::Trace(read) => {
                 let tracer = Tracer::new(store);
-                self.execute(read, &tracer)?;
-                return tracer.into_partial();
+                let partial = self.execute(read, &tracer)?;
+                return tracer.append_to(partial);
             }
             ReadKind::Select(selection) => {
                 return self.query_of(selection)?.select(self, selection, None, store);
