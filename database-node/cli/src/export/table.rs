@@ -128,6 +128,12 @@ impl Table {
         }
         if read.json_columns != self.marks().json_columns {
             flags.push(flag("--types", &self.types()));
+            if self
+                .typed_columns()
+                .any(|(_, (_, kind))| *kind == ColumnType::Number)
+            {
+                flags.push(flag("--decimal", "point"));
+            }
         }
         flags
     }

@@ -35,6 +35,8 @@ pub(crate) struct Table {
     /// A width besides the header's that rows may have, because they differ from it by trailing delimiters.
     other_width: Option<usize>,
     pub(crate) unescapes: bool,
+    /// Whether the header has the marks of an export, whose numbers are JSON.
+    is_export: bool,
     /// `None` rejects them.
     extra_rows: Option<ExtraRows>,
     /// The first line whose apostrophe before a formula was kept.
@@ -161,6 +163,7 @@ impl Table {
             unnamed_column,
             other_width,
             unescapes,
+            is_export: marks.is_some(),
             // Every row of an export is a document.
             extra_rows: options.extra_rows.or(marks.map(|_| ExtraRows::Keep)),
             escaped_line: None,
@@ -216,7 +219,9 @@ impl Table {
             let mut numeric = self.columns.iter().filter(|column| column.holds_numbers());
             numeric.any(|column| has(&column.marks))
         };
-        let uses_point = any_column(Marks::has_decimal_point) && !any_column(Marks::has_decimal_comma);
+        // Spreadsheets choose the semicolon where the comma is the decimal mark. There, 31.01 is a date.
+        let suggests_comma = self.dialect.delimiter == b';' || any_column(Marks::suggests_decimal_comma);
+        let uses_point = self.is_export || (any_column(Marks::has_decimal_point) && !suggests_comma);
         for column in &mut self.columns {
             if uses_point {
                 column.marks.adopt_decimal_point();

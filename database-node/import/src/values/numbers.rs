@@ -135,7 +135,11 @@ impl Marks {
         self.comma.as_decimal
     }
 
-    /// Takes the decimal point of the file's other columns, if this one has values such as 1.234 and no evidence of its own.
+    pub(crate) fn suggests_decimal_comma(&self) -> bool {
+        self.comma.as_decimal || self.point.as_separator
+    }
+
+    /// Takes the decimal point that the rest of the file uses, if this one has values such as 1.234 and no evidence of its own.
     pub(crate) fn adopt_decimal_point(&mut self) {
         self.point.as_decimal |= self.point.ambiguously && !self.point.as_separator;
     }

@@ -202,8 +202,18 @@ fn point_that_may_separate_thousands_is_rejected_unless_another_column_has_a_dec
         let found = read("t.csv", content.as_str(), &typed("count:number")).unwrap();
         assert_mentions(&found.rejected, &["\"count\"", "--decimal"]);
         let found = read("t.csv", content, &typed("count:number,price:number")).unwrap();
-        assert_eq!(found.clean()[0], r#"a {"count":1.234,"price":3.5}"#);
+        if delimiter == ";" {
+            assert_mentions(&found.rejected, &["\"count\"", "--decimal"]);
+        } else {
+            assert_eq!(found.clean()[0], r#"a {"count":1.234,"price":3.5}"#);
+        }
     }
+    let found = read(
+        "t.csv",
+        "_id,a,b,c\nx,1.234,3.5,1.234.567\n",
+        &typed("a:number,b:number,c:number"),
+    );
+    assert_mentions(&found.unwrap().rejected, &["\"a\"", "--decimal"]);
 }
 
 #[test]

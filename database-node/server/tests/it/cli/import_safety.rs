@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Output;
 
 use super::import::{directory, exported, run};
-use super::{failed, json as lines, ok};
+use super::{command, failed, json as lines, ok};
 
 fn write(directory: &Path, name: &str, content: &str) {
     let path = directory.join(name);
@@ -163,4 +163,22 @@ fn csv_round_trip_is_exact_without_flags() {
         csv.headers().unwrap(),
         vec!["_id", "name", "n", "ok", "zip", "tags"]
     );
+}
+
+#[test]
+fn export_with_three_decimals_imports_with_the_flags_that_it_prints() {
+    let directory = directory();
+    let directory = directory.path();
+    let documents = "{\"_id\":\"a\",\"w\":1.234}\n{\"_id\":\"b\",\"w\":12.125}\n";
+    write(directory, "t.jsonl", documents);
+    ok(&run(directory, "import t --from t.jsonl"));
+    let arguments = "export t --id-column key --to key.csv --data data".split(' ');
+    let summary = command().current_dir(directory).args(arguments).output().unwrap();
+    let summary = String::from_utf8(summary.stdout).unwrap();
+    let (_, flags) = summary.trim().split_once("use: ").unwrap();
+    ok(&run(directory, &format!("import printed --from key.csv {flags}")));
+    assert_eq!(exported(directory, "printed"), documents);
+    ok(&run(directory, "export t --to marked.csv"));
+    ok(&run(directory, "import typed --from marked.csv --types w:number"));
+    assert_eq!(exported(directory, "typed"), documents);
 }
