@@ -45,6 +45,17 @@ pub enum ChangeError {
     Unknown,
 }
 
+fn outcome(response: MemberResponse) -> Result<(MetaOutcome, u64), ChangeError> {
+    match response {
+        MemberResponse::Changed(outcome, index) => Ok((outcome, index)),
+        // Older versions do not report the index.
+        MemberResponse::Done(outcome) => Ok((outcome, 0)),
+        _ => Err(ChangeError::Rejected(
+            "the node sent an unexpected response".to_owned(),
+        )),
+    }
+}
+
 /// Sends requests to the meta leader and to other members.
 #[derive(Clone)]
 pub(crate) struct MetaClient {
@@ -65,6 +76,17 @@ impl MetaClient {
         command: MetaCommand,
     ) -> Result<(MetaOutcome, u64), ChangeError> {
         self.submit(MemberRequest::Change(command)).await
+    }
+
+    pub(crate) async fn change_within(
+        &self,
+        command: MetaCommand,
+        window: Duration,
+    ) -> Result<(MetaOutcome, u64), ChangeError> {
+        outcome(
+            self.request_leader_within(MemberRequest::Change(command), window)
+                .await?,
+        )
     }
 
     pub(crate) async fn force_failover(
@@ -122,18 +144,19 @@ impl MetaClient {
     }
 
     async fn submit(&self, request: MemberRequest) -> Result<(MetaOutcome, u64), ChangeError> {
-        match self.request_leader(request).await? {
-            MemberResponse::Changed(outcome, index) => Ok((outcome, index)),
-            // Older versions do not report the index.
-            MemberResponse::Done(outcome) => Ok((outcome, 0)),
-            _ => Err(ChangeError::Rejected(
-                "the node sent an unexpected response".to_owned(),
-            )),
-        }
+        outcome(self.request_leader(request).await?)
     }
 
-    /// Sends a request to the meta leader, following redirects and retrying until the timeout.
     async fn request_leader(&self, request: MemberRequest) -> Result<MemberResponse, ChangeError> {
+        self.request_leader_within(request, REQUEST_TIMEOUT).await
+    }
+
+    /// Sends a request to the meta leader, following redirects and retrying until the timeout. No attempt starts after `window`.
+    async fn request_leader_within(
+        &self,
+        request: MemberRequest,
+        window: Duration,
+    ) -> Result<MemberResponse, ChangeError> {
         let is_read = matches!(
             request,
             MemberRequest::Overview | MemberRequest::RebalanceProgress | MemberRequest::ShardUsage
@@ -141,7 +164,8 @@ impl MetaClient {
         let deadline = Instant::now() + if is_read { READ_TIMEOUT } else { REQUEST_TIMEOUT };
         let (mut hint, mut reason) = (None, "no meta leader is known".to_owned());
         let mut attempts = 0;
-        while Instant::now() < deadline {
+        let last_attempt = deadline.min(Instant::now() + window);
+        while Instant::now() < last_attempt {
             let (own, known, others) = self.leader().await.map_err(stopped)?;
             // A node that its peers cannot reach never learns the leader, so try the other nodes in turn.
             attempts += 1;

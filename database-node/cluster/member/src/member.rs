@@ -172,6 +172,18 @@ impl Member {
         self.client.change_with_index(command).await
     }
 
+    /// Like [`Member::change_with_index`], but starts no attempt after `window`.
+    ///
+    /// # Errors
+    /// [`ChangeError`]. After [`ChangeError::Unavailable`], the change was not applied.
+    pub async fn change_within(
+        &self,
+        command: MetaCommand,
+        window: Duration,
+    ) -> Result<(MetaOutcome, u64), ChangeError> {
+        self.client.change_within(command, window).await
+    }
+
     /// Forces a failover of a lost leader, or of groups that cannot elect one. Unreplicated writes are lost.
     ///
     /// # Errors

@@ -329,12 +329,9 @@ impl Databases {
                 Ok((database.get_within(&collection, &id, max_bytes).await?, None))
             }
             Self::Clustered(cluster, _) => {
-                let map = cluster.find(database).await?;
-
-                Ok(cluster
-                    .router
-                    .look_up(&map, (collection, id), max_bytes, consistency)
-                    .await?)
+                cluster
+                    .look_up(database, (collection, id), max_bytes, consistency)
+                    .await
             }
             Self::Remote(remote) => {
                 let work = Work::Request(Request::Get {

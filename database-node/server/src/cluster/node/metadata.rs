@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use pliantdb_cluster::NodeId;
-use pliantdb_cluster::meta::{Layout, MetaCommand, MetaRejection};
+use pliantdb_cluster::meta::{Layout, MetaCommand, MetaOutcome, MetaRejection};
+use pliantdb_cluster::routing::RETRY_TIMEOUT;
 use pliantdb_cluster_driver::MetaView;
 use pliantdb_cluster_member::ChangeError;
 use pliantdb_core::access::{Accounts, AccountsChange};
@@ -25,6 +26,9 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a change waits for other nodes to apply it (docs/guarantees.md). A node that has not confirmed by then is
 /// treated as partitioned, and applies the change later.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a change looks for the meta leader at a time. It is shorter than [`LEASE`], so a revocation that this node misses
+/// cannot return meanwhile.
+const SUBMIT_WINDOW: Duration = Duration::from_secs(2);
 /// The delay before polling a node that has not yet applied the change.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -108,14 +112,10 @@ impl ClusterNode {
     }
 
     async fn change(&self, command: MetaCommand) -> Result<(), Error> {
-        if let Some(before) = self.router.unconfirmed_catalog() {
-            self.catch_up_accounts().await?;
-            self.router.check_accounts(&before)?;
-        }
         let (_, accounts) = self.accounts.current();
         let is_revocation =
             matches!(&command, MetaCommand::ChangeAccounts(change) if may_revoke(change, &accounts));
-        match self.member().change_with_index(command).await {
+        match self.submit(command).await? {
             Ok((_, at)) => {
                 // A stateless server's lease can begin at the end of its storage node's.
                 let leases_end = Instant::now() + 2 * LEASE;
@@ -133,6 +133,24 @@ impl ClusterNode {
             Err(ChangeError::Rejected(reason)) => Err(Error::Invalid(reason)),
             Err(error @ ChangeError::Unavailable(_)) => Err(Error::Unavailable(error.to_string())),
             Err(error @ ChangeError::Unknown) => Err(Error::UnknownOutcome(error.to_string())),
+        }
+    }
+
+    /// Sends a change to the meta leader, but never later than [`SUBMIT_WINDOW`] after the accounts that authorized it were confirmed.
+    async fn submit(&self, command: MetaCommand) -> Result<Result<(MetaOutcome, u64), ChangeError>, Error> {
+        let before = self.catalog()?;
+        let mut is_confirmed = self.router.accounts_lease.is_confirmed();
+        let mut windows = RETRY_TIMEOUT.as_secs() / SUBMIT_WINDOW.as_secs();
+        loop {
+            if !is_confirmed && *before.meta.accounts() != Accounts::default() {
+                self.catch_up_accounts().await?;
+                self.router.check_accounts(&before)?;
+            }
+            (is_confirmed, windows) = (false, windows - 1);
+            match self.member().change_within(command.clone(), SUBMIT_WINDOW).await {
+                Err(ChangeError::Unavailable(_)) if windows > 0 => {}
+                result => return Ok(result),
+            }
         }
     }
 

@@ -32,15 +32,17 @@ use std::time::{Duration, Instant};
 
 use pliantdb_cluster::META;
 use pliantdb_cluster::meta::ShardMap;
-use pliantdb_cluster::routing;
+use pliantdb_cluster::routing::{self, Access};
 use pliantdb_cluster_driver::Failure;
 use pliantdb_cluster_member::Member;
 use pliantdb_core::protocol::{DatabaseHandle, NodeAddress, Nodes};
 use pliantdb_core::sync::Mutex;
-use pliantdb_core::{DatabaseName, Error, GroupId, Request, Response};
+use pliantdb_core::{
+    CollectionName, Consistency, DatabaseName, DocumentId, Error, GroupId, Position, Request, Response,
+};
 use pliantdb_storage::group::GroupSnapshot;
 use pliantdb_storage::store::StoreError;
-use pliantdb_storage::{SharedAccounts, StateStore, Stats, StorageError};
+use pliantdb_storage::{Found, SharedAccounts, StateStore, Stats, StorageError};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -227,10 +229,13 @@ impl ClusterNode {
         work: Work,
         options: RequestOptions,
     ) -> Result<Served, Error> {
-        let _running = self
-            .deletions
-            .admit(first, &database.name, work.access(options.id))?;
-        self.router
+        let access = work.access(options.id);
+        let _running = self.deletions.admit(first, &database.name, access)?;
+        let unconfirmed = (access == Access::Read)
+            .then(|| self.router.unconfirmed_catalog(options.consistency))
+            .flatten();
+        let served = self
+            .router
             .execute(first, work, options)
             .await
             .or_else(|failure| match failure {
@@ -239,7 +244,28 @@ impl ClusterNode {
                     Err(Error::UnknownDatabase(database.name.clone()))
                 }
                 failure => Err(failure.into()),
-            })
+            })?;
+        if let Some(before) = unconfirmed {
+            Box::pin(self.router.check_accounts_after_read(first, &before)).await?;
+        }
+        Ok(served)
+    }
+
+    /// Reads one document unless its body exceeds `max_bytes`.
+    pub(crate) async fn look_up(
+        &self,
+        database: &DatabaseHandle,
+        key: (CollectionName, DocumentId),
+        max_bytes: usize,
+        consistency: Consistency,
+    ) -> Result<(Found, Option<Position>), Error> {
+        let unconfirmed = self.router.unconfirmed_catalog(consistency);
+        let map = self.find(database).await?;
+        let found = self.router.look_up(&map, key, max_bytes, consistency).await?;
+        if let Some(before) = unconfirmed {
+            Box::pin(self.router.check_accounts_after_read(map.first, &before)).await?;
+        }
+        Ok(found)
     }
 
     /// The nodes that clients can connect to, and the database's leader.

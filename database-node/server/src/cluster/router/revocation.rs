@@ -1,14 +1,15 @@
-//! Keeps a node that was cut off from forwarding writes that it authorized with outdated accounts.
+//! Keeps a node that was cut off from completing requests that it authorized with outdated accounts.
 //!
-//! Such a node retries a write until it reaches the leader again, which can be before it learns of a revocation.
+//! Such a node retries a request until it reaches the leader again, which can be before it learns of a revocation.
 
+use std::convert::identity;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use pliantdb_cluster::NodeId;
-use pliantdb_cluster::routing::Failure;
-use pliantdb_core::Error;
+use pliantdb_cluster::routing::{Access, Failure};
 use pliantdb_core::access::Accounts;
+use pliantdb_core::{Consistency, Error, GroupId};
 use tokio::time::timeout;
 
 use super::{Catalog, Router, rpc};
@@ -43,9 +44,26 @@ impl Router {
         !is_covered && *admission.catalog.meta.accounts() != Accounts::default()
     }
 
-    /// The state that a request starting now was authorized with, if the meta leader has not confirmed it.
-    pub(crate) fn unconfirmed_catalog(&self) -> Option<Arc<Catalog>> {
-        (!self.accounts_lease.is_confirmed()).then(|| self.catalog().ok())?
+    /// The state that a read starting now was authorized with, if the read needs a leader and the meta leader has not
+    /// confirmed that state. Pass it to [`Router::check_accounts_after_read`].
+    pub(crate) fn unconfirmed_catalog(&self, consistency: Consistency) -> Option<Arc<Catalog>> {
+        let needs_leader = matches!(consistency, Consistency::Linearizable | Consistency::Quorum);
+        (needs_leader && !self.accounts_lease.is_confirmed()).then(|| self.catalog().ok())?
+    }
+
+    /// Checks that the leader of `group` knows no change of the accounts since `before`.
+    pub(crate) async fn check_accounts_after_read(
+        &self,
+        group: GroupId,
+        before: &Catalog,
+    ) -> Result<(), Failure> {
+        if *before.meta.accounts() == Accounts::default() {
+            return Ok(());
+        }
+        self.run(&self.groups.get(group), Access::LeaderRead, identity, |attempt| {
+            self.check_accounts_with(attempt.target, before)
+        })
+        .await
     }
 
     /// Checks that `target` knows no change of the accounts since `before`.

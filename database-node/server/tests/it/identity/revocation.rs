@@ -42,7 +42,11 @@ fn succeed(node: &Node, request: &str, body: &str) -> String {
 
 /// Creates the key `app`, and waits until `user` accepts it.
 fn create_key(node: &Node, user: &Node) -> String {
-    let created = succeed(node, "POST /v1/_keys", r#"{"name": "app", "roles": ["writer"]}"#);
+    let created = succeed(
+        node,
+        "POST /v1/_keys",
+        r#"{"name": "app", "roles": ["administrator"]}"#,
+    );
     let key = serde_json::from_str::<serde_json::Value>(&created).unwrap()["key"].take();
     await_status(user, key.as_str().unwrap(), 200);
     key.as_str().unwrap().to_owned()
@@ -55,17 +59,22 @@ fn await_status(node: &Node, token: &str, status: u16) {
     );
 }
 
-/// Sends a write without waiting for its response.
-fn begin_write(node: &Node, token: &str) -> TcpStream {
+const WRITE: &str = "PUT /v1/default/c/late";
+
+/// Sends a request without waiting for its response.
+fn begin(node: &Node, token: &str, request: &str, body: &str) -> TcpStream {
     let mut stream = TcpStream::connect(node.address).unwrap();
-    let head = "PUT /v1/default/c/late HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Length: 1";
-    write!(stream, "{head}\r\nAuthorization: Bearer {token}\r\n\r\n1").unwrap();
+    let head = format!(
+        "{request} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Length: {}",
+        body.len()
+    );
+    write!(stream, "{head}\r\nAuthorization: Bearer {token}\r\n\r\n{body}").unwrap();
     stream
 }
 
 /// Puts a write into the socket of a paused process, so that it arrives before any news, and resumes the process.
 fn assert_write_fails_on_resume(node: &Node, tokens: &[&str]) {
-    let connections = Vec::from_iter(tokens.iter().map(|token| begin_write(node, token)));
+    let connections = Vec::from_iter(tokens.iter().map(|token| begin(node, token, WRITE, "1")));
     node.signal(Signal::CONT);
     for (mut stream, token) in connections.into_iter().zip(tokens) {
         let mut response = String::new();
@@ -116,52 +125,78 @@ fn paused_node_refuses_a_revoked_key_and_an_ended_session() {
     assert!(matches!(client.databases(), Err(Error::Unauthenticated(_))));
 }
 
-/// Revokes a key while `c` holds a write for the dead leader. With `has_meta_quorum`, `c` accepts it with confirmed accounts.
-fn assert_held_write_is_not_applied(has_meta_quorum: bool) {
-    let (cluster, address) = (TestCluster::new(), reserved_address());
-    let [mut a, b, c] = three_nodes_at(&cluster, address);
-    let key = create_key(&a, &c);
-    a.kill();
-    if has_meta_quorum {
-        until(&c, |status| {
-            status["supervised"] == true && status["nodes"][0]["silentSeconds"].as_f64() > Some(3.0)
-        });
-    } else {
-        b.signal(Signal::STOP);
-        // Longer than a lease.
-        std::thread::sleep(Duration::from_secs(4));
-    }
-    await_status(&c, &key, 200);
-    let mut held = begin_write(&c, &key);
-    held.set_read_timeout(Some(Duration::from_millis(500))).unwrap();
-    assert!(held.read(&mut [0]).is_err(), "the write waits for the leader");
-
-    c.signal(Signal::STOP);
-    b.signal(Signal::CONT);
-    let a = cluster.start_at("a", address, &[&token_flag(&cluster)]);
+/// Revokes `key` while `c` is paused with the `held` requests, and checks that none of them succeeds.
+fn assert_held_requests_fail(a: &Node, c: &Node, key: &str, held: Vec<TcpStream>) {
     eventually(
-        || send(&a, "DELETE /v1/_keys/app", ""),
+        || send(a, "DELETE /v1/_keys/app", ""),
         |response| response.status < 500,
     );
-    await_status(&a, &key, 401);
+    await_status(a, key, 401);
+    eventually(
+        || send(a, "PUT /v1/default/c/secret", "1"),
+        |response| response.status < 300,
+    );
     c.signal(Signal::CONT);
+    for mut stream in held {
+        let mut response = String::new();
+        stream.read_to_string(&mut response).unwrap();
+        assert!(!response.starts_with("HTTP/1.1 2"), "{response}");
+    }
+    await_status(c, key, 401);
+    assert_eq!(send(a, "GET /v1/default/c/late", "").status, 404);
+    assert_eq!(succeed(a, "GET /v1/_keys", "").trim(), "[]");
+}
 
-    let mut response = String::new();
-    held.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
-    held.read_to_string(&mut response).unwrap();
-    assert!(!response.starts_with("HTTP/1.1 2"), "{response}");
-    await_status(&c, &key, 401);
-    assert_eq!(send(&a, "GET /v1/default/c/late", "").status, 404);
+fn assert_is_held(stream: &mut TcpStream) {
+    stream.set_read_timeout(Some(Duration::from_millis(500))).unwrap();
+    assert!(stream.read(&mut [0]).is_err(), "the request waits for the leader");
+    stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
 }
 
 #[test]
 fn write_accepted_before_a_node_is_cut_off_is_not_applied_after_a_revocation() {
-    assert_held_write_is_not_applied(true);
+    let (cluster, address) = (TestCluster::new(), reserved_address());
+    let [mut a, _b, c] = three_nodes_at(&cluster, address);
+    let key = create_key(&a, &c);
+    a.kill();
+    until(&c, |status| {
+        status["supervised"] == true && status["nodes"][0]["silentSeconds"].as_f64() > Some(3.0)
+    });
+    await_status(&c, &key, 200);
+    let mut held = begin(&c, &key, WRITE, "1");
+    assert_is_held(&mut held);
+    c.signal(Signal::STOP);
+    let a = cluster.start_at("a", address, &[&token_flag(&cluster)]);
+    assert_held_requests_fail(&a, &c, &key, vec![held]);
 }
 
 #[test]
-fn write_accepted_by_a_cut_off_node_is_not_applied_after_a_revocation() {
-    assert_held_write_is_not_applied(false);
+fn requests_held_by_a_cut_off_node_fail_after_a_revocation() {
+    let (cluster, address) = (TestCluster::new(), reserved_address());
+    let [mut a, mut b, c] = three_nodes_at(&cluster, address);
+    let key = create_key(&a, &c);
+    a.kill();
+    b.kill();
+    // These span the end of the connections and the end of the lease.
+    let mut held = Vec::from_iter((0..40).map(|number| {
+        std::thread::sleep(Duration::from_millis(100));
+        let new_key = json!({"name": format!("late-{number}"), "roles": ["administrator"]});
+        begin(&c, &key, "POST /v1/_keys", &new_key.to_string())
+    }));
+    await_status(&c, &key, 200);
+    for (request, body) in [
+        (WRITE, "1"),
+        ("GET /v1/default/c/secret", ""),
+        ("GET /v1/default/c", ""),
+    ] {
+        let mut stream = begin(&c, &key, request, body);
+        assert_is_held(&mut stream);
+        held.push(stream);
+    }
+    c.signal(Signal::STOP);
+    let a = cluster.start_at("a", address, &[&token_flag(&cluster)]);
+    let _b = cluster.start("b", &[&token_flag(&cluster)]);
+    assert_held_requests_fail(&a, &c, &key, held);
 }
 
 #[test]
