@@ -1,5 +1,6 @@
 //! A write batch under construction, whose commands can read its uncommitted changes.
 
+use std::cell::{Ref, RefCell};
 use std::hash::BuildHasher;
 
 use hashbrown::hash_table::Entry;
@@ -7,7 +8,10 @@ use hashbrown::{DefaultHashBuilder, HashSet, HashTable};
 use pliantdb_core::Order;
 
 use crate::layout::counts::{Tallies, Tally};
-use crate::store::{Batch, Change, Cursor, KeyRange, OrderedStore, PointReader, Snapshot, StoreError};
+use crate::layout::keys;
+use crate::store::{
+    Batch, Change, Cursor, KeyRange, OrderedStore, Overlay, PointReader, Snapshot, StoreError,
+};
 
 /// The changes collected for a batch. Those of a rejected command can be rolled back.
 pub(crate) struct Pending<'a, S> {
@@ -22,6 +26,8 @@ pub(crate) struct Pending<'a, S> {
     tallies: Vec<(usize, Tally)>,
     /// Keys that the store is known to lack.
     absent: HashSet<Vec<u8>>,
+    /// The result of [`Pending::queried`], and the number of changes that it covers.
+    queried: RefCell<(Overlay, usize)>,
 }
 
 /// A point in the batch to roll back to.
@@ -40,6 +46,7 @@ impl<'a, S: PointReader> Pending<'a, S> {
             undo: Vec::new(),
             tallies: Vec::new(),
             absent: HashSet::new(),
+            queried: RefCell::default(),
         }
     }
 
@@ -68,6 +75,17 @@ impl<'a, S: PointReader> Pending<'a, S> {
     /// The store without the batch's changes.
     pub(super) fn store(&self) -> &'a S {
         self.store
+    }
+
+    /// The changes that a query can see. Each is copied once, however many commands of the batch scan.
+    pub(super) fn queried(&self) -> Ref<'_, Overlay> {
+        {
+            let (overlay, covered) = &mut *self.queried.borrow_mut();
+            let changes = (*covered..self.batch.len()).filter_map(|index| self.batch.change(index));
+            overlay.extend(changes.filter(|change| keys::is_queried(change.key())));
+            *covered = self.batch.len();
+        }
+        Ref::map(self.queried.borrow(), |(overlay, _)| overlay)
     }
 
     /// Whether the batch has changed a key that commands read.
@@ -164,6 +182,9 @@ impl<'a, S: PointReader> Pending<'a, S> {
             }
         }
         self.batch.truncate(to.changes);
+        if self.queried.get_mut().1 > to.changes {
+            self.queried.take();
+        }
         self.tallies
             .truncate(self.tallies.partition_point(|(index, _)| *index < to.changes));
     }
@@ -266,4 +287,35 @@ fn key_at(batch: &Batch, index: usize) -> &[u8] {
 
 fn has_key(batch: &Batch, index: usize, key: &[u8]) -> bool {
     key_at(batch, index) == key
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::{MemoryStore, Overlaid};
+
+    #[test]
+    fn queries_see_later_changes_and_none_that_were_rolled_back() {
+        let store = MemoryStore::default();
+        let entry = |id| vec![0, 0, 0, 1, 0, 0, 4, 0, 0, 0, 1, 0x15, 1, id];
+        let visible = |pending: &Pending<'_, MemoryStore>| {
+            let (base, overlay) = (&store.snapshot(), &*pending.queried());
+            let exists = |id: &u8| {
+                Overlaid { base, overlay }
+                    .get(&entry(*id), |_| ())
+                    .unwrap()
+                    .is_some()
+            };
+            Vec::from_iter((1..4).filter(exists))
+        };
+        let mut pending = Pending::new(&store);
+        pending.put(entry(1), []);
+        assert_eq!(visible(&pending), [1]);
+        let savepoint = pending.savepoint();
+        pending.put_unread(entry(2), []);
+        assert_eq!(visible(&pending), [1, 2]);
+        pending.roll_back(&savepoint);
+        pending.put(entry(3), []);
+        assert_eq!(visible(&pending), [1, 3]);
+    }
 }

@@ -7,9 +7,8 @@ use super::Applier;
 use crate::declared::{Limit, SnapshotStore};
 use crate::error::StorageError;
 use crate::layout::catalog::StoredDatabase;
-use crate::layout::keys;
 use crate::sharding::cross_shard::{Action, Part, ShardOutcome};
-use crate::store::{OrderedStore, Overlaid, Overlay, StoreError};
+use crate::store::{OrderedStore, Overlaid, StoreError};
 
 impl<S: OrderedStore> Applier<'_, S> {
     /// Rejects a change that is a check, unless its scans find the same documents again.
@@ -30,8 +29,7 @@ impl<S: OrderedStore> Applier<'_, S> {
             .is_some_and(|slots| extent.range().start <= slots.start && slots.end <= extent.range().end);
         let current = match ScanCheck::decode(body).filter(|_| is_covered) {
             Some(check) => {
-                let changes = (0..self.pending.length()).filter_map(|index| self.pending.change(index));
-                let overlay = Overlay::from_changes(changes.filter(|change| keys::is_queried(change.key())));
+                let overlay = self.pending.queried();
                 let (snapshot, limit) = (self.pending.store().snapshot(), Limit::none());
                 let current = Overlaid {
                     base: &snapshot,

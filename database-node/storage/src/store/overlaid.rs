@@ -32,15 +32,20 @@ impl Overlay {
 
     /// Collects puts and deletes, and ignores range deletions.
     pub(crate) fn from_changes<'b>(all: impl Iterator<Item = Change<'b>>) -> Self {
-        let mut changes = BTreeMap::new();
-        for change in all {
+        let mut overlay = Self::default();
+        overlay.extend(all);
+        overlay
+    }
+
+    /// Adds later changes, as [`Overlay::from_changes`] does.
+    pub(crate) fn extend<'b>(&mut self, changes: impl Iterator<Item = Change<'b>>) {
+        for change in changes {
             match change {
-                Change::Put(key, value) => drop(changes.insert(key.to_vec(), Some(value.to_vec()))),
-                Change::Delete(key) => drop(changes.insert(key.to_vec(), None)),
+                Change::Put(key, value) => drop(self.0.insert(key.to_vec(), Some(value.to_vec()))),
+                Change::Delete(key) => drop(self.0.insert(key.to_vec(), None)),
                 Change::DeleteRange(..) => {}
             }
         }
-        Self(changes)
     }
 }
 
@@ -73,6 +78,22 @@ impl<S: Snapshot> Snapshot for Overlaid<'_, S> {
             self.base.scan_bulk(range)?,
             Order::Ascending,
         )
+    }
+
+    fn few_keys(&self, prefixes: &[Vec<u8>]) -> Result<Option<Vec<Vec<u8>>>, StoreError> {
+        let Some(mut keys) = self.base.few_keys(prefixes)? else {
+            return Ok(None);
+        };
+        keys.retain(|key| !self.overlay.0.contains_key(key));
+        for prefix in prefixes {
+            let changes = self.overlay.range(&KeyRange::prefixed(prefix));
+            keys.extend(
+                changes
+                    .filter(|(_, value)| value.is_some())
+                    .map(|(key, _)| key.clone()),
+            );
+        }
+        Ok(Some(keys))
     }
 
     fn uncounted_keys(&self, range: &KeyRange) -> Result<i64, StoreError> {
@@ -170,7 +191,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::store::{Durability, MemoryStore, OrderedStore};
+    use crate::resources::memory::MemoryPlan;
+    use crate::store::{Durability, MemoryStore, OrderedStore, RocksStore};
 
     fn key() -> impl Strategy<Value = Vec<u8>> {
         prop::collection::vec(0..4u8, 0..3)
@@ -198,6 +220,30 @@ mod tests {
             cursor.advance().unwrap();
         }
         entries
+    }
+
+    #[test]
+    fn index_lookup_sees_the_changes() {
+        let prefix = |key| vec![0, 0, 0, 1, 0, 0, 4, 0, 0, 0, 1, 0x15, key];
+        let entry = |key, id| [prefix(key), vec![id]].concat();
+        let directory = tempfile::tempdir().unwrap();
+        let store = RocksStore::create_state(directory.path(), MemoryPlan::for_limit(1 << 30)).unwrap();
+        let (mut before, mut over) = (Batch::default(), Batch::default());
+        for id in *b"abc" {
+            before.put(entry(1, id), []);
+        }
+        store.write(&before, Durability::Buffered).unwrap();
+        over.delete(entry(1, b'a'));
+        for (key, id) in [(1, b'b'), (1, b'd'), (2, b'e')] {
+            over.put(entry(key, id), []);
+        }
+        let (base, overlay) = (&store.snapshot(), &Overlay::from_batch(&over));
+        let mut found = Overlaid { base, overlay }
+            .few_keys(&[prefix(1)])
+            .unwrap()
+            .unwrap();
+        found.sort();
+        assert_eq!(found, b"bcd".map(|id| entry(1, id)));
     }
 
     proptest! {
