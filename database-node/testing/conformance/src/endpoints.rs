@@ -16,10 +16,12 @@ collections:
   authors:
     fields: {name: {type: string}}
     indexes: [{expression: doc.name.lowerAscii(), unique: true}]
+    plaintext: [name]
     relations: {books: {collection: books, foreignField: by}}
   books:
     fields: {by: {type: string}, pages: {type: integer}, title: {type: string}}
     indexes: [{fields: [by]}, {fields: [pages]}]
+    plaintext: [by, pages]
     relations: {author: {collection: authors, field: by}}
     rule: has(doc.author)
 endpoints:

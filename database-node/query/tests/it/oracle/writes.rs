@@ -133,9 +133,11 @@ fn check(seed: u64) -> bool {
     }
     let (mut returning, sql) = listing(generator, "1");
     returning.as_object_mut().unwrap().remove("sort");
+    let string = json!({"type": "string"});
+    let changes = json!({"type": "object", "fields": {"n": {"type": "integer"}, "s": string, "up": string, "owner": string}});
     let endpoint = json!({
         "write": [step], "returning": returning, "fallback": {"scan": {"maxDocuments": 100_000}},
-        "parameters": {"n": {"type": "integer", "default": 2}, "id": {"type": "string"}, "changes": {"type": "object"}},
+        "parameters": {"n": {"type": "integer", "default": 2}, "id": {"type": "string"}, "changes": changes},
     });
     let source =
         json!({"version": 1, "collections": collections(generator, rule.0), "endpoints": {"e": endpoint}});

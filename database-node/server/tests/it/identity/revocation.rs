@@ -144,7 +144,7 @@ fn assert_held_requests_fail(a: &Node, c: &Node, key: &str, held: Vec<TcpStream>
     }
     await_status(c, key, 401);
     assert_eq!(send(a, "GET /v1/default/c/late", "").status, 404);
-    assert_eq!(succeed(a, "GET /v1/_keys", "").trim(), "[]");
+    assert_eq!(succeed(a, "GET /v1/_keys", "").trim(), r#"{"keys":[]}"#);
 }
 
 fn assert_is_held(stream: &mut TcpStream) {
