@@ -142,7 +142,11 @@ fn check(seed: u64) -> bool {
     let source =
         json!({"version": 1, "collections": collections(generator, rule.0), "endpoints": {"e": endpoint}});
     let context = format!("seed {seed}\n{source}");
-    let schema = compile(&source.to_string()).expect(&context);
+    let schema = match compile(&source.to_string()) {
+        // A write may not depend on all related documents if the row rule filters them.
+        Err(errors) if errors.to_string().contains("hides some of them") => return false,
+        schema => schema.expect(&context),
+    };
 
     let oracle = Oracle {
         verb,
