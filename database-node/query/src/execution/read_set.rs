@@ -145,33 +145,46 @@ impl<'a> ReadSet<'a> {
     }
 }
 
-impl Recorder<'_> {
-    /// Whether a read will need a scan check whatever it finds. Tracing it at once saves a second read.
-    fn scans_range(&self, read: &Read) -> Result<bool, Error> {
-        let Some((selection, strategy)) = read.kind.selection().filter(|_| self.set.can_trace) else {
-            return Ok(false);
-        };
-        let query = self.set.schema.query_of(selection)?;
-        let filter = query.filter(&selection.arguments, strategy);
-        let constraints = constraints(query, &filter, selection.keys.first());
-        let constraints = Constraints(&constraints);
-        Ok(!filter.is_impossible
-            && !tests_existence(query, selection)
-            && constraints.ids().is_none()
-            && !is_unique(query, &constraints))
-    }
+/// Whether a read will need a scan check whatever it finds. Tracing it at once saves a second read.
+fn scans_range(query: &Query, filter: &Filter<'_>, selection: &Selection) -> bool {
+    let constraints = constraints(query, filter, selection.keys.first());
+    let constraints = Constraints(&constraints);
+    !tests_existence(query, selection) && constraints.ids().is_none() && !is_unique(query, &constraints)
+}
 
-    fn record(&self, read: &Read, partials: &[Partial], trace: Option<Examined>) -> Result<(), Error> {
+impl Reader for Recorder<'_> {
+    fn read(&self, read: &Read) -> Result<Vec<Partial>, Error> {
         let Some((selection, strategy)) = read.kind.selection() else {
-            return Ok(());
+            return self.set.reader.read(read);
         };
         let query = self.set.schema.query_of(selection)?;
         let filter = query.filter(&selection.arguments, strategy);
+        if filter.is_impossible {
+            return self.set.reader.read(read);
+        }
+        let (partials, trace) = if self.set.can_trace && scans_range(query, &filter, selection) {
+            let (partials, examined) = self.set.trace(read)?;
+            (partials, Some(examined))
+        } else {
+            (self.set.reader.read(read)?, None)
+        };
         let examined: u64 = partials.iter().map(|partial| partial.examined).sum();
         // The search abandons an attempt that exceeds its cap.
-        if filter.is_impossible || strategy.is_some_and(|strategy| examined > strategy.cap) {
-            return Ok(());
+        if strategy.is_none_or(|strategy| examined <= strategy.cap) {
+            self.record((read, selection), (query, &filter), &partials, trace)?;
         }
+        Ok(partials)
+    }
+}
+
+impl Recorder<'_> {
+    fn record(
+        &self,
+        (read, selection): (&Read, &Selection),
+        (query, filter): (&Query, &Filter<'_>),
+        partials: &[Partial],
+        trace: Option<Examined>,
+    ) -> Result<(), Error> {
         let address = |id: &_| (query.collection.name.clone(), Clone::clone(id));
         let revision = |row: &Row| {
             let document = &row.document;
@@ -190,7 +203,7 @@ impl Recorder<'_> {
                 documents.push(revision(row));
                 continue;
             }
-            let constraints = constraints(query, &filter, selection.keys.get(list));
+            let constraints = constraints(query, filter, selection.keys.get(list));
             let (constraints, count) = (Constraints(&constraints), found.clone().count());
             documents.extend(found.map(revision));
             match constraints.ids() {
@@ -214,17 +227,5 @@ impl Recorder<'_> {
             dependencies.documents.extend(documents);
         }
         Ok(())
-    }
-}
-
-impl Reader for Recorder<'_> {
-    fn read(&self, read: &Read) -> Result<Vec<Partial>, Error> {
-        let (partials, trace) = if self.scans_range(read)? {
-            let (partials, examined) = self.set.trace(read)?;
-            (partials, Some(examined))
-        } else {
-            (self.set.reader.read(read)?, None)
-        };
-        self.record(read, &partials, trace).map(|()| partials)
     }
 }

@@ -27,7 +27,7 @@ use self::check::{Checker, Known};
 use self::verbatim::Verbatim;
 use crate::execution::call::Arguments;
 use crate::schema::definition::{Field, Fields};
-use crate::values::json::Doc;
+use crate::values::json::{Doc, Object};
 use crate::values::path::{FieldPath, Shape};
 
 static ENV: LazyLock<Arc<Env>> = LazyLock::new(|| {
@@ -287,7 +287,21 @@ impl Expression {
         {
             return Ok(read(path, &Doc::new("", &arguments.params)));
         }
-        self.bind(arguments).evaluate(doc)
+        match self.user_id(arguments) {
+            Some(id) => Ok(id),
+            None => self.bind(arguments).evaluate(doc),
+        }
+    }
+
+    /// The value if the expression is `user.id` and the caller has one. Binding `user` would convert all the claims.
+    fn user_id(&self, arguments: &Arguments) -> Option<Value> {
+        let (Expr::Select(select), [(name, Input::User { .. })]) = (&self.tree.expr, self.inputs.as_slice())
+        else {
+            return None;
+        };
+        let is_user = matches!(&select.operand.expr, Expr::Ident(variable) if variable == name);
+        (is_user && !select.test && select.field == "id").then_some(())?;
+        Some(values::to_cel(Object::parse(&arguments.user)?.get("id")?, None))
     }
 
     /// Evaluates it to the JSON to store.

@@ -283,3 +283,20 @@ fn copied_values_are_stored_as_written() {
         assert_eq!(body.read::<Value>().unwrap()[field], expected, "{expression}");
     }
 }
+
+#[test]
+fn index_lookup_by_user_id_ignores_a_claim_of_that_name() {
+    let source = with_condition("doc.tenant == user.id");
+    for (id, claim, expected) in [
+        ("acme", "other", "a"),
+        ("other", "acme", ""),
+        ("\"acme\"", "acme", ""),
+    ] {
+        let user = User {
+            id: Some(id.to_owned()),
+            claims: serde_json::Map::from_iter([("id".to_owned(), json!(claim))]),
+            ..User::default()
+        };
+        assert_eq!(ids(&source, &json!({}), &user), expected, "{id}");
+    }
+}
