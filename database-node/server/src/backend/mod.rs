@@ -458,7 +458,7 @@ impl Databases {
     pub(crate) fn accounts(&self) -> Arc<SharedAccounts> {
         match self {
             Self::Standalone(standalone) => standalone.storage().accounts(),
-            Self::Clustered(cluster, _) => Arc::clone(&cluster.accounts),
+            Self::Clustered(cluster, _) => Arc::clone(&cluster.router.accounts),
             Self::Remote(remote) => Arc::clone(&remote.accounts),
         }
     }

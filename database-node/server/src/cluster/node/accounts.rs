@@ -80,7 +80,7 @@ impl ClusterNode {
 
     async fn confirm_accounts(&self) -> Result<(), Failure> {
         // Without accounts, there is nothing to revoke.
-        if *self.accounts.current().1 != Accounts::default() {
+        if *self.router.accounts.current().1 != Accounts::default() {
             self.catch_up_accounts().await?;
             self.fetch_missed_logouts().await;
         }

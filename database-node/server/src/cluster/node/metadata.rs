@@ -112,7 +112,7 @@ impl ClusterNode {
     }
 
     async fn change(&self, command: MetaCommand) -> Result<(), Error> {
-        let (_, accounts) = self.accounts.current();
+        let (_, accounts) = self.router.accounts.current();
         let is_revocation =
             matches!(&command, MetaCommand::ChangeAccounts(change) if may_revoke(change, &accounts));
         match self.submit(command).await? {
@@ -138,15 +138,14 @@ impl ClusterNode {
 
     /// Sends a change to the meta leader, but never later than [`SUBMIT_WINDOW`] after the accounts that authorized it were confirmed.
     async fn submit(&self, command: MetaCommand) -> Result<Result<(MetaOutcome, u64), ChangeError>, Error> {
-        let before = self.catalog()?;
-        let mut is_confirmed = self.router.accounts_lease.is_confirmed();
+        let admission = self.router.admission();
         let mut windows = RETRY_TIMEOUT.as_secs() / SUBMIT_WINDOW.as_secs();
         loop {
-            if !is_confirmed && *before.meta.accounts() != Accounts::default() {
+            if admission.may_be_revoked_within(SUBMIT_WINDOW) {
                 self.catch_up_accounts().await?;
-                self.router.check_accounts(&before)?;
+                self.router.check_accounts(&admission)?;
             }
-            (is_confirmed, windows) = (false, windows - 1);
+            windows -= 1;
             match self.member().change_within(command.clone(), SUBMIT_WINDOW).await {
                 Err(ChangeError::Unavailable(_)) if windows > 0 => {}
                 result => return Ok(result),
@@ -200,7 +199,7 @@ impl ClusterNode {
     /// Waits until this node's stateless servers and workers have its accounts, or have lost their lease.
     pub(super) async fn wait_for_stateless(&self) {
         self.sync_accounts();
-        self.granted_leases.wait_for(self.accounts.version()).await;
+        self.granted_leases.wait_for(self.router.accounts.version()).await;
     }
 
     /// Polls a node until it has applied `index`. Each request returns at that index, or with the node's current one
@@ -253,9 +252,9 @@ impl ClusterNode {
         // Held throughout, so that a slower caller cannot overwrite newer accounts with older ones.
         let _guard = self.sync_lock.lock();
         let Ok(catalog) = self.catalog() else { return };
-        let (_, accounts) = self.accounts.current();
+        let (_, accounts) = self.router.accounts.current();
         if *accounts != *catalog.meta.accounts() {
-            self.accounts.replace(catalog.meta.accounts().clone());
+            self.router.accounts.replace(catalog.meta.accounts().clone());
         }
     }
 

@@ -42,7 +42,7 @@ use pliantdb_core::{
 };
 use pliantdb_storage::group::GroupSnapshot;
 use pliantdb_storage::store::StoreError;
-use pliantdb_storage::{Found, SharedAccounts, StateStore, Stats, StorageError};
+use pliantdb_storage::{Found, StateStore, Stats, StorageError};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -69,7 +69,6 @@ pub(crate) struct ClusterNode {
     pub(crate) cluster: Arc<Cluster>,
     broker: QueueHandler,
     schemas: Arc<Schemas>,
-    pub(crate) accounts: Arc<SharedAccounts>,
     pub(crate) granted_leases: GrantedLeases,
     sessions: Arc<Sessions>,
     /// Held while updating the state that is derived from the meta group.
@@ -107,6 +106,7 @@ impl ClusterNode {
             Arc::clone(&cluster),
             Arc::clone(&context.groups),
             executor,
+            meta.accounts().clone(),
             snapshot_lifetime,
         );
         let clustered = Arc::new(Self {
@@ -114,7 +114,6 @@ impl ClusterNode {
             cluster,
             broker,
             schemas: Arc::clone(&context.schemas),
-            accounts: Arc::new(SharedAccounts::new(meta.accounts().clone())),
             granted_leases: GrantedLeases::default(),
             sessions,
             sync_lock: Mutex::default(),
@@ -198,7 +197,9 @@ impl ClusterNode {
     pub(crate) async fn find(&self, database: &DatabaseHandle) -> Result<Arc<ShardMap>, Error> {
         let mut found = self.catalog()?.find(database);
         if found.is_err() {
+            let admission = self.router.admission();
             Box::pin(self.catch_up_meta()).await;
+            self.router.check_accounts(&admission)?;
             found = self.catalog()?.find(database);
         }
         found
@@ -231,9 +232,7 @@ impl ClusterNode {
     ) -> Result<Served, Error> {
         let access = work.access(options.id);
         let _running = self.deletions.admit(first, &database.name, access)?;
-        let unconfirmed = (access == Access::Read)
-            .then(|| self.router.unconfirmed_catalog(options.consistency))
-            .flatten();
+        let admission = (access == Access::Read).then(|| self.router.admission());
         let served = self
             .router
             .execute(first, work, options)
@@ -245,8 +244,10 @@ impl ClusterNode {
                 }
                 failure => Err(failure.into()),
             })?;
-        if let Some(before) = unconfirmed {
-            Box::pin(self.router.check_accounts_after_read(first, &before)).await?;
+        if let Some(admission) = &admission {
+            self.router
+                .check_accounts_after_read(admission, first, options.consistency)
+                .await?;
         }
         Ok(served)
     }
@@ -259,12 +260,12 @@ impl ClusterNode {
         max_bytes: usize,
         consistency: Consistency,
     ) -> Result<(Found, Option<Position>), Error> {
-        let unconfirmed = self.router.unconfirmed_catalog(consistency);
+        let admission = self.router.admission();
         let map = self.find(database).await?;
         let found = self.router.look_up(&map, key, max_bytes, consistency).await?;
-        if let Some(before) = unconfirmed {
-            Box::pin(self.router.check_accounts_after_read(map.first, &before)).await?;
-        }
+        self.router
+            .check_accounts_after_read(&admission, map.first, consistency)
+            .await?;
         Ok(found)
     }
 

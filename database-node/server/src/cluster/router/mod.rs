@@ -34,12 +34,13 @@ use pliantdb_cluster::meta::ShardMap;
 use pliantdb_cluster::node::{Freshness, LogPosition, PROMISES_VERSION};
 use pliantdb_cluster::routing::{Access, Attempt, Failure, LeaderCache, RETRY_TIMEOUT, Route};
 use pliantdb_cluster_driver::Handle;
+use pliantdb_core::access::Accounts;
 use pliantdb_core::{
     CollectionName, Consistency, DocumentId, Error, GroupId, LatestPosition, Operation, Outcome, Position,
     Rejection, Request, RequestId, Response,
 };
 use pliantdb_storage::shard::{Partitioner, operation_slot};
-use pliantdb_storage::{AsyncDatabase, AsyncDatabaseSnapshot, Found, StateStore};
+use pliantdb_storage::{AsyncDatabase, AsyncDatabaseSnapshot, Found, SharedAccounts, StateStore};
 
 use crate::cluster::admin::Cluster;
 use crate::execution::detach;
@@ -71,6 +72,8 @@ pub(crate) struct Router {
     pub(crate) snapshots: SnapshotRegistry<AsyncDatabaseSnapshot>,
     pub(crate) shard_snapshots: SnapshotRegistry<Arc<OpenSnapshot>>,
     pub(crate) snapshot_lifetime: Duration,
+    /// The copy that requests are authorized with. It follows the catalog.
+    pub(crate) accounts: Arc<SharedAccounts>,
     pub(crate) accounts_lease: AccountsLease,
     coordinating: Coordinating,
     catalog: CatalogCache,
@@ -112,6 +115,7 @@ impl Router {
         cluster: Arc<Cluster>,
         groups: Arc<Groups>,
         executor: Arc<Executor>,
+        accounts: Accounts,
         snapshot_lifetime: Duration,
     ) -> Self {
         let handle = cluster.member().handle().clone();
@@ -123,6 +127,7 @@ impl Router {
             peers: Peers::new(node, cluster),
             snapshots: SnapshotRegistry::new(),
             shard_snapshots: SnapshotRegistry::with_limit(MAX_SHARD_SNAPSHOTS),
+            accounts: Arc::new(SharedAccounts::new(accounts)),
             accounts_lease: AccountsLease::new(RETRY_TIMEOUT),
             coordinating: Coordinating::default(),
             snapshot_lifetime,
@@ -251,7 +256,7 @@ impl Router {
         options: RequestOptions,
     ) -> Result<Served, Failure> {
         let (access, generated) = (work.access(options.id), OnceLock::new());
-        let admission = (access != Access::Read).then(|| self.admission()).transpose()?;
+        let admission = (access != Access::Read).then(|| self.admission());
         let admission = admission.as_ref();
         let request_id = || {
             options
@@ -280,8 +285,9 @@ impl Router {
             let sharded = catalog.map_of(first).filter(|map| map.is_sharded());
             let partitioner = sharded.map(|map| self.partitioner(map));
             async move {
-                if let Some(held) = admission.filter(|held| self.may_miss_revocation(held, attempt.target)) {
-                    Box::pin(self.check_accounts_with(attempt.target, &held.catalog)).await?;
+                if let Some(admission) = admission {
+                    self.check_accounts_before_write(admission, attempt.target)
+                        .await?;
                 }
                 let mut work = original.clone();
                 if let Some(partitioner) = &partitioner {

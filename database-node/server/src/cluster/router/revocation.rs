@@ -7,89 +7,115 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use pliantdb_cluster::NodeId;
-use pliantdb_cluster::routing::{Access, Failure};
+use pliantdb_cluster::node::Freshness;
+use pliantdb_cluster::routing::{Access, Attempt, Failure};
 use pliantdb_core::access::Accounts;
 use pliantdb_core::{Consistency, Error, GroupId};
 use tokio::time::timeout;
 
-use super::{Catalog, Router, rpc};
+use super::{Router, rpc};
 use crate::security::accounts_lease::LEASE;
 
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The state in which this node accepted a write.
-pub(super) struct Admission {
-    pub(super) catalog: Arc<Catalog>,
+/// The accounts with which this node accepted a request.
+pub(crate) struct Admission {
+    accounts: Arc<Accounts>,
     at: Instant,
     was_confirmed: bool,
 }
 
-impl Router {
-    pub(super) fn admission(&self) -> Result<Admission, Error> {
-        Ok(Admission {
-            catalog: self.catalog()?,
-            at: Instant::now(),
-            was_confirmed: self.accounts_lease.is_confirmed(),
-        })
-    }
-
-    /// Whether a revocation that this node has missed may return before an attempt reaches `target`.
+impl Admission {
+    /// Whether a revocation that this node has missed may have returned within `delay` from now.
     ///
-    /// Such a revocation returns two leases after the last confirmed check at the earliest. An attempt that has to wait for a
-    /// connection can take longer.
-    pub(super) fn may_miss_revocation(&self, admission: &Admission, target: NodeId) -> bool {
-        let is_covered = admission.was_confirmed
-            && admission.at.elapsed() < LEASE
-            && (target == self.node || self.peers.is_connected(target));
-        !is_covered && *admission.catalog.meta.accounts() != Accounts::default()
+    /// Such a revocation returns two leases after the last confirmed check at the earliest.
+    pub(crate) fn may_be_revoked_within(&self, delay: Duration) -> bool {
+        let is_covered = self.was_confirmed && self.at.elapsed().saturating_add(delay) < LEASE;
+        !is_covered && *self.accounts != Accounts::default()
     }
 
-    /// The state that a read starting now was authorized with, if the read needs a leader and the meta leader has not
-    /// confirmed that state. Pass it to [`Router::check_accounts_after_read`].
-    pub(crate) fn unconfirmed_catalog(&self, consistency: Consistency) -> Option<Arc<Catalog>> {
-        let needs_leader = matches!(consistency, Consistency::Linearizable | Consistency::Quorum);
-        (needs_leader && !self.accounts_lease.is_confirmed()).then(|| self.catalog().ok())?
+    /// Whether `current` grants all that the admission did. New users, roles and keys take nothing away.
+    fn holds_in(&self, current: &Accounts) -> bool {
+        let admitted = &self.accounts;
+        let keeps_role = |name| admitted.custom_role(&name) == current.custom_role(&name);
+        admitted
+            .users()
+            .all(|(name, user)| current.user(name) == Some(user))
+            && admitted.keys().all(|(name, key)| current.key(name) == Some(key))
+            && admitted.roles().map(|(name, _)| name).all(keeps_role)
+    }
+}
+
+impl Router {
+    /// Call it before the request first waits.
+    pub(crate) fn admission(&self) -> Admission {
+        Admission {
+            // Read first: a confirmation that arrives in between also replaces the accounts.
+            was_confirmed: self.accounts_lease.is_confirmed(),
+            accounts: self.accounts.current().1,
+            at: Instant::now(),
+        }
     }
 
-    /// Checks that the leader of `group` knows no change of the accounts since `before`.
-    pub(crate) async fn check_accounts_after_read(
+    /// Checks the accounts before an attempt at a write goes to `target`.
+    pub(super) async fn check_accounts_before_write(
         &self,
-        group: GroupId,
-        before: &Catalog,
+        admission: &Admission,
+        target: NodeId,
     ) -> Result<(), Failure> {
-        if *before.meta.accounts() == Accounts::default() {
+        let is_connected = target == self.node || self.peers.is_connected(target);
+        // An attempt that has to wait for a connection can take any time.
+        if admission.may_be_revoked_within(if is_connected {
+            Duration::ZERO
+        } else {
+            Duration::MAX
+        }) {
+            Box::pin(self.check_accounts_with(admission, target)).await?;
+        }
+        Ok(())
+    }
+
+    /// Checks the accounts before the result of a read from `group` is returned. A read that needs no leader is not checked.
+    pub(crate) async fn check_accounts_after_read(
+        self: &Arc<Self>,
+        admission: &Admission,
+        group: GroupId,
+        consistency: Consistency,
+    ) -> Result<(), Failure> {
+        let needs_leader = matches!(consistency, Consistency::Linearizable | Consistency::Quorum);
+        if !needs_leader || !admission.may_be_revoked_within(Duration::ZERO) {
             return Ok(());
         }
-        self.run(&self.groups.get(group), Access::LeaderRead, identity, |attempt| {
-            self.check_accounts_with(attempt.target, before)
-        })
-        .await
+        let group = &self.groups.get(group);
+        let attempt = |attempt: Attempt| async move {
+            // The target is only a guess, and this node itself while it knows no leader.
+            self.shard(group, attempt)
+                .read_index(Freshness::Linearizable)
+                .await?;
+            self.check_accounts_with(admission, attempt.target).await
+        };
+        Box::pin(self.run(group, Access::LeaderRead, identity, attempt)).await
     }
 
-    /// Checks that `target` knows no change of the accounts since `before`.
-    pub(super) async fn check_accounts_with(&self, target: NodeId, before: &Catalog) -> Result<(), Failure> {
-        if target == self.node {
-            return Ok(self.check_accounts(before)?);
-        }
-        match timeout(
-            PEER_TIMEOUT,
-            self.peers.call(target, &rpc::AwaitMeta { index: 0 }),
-        )
-        .await
-        {
-            Ok(Ok(applied)) if applied <= self.handle.meta_view().borrow().applied => {
-                Ok(self.check_accounts(before)?)
+    /// Checks that `target` knows no revocation since `admission`.
+    async fn check_accounts_with(&self, admission: &Admission, target: NodeId) -> Result<(), Failure> {
+        if target != self.node {
+            let request = rpc::AwaitMeta { index: 0 };
+            let Ok(Ok(applied)) = timeout(PEER_TIMEOUT, self.peers.call(target, &request)).await else {
+                return Err(Failure::Retryable(format!("node {target} did not respond")));
+            };
+            if applied > self.handle.meta_view().borrow().applied {
+                return Err(Failure::Retryable(
+                    "this node is catching up with the meta group".to_owned(),
+                ));
             }
-            Ok(Ok(_)) => Err(Failure::Retryable(
-                "this node is catching up with the meta group".to_owned(),
-            )),
-            _ => Err(Failure::Retryable(format!("node {target} did not respond"))),
         }
+        Ok(self.check_accounts(admission)?)
     }
 
-    /// Checks that this node knows no change of the accounts since `before`.
-    pub(crate) fn check_accounts(&self, before: &Catalog) -> Result<(), Error> {
-        if self.catalog()?.meta.accounts() == before.meta.accounts() {
+    /// Checks that this node knows no revocation since `admission`.
+    pub(crate) fn check_accounts(&self, admission: &Admission) -> Result<(), Error> {
+        if admission.holds_in(self.catalog()?.meta.accounts()) {
             return Ok(());
         }
         Err(Error::Unavailable(

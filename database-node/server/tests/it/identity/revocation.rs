@@ -178,10 +178,13 @@ fn requests_held_by_a_cut_off_node_fail_after_a_revocation() {
     a.kill();
     b.kill();
     // These span the end of the connections and the end of the lease.
-    let mut held = Vec::from_iter((0..40).map(|number| {
+    let mut held = Vec::from_iter((0..40).flat_map(|number| {
         std::thread::sleep(Duration::from_millis(100));
         let new_key = json!({"name": format!("late-{number}"), "roles": ["administrator"]});
-        begin(&c, &key, "POST /v1/_keys", &new_key.to_string())
+        [
+            begin(&c, &key, "POST /v1/_keys", &new_key.to_string()),
+            begin(&c, &key, "GET /v1/default/c/secret", ""),
+        ]
     }));
     await_status(&c, &key, 200);
     for (request, body) in [
