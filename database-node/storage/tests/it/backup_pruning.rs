@@ -8,8 +8,8 @@ use std::time::{Duration, SystemTime};
 
 use pliantdb_core::sync::Mutex;
 use pliantdb_storage::backup::{
-    BackupError, BackupFile, BackupTarget, backup, prepare, prune, restore, upload, upload_concurrently,
-    verify,
+    BackupError, BackupFile, BackupInfo, BackupTarget, backup, prepare, prune, restore, upload,
+    upload_concurrently, verify,
 };
 
 use crate::backup::{local, random_body};
@@ -21,6 +21,10 @@ fn names(folder: &Path) -> BTreeSet<String> {
     entries
         .map(|entry| entry.unwrap().file_name().into_string().unwrap())
         .collect()
+}
+
+fn back_up_directory(directory: &Path, target: &BackupTarget) -> BackupInfo {
+    backup(&open(directory, None).unwrap(), target).unwrap().backup
 }
 
 fn prunes_only_unreferenced_files(target: &BackupTarget, root: &Path) {
@@ -175,11 +179,7 @@ fn concurrent_upload_sends_equal_files_once_and_reports_every_byte() {
 fn newest_backup_is_restored_only_along_one_line_of_restores() {
     let root = tempfile::tempdir().unwrap();
     let target = local(&root.path().join("backups"));
-    let back_up = |name: &str| {
-        backup(&open(&root.path().join(name), None).unwrap(), &target)
-            .unwrap()
-            .backup
-    };
+    let back_up = |name| back_up_directory(&root.path().join(name), &target);
     let mut newest = back_up("first");
     for name in ["second", "third"] {
         assert_eq!(restore(&target, None, &root.path().join(name)), Ok(newest));
@@ -199,11 +199,7 @@ fn newest_backup_is_restored_only_along_one_line_of_restores() {
 fn copy_does_not_replace_a_source_that_has_a_newer_backup() {
     let root = tempfile::tempdir().unwrap();
     let target = local(&root.path().join("backups"));
-    let back_up = |name: &str| {
-        backup(&open(&root.path().join(name), None).unwrap(), &target)
-            .unwrap()
-            .backup
-    };
+    let back_up = |name| back_up_directory(&root.path().join(name), &target);
     back_up("production");
     restore(&target, None, &root.path().join("copy")).unwrap();
     let newest = [back_up("production"), back_up("copy")];
