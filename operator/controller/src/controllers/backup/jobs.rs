@@ -21,7 +21,7 @@ use crate::runtime::resources::{Namespaced, created_at};
 const START_TIMEOUT: SignedDuration = SignedDuration::from_mins(10);
 /// A log comes from the kubelet, which may be unreachable.
 const LOG_TIMEOUT: Duration = Duration::from_secs(3);
-/// The flags that images up to 0.1.1 refuse, with the fields that they come from.
+/// The flags that older images refuse, with the fields that they come from.
 const NEWER_FLAGS: [(&str, &str); 6] = [
     (
         "--allow-missing-databases",
