@@ -48,7 +48,7 @@ pub(super) enum VerifiedCredential {
         hash: KeyHash,
     },
     Jwt {
-        claims: super::claims::Claims,
+        claims: Arc<super::claims::Claims>,
     },
 }
 

@@ -89,7 +89,8 @@ impl Access {
                     subject.clone(),
                     roles,
                     claims.read().map_err(Error::invalid)?,
-                ),
+                )
+                .into(),
             },
         };
         let caller = self.admit(identity.to_string(), credential, Peer::UNKNOWN.0)?;

@@ -9,6 +9,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::jwks_source::Source;
+use super::verified_tokens::VerifiedTokens;
 
 const RSA: &[Algorithm] = &[
     Algorithm::RS256,
@@ -35,6 +36,9 @@ pub(super) struct KeySet {
     keys: Vec<Key>,
     /// Describes each unsupported key, without its key material.
     skipped: Vec<String>,
+    published: Vec<Value>,
+    /// Part of the set, so that a token is verified again after any change of the keys.
+    pub(super) verified: VerifiedTokens,
 }
 
 struct Key {
@@ -75,7 +79,12 @@ impl KeySet {
                 }
             }
         }
+        set.published = raw.keys;
         set
+    }
+
+    pub(super) fn has_same_keys(&self, other: &Self) -> bool {
+        self.published == other.published
     }
 
     /// # Errors

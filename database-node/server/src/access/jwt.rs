@@ -73,10 +73,14 @@ impl JwtVerifier {
     }
 
     /// Checks a token's signature, validity period, issuer and claims. The error is the reason to give to the client.
-    pub(super) fn verify(&self, token: &Secret) -> Result<Claims, String> {
-        let token = token.expose();
+    pub(super) fn verify(&self, token: &Secret) -> Result<Arc<Claims>, String> {
+        let (token, keys) = (token.expose(), Arc::clone(&self.keys.read()));
+        keys.verified
+            .get_or_verify(token, super::now_s(), || self.verify_with(&keys, token))
+    }
+
+    fn verify_with(&self, keys: &KeySet, token: &str) -> Result<Claims, String> {
         let header = decode_header(token).map_err(|error| error.to_string())?;
-        let keys = Arc::clone(&self.keys.read());
         let key = keys.find(header.kid.as_deref(), header.alg);
         let key = key.inspect_err(|_| self.is_stale.store(true, Ordering::Relaxed))?;
         // The key was selected only if it allows this algorithm.
@@ -122,6 +126,9 @@ impl JwtVerifier {
     fn replace_keys(&self, keys: KeySet) {
         let keys = Arc::new(keys);
         let mut current = self.keys.write();
+        if current.has_same_keys(&keys) {
+            return;
+        }
         let previous = std::mem::replace(&mut *current, Arc::clone(&keys));
         drop(current);
         keys.log_problems(&self.source.name(), Some(&previous));

@@ -13,6 +13,7 @@ mod passwords;
 mod peer;
 mod sharing;
 mod throttle;
+mod verified_tokens;
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};

@@ -319,3 +319,19 @@ fn startup_needs_one_usable_key() {
     assert!(refused(" ".repeat(2 << 20)).contains("larger than"));
     assert!(open(Path::new("/not/there")).is_err());
 }
+
+#[test]
+fn verified_token_is_refused_once_its_key_is_replaced() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let ((private, public), (_, replacement)) = (key("a"), key("a"));
+    write(file.path(), &[&public]);
+    let jwt = open(file.path()).unwrap();
+    let reload = || jwt.replace_keys(KeySet::read(&jwt.source).unwrap());
+    let token = sign(&private, Algorithm::ES256, Some("a"), &valid_claims());
+    let first = jwt.verify(&token).unwrap();
+    reload();
+    assert!(Arc::ptr_eq(&first, &jwt.verify(&token).unwrap()));
+    write(file.path(), &[&replacement]);
+    reload();
+    jwt.verify(&token).unwrap_err();
+}
