@@ -36,6 +36,8 @@ pub(crate) struct AccountsLease {
 struct Checks {
     any: Option<Instant>,
     confirmed: Option<Instant>,
+    /// When the lease last became confirmed.
+    confirmed_since: Option<Instant>,
 }
 
 fn is_recent(check: Option<Instant>) -> bool {
@@ -55,6 +57,9 @@ impl AccountsLease {
     /// Records a check that began at `at`. The process must have applied its result.
     pub(crate) fn renew(&self, at: Instant, is_confirmed: bool) {
         self.checks.send_modify(|checks| {
+            if is_confirmed && !is_recent(checks.confirmed) {
+                checks.confirmed_since = Some(Instant::now());
+            }
             checks.any = checks.any.max(Some(at));
             checks.confirmed = checks.confirmed.max(is_confirmed.then_some(at));
         });
@@ -75,6 +80,12 @@ impl AccountsLease {
 
     pub(crate) fn is_confirmed(&self) -> bool {
         is_recent(self.checks.borrow().confirmed)
+    }
+
+    /// Whether the lease has been confirmed without a gap from `start` until now.
+    pub(crate) fn is_confirmed_since(&self, start: Instant) -> bool {
+        let checks = self.checks.borrow();
+        is_recent(checks.confirmed) && checks.confirmed_since.is_some_and(|since| since <= start)
     }
 
     /// The time since the latest check.
@@ -178,6 +189,21 @@ mod tests {
         assert!(granted.wait_for(8).now_or_never().is_none());
         advance(LEASE).await;
         assert!(granted.wait_for(8).now_or_never().is_some());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn late_confirmation_does_not_close_a_gap() {
+        let (lease, start) = (AccountsLease::new(Duration::from_secs(15)), Instant::now());
+        for _ in 0..5 {
+            lease.renew(Instant::now(), true);
+            advance(LEASE / 2).await;
+            assert!(lease.is_confirmed_since(start));
+        }
+        let began = Instant::now();
+        advance(LEASE / 2).await;
+        assert!(!lease.is_confirmed_since(start));
+        lease.renew(began, true);
+        assert!(lease.is_confirmed_since(Instant::now()) && !lease.is_confirmed_since(start));
     }
 
     #[tokio::test(start_paused = true)]

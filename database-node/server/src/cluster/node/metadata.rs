@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::ClusterNode;
 use crate::cluster::admin::AdminError;
-use crate::cluster::router::rpc;
+use crate::cluster::router::{Admission, rpc};
 use crate::security::accounts_lease::LEASE;
 
 /// How long a node waits to apply changes that other nodes already have.
@@ -70,6 +70,7 @@ impl ClusterNode {
     /// # Errors
     /// [`Rejection::DatabaseExists`], [`Error::Unavailable`] and [`Error::UnknownOutcome`].
     pub(crate) async fn create(&self, name: &DatabaseName, layout: Layout) -> Result<(), Error> {
+        let admission = self.router.admission();
         self.cluster
             .prepare_placement(name)
             .await
@@ -89,7 +90,7 @@ impl ClusterNode {
         } else {
             MetaCommand::CreateShardedDatabase { name, layout }
         };
-        self.change(command).await
+        self.change(command, &admission).await
     }
 
     /// Deletes a database and all its data, after the archive has stored its last writes. Returns once every reachable node has
@@ -98,8 +99,10 @@ impl ClusterNode {
     /// # Errors
     /// [`Error::UnknownDatabase`], [`Error::Unavailable`] and [`Error::UnknownOutcome`].
     pub(crate) async fn delete(&self, name: DatabaseName) -> Result<(), Error> {
+        let admission = self.router.admission();
         Box::pin(self.drain_archive(&name)).await?;
-        self.change(MetaCommand::DeleteDatabase { name }).await
+        self.change(MetaCommand::DeleteDatabase { name }, &admission)
+            .await
     }
 
     /// Changes users, roles or API keys. Returns once every reachable node has applied the change. A revocation also waits
@@ -108,14 +111,15 @@ impl ClusterNode {
     /// # Errors
     /// [`Rejection`]s of such changes, [`Error::Unavailable`] and [`Error::UnknownOutcome`].
     pub(crate) async fn change_accounts(&self, change: AccountsChange) -> Result<(), Error> {
-        self.change(MetaCommand::ChangeAccounts(change)).await
+        self.change(MetaCommand::ChangeAccounts(change), &self.router.admission())
+            .await
     }
 
-    async fn change(&self, command: MetaCommand) -> Result<(), Error> {
+    async fn change(&self, command: MetaCommand, admission: &Admission) -> Result<(), Error> {
         let (_, accounts) = self.router.accounts.current();
         let is_revocation =
             matches!(&command, MetaCommand::ChangeAccounts(change) if may_revoke(change, &accounts));
-        match self.submit(command).await? {
+        match self.submit(command, admission).await? {
             Ok((_, at)) => {
                 // A stateless server's lease can begin at the end of its storage node's.
                 let leases_end = Instant::now() + 2 * LEASE;
@@ -137,13 +141,16 @@ impl ClusterNode {
     }
 
     /// Sends a change to the meta leader, but never later than [`SUBMIT_WINDOW`] after the accounts that authorized it were confirmed.
-    async fn submit(&self, command: MetaCommand) -> Result<Result<(MetaOutcome, u64), ChangeError>, Error> {
-        let admission = self.router.admission();
+    async fn submit(
+        &self,
+        command: MetaCommand,
+        admission: &Admission,
+    ) -> Result<Result<(MetaOutcome, u64), ChangeError>, Error> {
         let mut windows = RETRY_TIMEOUT.as_secs() / SUBMIT_WINDOW.as_secs();
         loop {
             if admission.may_be_revoked_within(SUBMIT_WINDOW) {
                 self.catch_up_accounts().await?;
-                self.router.check_accounts(&admission)?;
+                self.router.check_accounts(admission)?;
             }
             windows -= 1;
             match self.member().change_within(command.clone(), SUBMIT_WINDOW).await {

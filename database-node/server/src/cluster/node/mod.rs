@@ -32,7 +32,7 @@ use std::time::{Duration, Instant};
 
 use pliantdb_cluster::META;
 use pliantdb_cluster::meta::ShardMap;
-use pliantdb_cluster::routing::{self, Access};
+use pliantdb_cluster::routing;
 use pliantdb_cluster_driver::Failure;
 use pliantdb_cluster_member::Member;
 use pliantdb_core::protocol::{DatabaseHandle, NodeAddress, Nodes};
@@ -232,9 +232,7 @@ impl ClusterNode {
     ) -> Result<Served, Error> {
         let access = work.access(options.id);
         let _running = self.deletions.admit(first, &database.name, access)?;
-        let admission = (access == Access::Read).then(|| self.router.admission());
-        let served = self
-            .router
+        self.router
             .execute(first, work, options)
             .await
             .or_else(|failure| match failure {
@@ -243,13 +241,7 @@ impl ClusterNode {
                     Err(Error::UnknownDatabase(database.name.clone()))
                 }
                 failure => Err(failure.into()),
-            })?;
-        if let Some(admission) = &admission {
-            self.router
-                .check_accounts_after_read(admission, first, options.consistency)
-                .await?;
-        }
-        Ok(served)
+            })
     }
 
     /// Reads one document unless its body exceeds `max_bytes`.
@@ -260,13 +252,8 @@ impl ClusterNode {
         max_bytes: usize,
         consistency: Consistency,
     ) -> Result<(Found, Option<Position>), Error> {
-        let admission = self.router.admission();
         let map = self.find(database).await?;
-        let found = self.router.look_up(&map, key, max_bytes, consistency).await?;
-        self.router
-            .check_accounts_after_read(&admission, map.first, consistency)
-            .await?;
-        Ok(found)
+        Ok(self.router.look_up(&map, key, max_bytes, consistency).await?)
     }
 
     /// The nodes that clients can connect to, and the database's leader.

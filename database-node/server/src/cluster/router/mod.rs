@@ -37,7 +37,7 @@ use pliantdb_cluster_driver::Handle;
 use pliantdb_core::access::Accounts;
 use pliantdb_core::{
     CollectionName, Consistency, DocumentId, Error, GroupId, LatestPosition, Operation, Outcome, Position,
-    Rejection, Request, RequestId, Response,
+    Rejection, Request, RequestId, Response, Subslot,
 };
 use pliantdb_storage::shard::{Partitioner, operation_slot};
 use pliantdb_storage::{AsyncDatabase, AsyncDatabaseSnapshot, Found, SharedAccounts, StateStore};
@@ -56,6 +56,7 @@ use peer::Peer;
 pub(crate) use peers::Peers;
 pub(crate) use remote_snapshot::RemoteSnapshot;
 use replica::Replica;
+pub(crate) use revocation::Admission;
 pub(crate) use shards::target::moved;
 pub(crate) use shards::{ClusterSnapshot, OpenSnapshot, Purpose, ShardWork, shard_of};
 use shards::{Coordinating, SchemaChange, target};
@@ -256,8 +257,7 @@ impl Router {
         options: RequestOptions,
     ) -> Result<Served, Failure> {
         let (access, generated) = (work.access(options.id), OnceLock::new());
-        let admission = (access != Access::Read).then(|| self.admission());
-        let admission = admission.as_ref();
+        let admission = &self.admission();
         let request_id = || {
             options
                 .id
@@ -285,7 +285,7 @@ impl Router {
             let sharded = catalog.map_of(first).filter(|map| map.is_sharded());
             let partitioner = sharded.map(|map| self.partitioner(map));
             async move {
-                if let Some(admission) = admission {
+                if access != Access::Read {
                     self.check_accounts_before_write(admission, attempt.target)
                         .await?;
                 }
@@ -309,7 +309,7 @@ impl Router {
             }
         };
         let group = || Some(self.groups.get(choose(self.catalog().ok()?.as_ref())?));
-        match (
+        let served = match (
             self.run_anywhere(access, identity, request_id, choose, attempt)
                 .await,
             &work,
@@ -326,7 +326,12 @@ impl Router {
                 self.patch(first, patch.clone(), options.id).await
             }
             (result, _) => result,
+        }?;
+        if access == Access::Read {
+            self.check_accounts_after_read(admission, options.consistency, choose)
+                .await?;
         }
+        Ok(served)
     }
 
     /// Appends a prepared operation to a group's log, or to that of its first document or key. A schema change goes to the
@@ -407,7 +412,23 @@ impl Router {
         max_bytes: usize,
         consistency: Consistency,
     ) -> Result<(Found, Option<Position>), Failure> {
-        let slot = self.partitioner(map).slot_of(&collection, &id);
+        let (admission, slot) = (self.admission(), self.partitioner(map).slot_of(&collection, &id));
+        let found = self
+            .look_up_in((map, slot), (collection, id), max_bytes, consistency)
+            .await?;
+        let choose = |catalog: &Catalog| Some(catalog.map_of(map.first)?.group_of(slot));
+        self.check_accounts_after_read(&admission, consistency, choose)
+            .await?;
+        Ok(found)
+    }
+
+    async fn look_up_in(
+        self: &Arc<Self>,
+        (map, slot): (&ShardMap, Subslot),
+        (collection, id): (CollectionName, DocumentId),
+        max_bytes: usize,
+        consistency: Consistency,
+    ) -> Result<(Found, Option<Position>), Failure> {
         let group = &self.groups.get(map.group_of(slot));
         if let Some(local) = self.readable(group, consistency).await?
             && Replica::wait_for_locks(&local, Some((&collection, std::slice::from_ref(&id))))

@@ -4,16 +4,16 @@
 
 use std::convert::identity;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use pliantdb_cluster::NodeId;
 use pliantdb_cluster::node::Freshness;
 use pliantdb_cluster::routing::{Access, Attempt, Failure};
 use pliantdb_core::access::Accounts;
-use pliantdb_core::{Consistency, Error, GroupId};
-use tokio::time::timeout;
+use pliantdb_core::{Consistency, Error, GroupId, RequestId};
+use tokio::time::{Instant, timeout};
 
-use super::{Router, rpc};
+use super::{Catalog, Group, Router, now_ms, rpc};
 use crate::security::accounts_lease::LEASE;
 
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -75,26 +75,31 @@ impl Router {
         Ok(())
     }
 
-    /// Checks the accounts before the result of a read from `group` is returned. A read that needs no leader is not checked.
-    pub(crate) async fn check_accounts_after_read(
+    /// Checks the accounts before the result of a read is returned. `choose` picks the group that served it.
+    ///
+    /// A read is not checked if it needs no leader, or if the node was never cut off while it ran.
+    pub(super) async fn check_accounts_after_read(
         self: &Arc<Self>,
         admission: &Admission,
-        group: GroupId,
         consistency: Consistency,
+        choose: impl Fn(&Catalog) -> Option<GroupId>,
     ) -> Result<(), Failure> {
         let needs_leader = matches!(consistency, Consistency::Linearizable | Consistency::Quorum);
-        if !needs_leader || !admission.may_be_revoked_within(Duration::ZERO) {
+        if !needs_leader
+            || !admission.may_be_revoked_within(Duration::ZERO)
+            || self.accounts_lease.is_confirmed_since(admission.at)
+        {
             return Ok(());
         }
-        let group = &self.groups.get(group);
-        let attempt = |attempt: Attempt| async move {
+        let attempt = |group: Arc<Group>, attempt: Attempt, _: &Catalog| async move {
             // The target is only a guess, and this node itself while it knows no leader.
-            self.shard(group, attempt)
+            self.shard(&group, attempt)
                 .read_index(Freshness::Linearizable)
                 .await?;
             self.check_accounts_with(admission, attempt.target).await
         };
-        Box::pin(self.run(group, Access::LeaderRead, identity, attempt)).await
+        let new_id = || RequestId::new(now_ms(), rand::random());
+        Box::pin(self.run_anywhere(Access::LeaderRead, identity, new_id, choose, attempt)).await
     }
 
     /// Checks that `target` knows no revocation since `admission`.

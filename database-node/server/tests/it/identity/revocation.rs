@@ -175,6 +175,7 @@ fn requests_held_by_a_cut_off_node_fail_after_a_revocation() {
     let (cluster, address) = (TestCluster::new(), reserved_address());
     let [mut a, mut b, c] = three_nodes_at(&cluster, address);
     let key = create_key(&a, &c);
+    succeed(&a, "PUT /v1/kept", "");
     a.kill();
     b.kill();
     // These span the end of the connections and the end of the lease.
@@ -191,6 +192,7 @@ fn requests_held_by_a_cut_off_node_fail_after_a_revocation() {
         (WRITE, "1"),
         ("GET /v1/default/c/secret", ""),
         ("GET /v1/default/c", ""),
+        ("DELETE /v1/kept", ""),
     ] {
         let mut stream = begin(&c, &key, request, body);
         assert_is_held(&mut stream);
@@ -200,6 +202,27 @@ fn requests_held_by_a_cut_off_node_fail_after_a_revocation() {
     let a = cluster.start_at("a", address, &[&token_flag(&cluster)]);
     let _b = cluster.start("b", &[&token_flag(&cluster)]);
     assert_held_requests_fail(&a, &c, &key, held);
+    succeed(&a, "GET /v1/kept", "");
+}
+
+#[test]
+fn long_poll_survives_the_revocation_of_another_key() {
+    let cluster = TestCluster::new();
+    std::fs::write(cluster.path("token"), TOKEN).unwrap();
+    let mut a = cluster.start("a", &[&token_flag(&cluster)]);
+    a.token = Some(TOKEN);
+    let poll = || {
+        create_key(&a, &a);
+        // Longer than a lease.
+        let mut stream = begin(&a, TOKEN, "GET /v1/default/_changes?from=now&wait=4s", "");
+        assert_is_held(&mut stream);
+        succeed(&a, "DELETE /v1/_keys/app", "");
+        let mut response = String::new();
+        stream.read_to_string(&mut response).unwrap();
+        response
+    };
+    // A starved node can take itself for cut off.
+    eventually(poll, |response| response.starts_with("HTTP/1.1 200"));
 }
 
 #[test]

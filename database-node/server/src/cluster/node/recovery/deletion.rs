@@ -108,8 +108,12 @@ impl Deletions {
 impl ClusterNode {
     /// Returns when the archive, if there is one, has all writes of a database. The database then stays fenced for its deletion.
     pub(in crate::cluster::node) async fn drain_archive(&self, name: &DatabaseName) -> Result<(), Error> {
+        let handle = name.clone().into();
+        if self.catalog()?.find(&handle).is_err() {
+            self.catch_up_meta().await;
+        }
         // The deletion itself reports an unknown database, or cancels a restore.
-        let Ok(map) = self.find(&name.clone().into()).await else {
+        let Ok(map) = self.catalog()?.find(&handle) else {
             return Ok(());
         };
         if self.catalog()?.meta.apply_version() < FENCE_VERSION {
