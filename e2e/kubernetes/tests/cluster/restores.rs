@@ -116,7 +116,7 @@ fn clone_cannot_write_to_the_path_that_its_recreated_source_takes_over() {
     let refused = try_back_up(&namespace, "staging", &location, "staging");
     let message = refused["message"].as_str().unwrap_or_default();
     assert!(
-        refused["phase"] == "Failed" && message.contains("/shop, last written"),
+        refused["phase"] == "Failed" && message.contains("clone/shop@"),
         "{refused}"
     );
 
