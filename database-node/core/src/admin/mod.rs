@@ -207,8 +207,8 @@ pub struct DatabaseStatus {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Bootstrap {
-    /// Bootstrap a new cluster with the node's existing databases. Serialized as `"found"`, which older nodes require.
-    #[serde(alias = "bootstrap")]
+    /// Bootstrap a new cluster with the node's existing databases.
+    #[serde(rename = "bootstrap", alias = "found")]
     Found,
     /// Join an existing cluster through these seed nodes, given as `host:port`. At least one is required.
     Join(Vec<String>),
@@ -273,8 +273,8 @@ pub struct Promotion {
     #[serde(default)]
     pub accept_split_brain: bool,
     /// Unsafe recovery after a majority of the meta group is permanently lost: the node continues on its own. Send the
-    /// request directly to that node. In JSON, `unsafeRecovery` is accepted too; older nodes accept only `alone`.
-    #[serde(default, alias = "unsafeRecovery")]
+    /// request directly to that node. In JSON, it is `unsafeRecovery`.
+    #[serde(default, rename = "unsafeRecovery", alias = "alone")]
     pub alone: bool,
 }
 
@@ -420,7 +420,7 @@ mod tests {
         let join = Bootstrap::Join(vec!["db-1:6482".to_owned()]);
         assert_eq!(serde_json::to_string(&join).unwrap(), r#"{"join":["db-1:6482"]}"#);
         assert_eq!(
-            serde_json::from_str::<Bootstrap>(r#""found""#).unwrap(),
+            serde_json::from_str::<Bootstrap>(r#""bootstrap""#).unwrap(),
             Bootstrap::Found
         );
         let failover = Failover {
@@ -432,11 +432,10 @@ mod tests {
     }
 
     #[test]
-    fn renamed_fields_are_accepted_and_serialized_with_their_old_names() {
-        let bootstrap: Bootstrap = serde_json::from_str(r#""bootstrap""#).unwrap();
-        assert_eq!(serde_json::to_value(bootstrap).unwrap(), "found");
+    fn bootstrap_and_unsafe_recovery_have_their_documented_names() {
+        assert_eq!(serde_json::to_value(Bootstrap::Found).unwrap(), "bootstrap");
         let promotion: Promotion = serde_json::from_str(r#"{"unsafeRecovery": true}"#).unwrap();
-        assert_eq!(serde_json::to_value(promotion).unwrap()["alone"], true);
+        assert_eq!(serde_json::to_value(promotion).unwrap()["unsafeRecovery"], true);
     }
 
     #[test]

@@ -91,7 +91,7 @@ impl NodeClient {
     /// # Errors
     /// [`NodeError::Refused`] if the node is already initialized, or is asked to join although it has databases.
     pub async fn initialize(&self, node: &Address, bootstrap: &Bootstrap) -> Result<(), NodeError> {
-        self.change(node, Method::POST, "/formation", Some(bootstrap))
+        self.change(node, Method::POST, "/bootstrap", Some(bootstrap))
             .await
             .map(drop)
     }

@@ -230,7 +230,7 @@ async fn each_change_uses_the_right_route_and_body() {
         ("PUT /admin/v1/cluster/mode", r#"{"mode":"Quorum"}"#),
         ("POST /admin/v1/cluster/promote", r#"{"node":"shop-1","#),
         (
-            "POST /admin/v1/cluster/formation",
+            "POST /admin/v1/cluster/bootstrap",
             r#"{"join":["shop-0.shop-nodes:6482"]}"#,
         ),
         ("POST /admin/v1/cluster/nodes/shop%2D2/drain", ""),

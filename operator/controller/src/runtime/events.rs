@@ -106,7 +106,7 @@ fn status_events(before: &PliantClusterStatus, now: &PliantClusterStatus) -> Vec
             .map_or(String::new(), |leader| format!("{leader} is now the leader; "));
         let note = format!(
             "{new_leader}a forced failover may have lost unreplicated writes. If the failed nodes come back, list \
-             the lost writes with: kubectl exec POD -- pliant-node cluster lost"
+             the lost writes with: kubectl exec POD -- pliant-node cluster lost-writes"
         );
         events.push(event(EventType::Warning, "LossyFailover", "Failover", &note));
     }

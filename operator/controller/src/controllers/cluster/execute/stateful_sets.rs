@@ -26,6 +26,7 @@ use crate::metrics::Verb;
 use crate::runtime::apply::{apply, check_owner, with_preconditions};
 use crate::runtime::context::Context;
 use crate::runtime::error::{Error, FailureKind, is_not_found};
+use crate::runtime::fingerprint::fingerprint;
 use crate::runtime::{events, names};
 
 /// How long to wait for an orphaning delete of a StatefulSet.
@@ -63,7 +64,15 @@ pub async fn reconcile(
     let is_removed = |set: &str| valid.groups.iter().all(|group| group.set != set);
     let remaining = observed.sets.iter_mut().filter(|(name, _)| is_removed(name));
     for (name, set) in remaining {
-        retire(context, valid, name, set, cluster_status.as_ref()).await?;
+        retire(
+            context,
+            valid,
+            name,
+            set,
+            &observed.inventory,
+            cluster_status.as_ref(),
+        )
+        .await?;
     }
     Ok(problem)
 }
@@ -97,7 +106,7 @@ async fn reconcile_group(
         // Only now, or the old StatefulSet would recreate them with the old size.
         pvcs::discard(context, cluster, &plan).await?;
     }
-    write_release(context, valid, group, &record, &observed.inventory).await?;
+    write_release(context, valid, &group.set, &record, &observed.inventory).await?;
     let keep_claim_size = grow_refusal.is_some();
     apply_stateful_set(context, valid, group, set, record, replicas, keep_claim_size).await?;
     match held {
@@ -144,7 +153,13 @@ async fn choose_release(
     if let Some(recorded) = set.record.as_ref().filter(|_| lacks_issuer) {
         return Ok((recorded.clone(), Held::No, None));
     }
-    let built = build::release(valid, group);
+    let mut built = build::release(valid, group);
+    // A renamed configuration key is no reason to restart the nodes. They get it with the next other change.
+    if let Some(recorded) = &set.record
+        && fingerprint(&build::with_current_keys(valid, &recorded.release)) == fingerprint(&built)
+    {
+        built.clone_from(&recorded.release);
+    }
     let (chosen, held) = release::choose(group, set.record.clone(), built, &valid.schedule, is_broken, now);
     if let Some(recorded) = set
         .record
@@ -164,12 +179,12 @@ async fn choose_release(
 async fn write_release(
     context: &Context,
     valid: &ValidCluster,
-    group: &Group,
+    set: &str,
     record: &Record,
     inventory: &Inventory,
 ) -> Result<(), Error> {
     // The record goes first, so that after a crash the next leader continues with the same release.
-    let written = build::record(valid, &group.set, record);
+    let written = build::record(valid, set, record);
     apply(context, valid, inventory.get(&written), &written).await?;
     let config = build::config_map(valid, &record.release);
     apply(context, valid, inventory.get(&config), &config)
@@ -213,6 +228,7 @@ async fn retire(
     valid: &ValidCluster,
     name: &str,
     set: &mut NodeSet,
+    inventory: &Inventory,
     cluster_status: Option<&ClusterStatus>,
 ) -> Result<(), Error> {
     let replicas = plan::replicas(name, 0, set.replicas(), cluster_status);
@@ -221,9 +237,18 @@ async fn retire(
     };
     let api = context.api::<StatefulSet>(&valid.namespace);
     if set.pods.iter().any(pods::is_failing) && build::node_image(live) != Some(valid.image.as_str()) {
-        context.metrics.record_write(Verb::Patch, "StatefulSet");
         let container = json!({"name": build::CONTAINER, "image": valid.image});
-        let template = json!({"spec": {"containers": [container]}});
+        let mut template = json!({"spec": {"containers": [container]}});
+        // That image may reject the recorded configuration.
+        if let Some(record) = &mut set.record {
+            record.release = build::with_current_keys(valid, &record.release);
+            write_release(context, valid, name, record, inventory).await?;
+            let pod = record.release.template.spec.as_ref();
+            if let Some(volumes) = pod.and_then(|pod| pod.volumes.as_ref()) {
+                template["spec"]["volumes"] = json!(volumes);
+            }
+        }
+        context.metrics.record_write(Verb::Patch, "StatefulSet");
         let patch =
             Patch::Strategic(json!({"metadata": {"uid": live.uid()}, "spec": {"template": template}}));
         let patched = api.patch(name, &PatchParams::default(), &patch).await;

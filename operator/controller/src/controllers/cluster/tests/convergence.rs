@@ -344,7 +344,7 @@ fn step(method: &str, path: &str, body: &str, pod: &str) -> Step {
         name.expect("a name").replace("%2D", "-")
     };
     match (method, path) {
-        ("POST", "/formation") => match read(body) {
+        ("POST", "/bootstrap") => match read(body) {
             Bootstrap::Found => Step::Bootstrap { node: pod.to_owned() },
             Bootstrap::Join(seeds) => Step::Join {
                 node: pod.to_owned(),

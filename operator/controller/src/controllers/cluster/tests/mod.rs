@@ -5,6 +5,7 @@ mod convergence;
 mod exposure;
 mod kept_volumes;
 mod name_conflicts;
+mod previous_release;
 mod restores;
 mod storage;
 mod stuck;
