@@ -130,7 +130,6 @@ pub struct CreateKeyArgs {
     /// User that the key authenticates as
     #[arg(
         long,
-        alias = "of",
         value_name = "USER",
         required_unless_present = "roles",
         conflicts_with = "roles"

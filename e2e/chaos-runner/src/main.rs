@@ -84,7 +84,7 @@ struct Arguments {
     #[arg(long)]
     keep: bool,
     /// Stop, as on an interrupt, when the process with this PID exits.
-    #[arg(long, alias = "while", value_name = "PID")]
+    #[arg(long, value_name = "PID")]
     parent_pid: Option<u32>,
     /// Print the fault schedule and exit.
     #[arg(long)]

@@ -67,7 +67,7 @@ impl AdminApi {
         let leads = |pod: &&String| {
             self.call(pod, "metrics", &[])
                 .stdout
-                .contains("\npliantdb_cluster_supervises 1")
+                .contains("\npliantdb_cluster_is_meta_leader 1")
         };
         let find = || self.addresses.keys().find(leads).cloned();
         wait_for("a meta leader", Duration::from_secs(60), find, Option::is_some).unwrap_or_default()

@@ -79,7 +79,6 @@ enum ClusterCommand {
         admin: AdminArgs,
     },
     /// Print the unreplicated writes that the --admin node lost in forced failovers, as JSON lines
-    #[command(alias = "lost")]
     LostWrites {
         /// Delete the records after printing them
         #[arg(long)]
@@ -165,7 +164,7 @@ pub(crate) struct PromoteArgs {
 
     /// With --force: recover from a single node after a majority of the meta group is lost, such as one of two nodes.
     /// --admin must point to the surviving node
-    #[arg(long, alias = "alone", requires = "force")]
+    #[arg(long, requires = "force")]
     unsafe_recovery: bool,
 
     #[command(flatten)]

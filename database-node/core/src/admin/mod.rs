@@ -208,7 +208,7 @@ pub struct DatabaseStatus {
 #[serde(rename_all = "camelCase")]
 pub enum Bootstrap {
     /// Bootstrap a new cluster with the node's existing databases.
-    #[serde(rename = "bootstrap", alias = "found")]
+    #[serde(rename = "bootstrap")]
     Found,
     /// Join an existing cluster through these seed nodes, given as `host:port`. At least one is required.
     Join(Vec<String>),
@@ -274,7 +274,7 @@ pub struct Promotion {
     pub accept_split_brain: bool,
     /// Unsafe recovery after a majority of the meta group is permanently lost: the node continues on its own. Send the
     /// request directly to that node. In JSON, it is `unsafeRecovery`.
-    #[serde(default, rename = "unsafeRecovery", alias = "alone")]
+    #[serde(default, rename = "unsafeRecovery")]
     pub alone: bool,
 }
 

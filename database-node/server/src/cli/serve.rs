@@ -1,5 +1,6 @@
 //! The `serve` and `check` commands.
 
+use std::env;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -133,6 +134,12 @@ impl ServeArgs {
         let (settings, identity) =
             Settings::load_with_identity(self.inputs.clone(), self.identity.clone(), self.config.as_deref())
                 .map_err(Failure::usage)?;
+        // Unknown variables are ignored, but without this one every new node would bootstrap a cluster of its own.
+        if env::var_os("PLIANT_AWAIT_FORMATION").is_some() && self.inputs.await_formation.is_none() {
+            return Err(Failure::usage(
+                "PLIANT_AWAIT_FORMATION is set, but is no longer read; rename it to PLIANT_AWAIT_BOOTSTRAP",
+            ));
+        }
         let role = self.role()?;
         role.check(&settings).map_err(Failure::usage)?;
         Ok((settings, identity, role))

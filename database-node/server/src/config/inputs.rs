@@ -1,6 +1,5 @@
 //! Unvalidated settings. Flags, environment variables and the configuration file share the same set.
 
-use std::env;
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
@@ -89,12 +88,11 @@ pub struct Inputs {
     /// s3://bucket/path [default: none]
     #[arg(
         long = "backup-destinations",
-        alias = "backup-places",
-        env = env_with_alias("PLIANT_BACKUP_DESTINATIONS", "PLIANT_BACKUP_PLACES"),
+        env = "PLIANT_BACKUP_DESTINATIONS",
         value_name = "DESTINATION,…",
         value_delimiter = ','
     )]
-    #[serde(rename = "backupDestinations", alias = "backupPlaces")]
+    #[serde(rename = "backupDestinations")]
     pub backup_places: Option<Vec<String>>,
 
     /// Refuse writes when the free disk space drops below this [default: 5% of the disk, from 64Mi to 1Gi]
@@ -176,14 +174,13 @@ pub struct Inputs {
     /// [default: false]
     #[arg(
         long = "await-bootstrap",
-        alias = "await-formation",
-        env = env_with_alias("PLIANT_AWAIT_BOOTSTRAP", "PLIANT_AWAIT_FORMATION"),
+        env = "PLIANT_AWAIT_BOOTSTRAP",
         value_name = "BOOL",
         num_args = 0..=1,
         require_equals = true,
         default_missing_value = "true"
     )]
-    #[serde(rename = "awaitBootstrap", alias = "awaitFormation")]
+    #[serde(rename = "awaitBootstrap")]
     pub await_formation: Option<bool>,
 
     /// The name of the cluster, if this node bootstraps it [default: pliantdb]
@@ -202,15 +199,6 @@ pub struct Inputs {
     /// A PEM file with the CA certificate that verifies the nodes' certificates
     #[arg(long, env = "PLIANT_NODES_AUTHORITY_FILE", value_name = "FILE")]
     pub nodes_authority_file: Option<PathBuf>,
-}
-
-/// Selects the environment variable to read, because clap supports only one per argument. `name` takes precedence.
-fn env_with_alias(name: &'static str, alias: &'static str) -> &'static str {
-    if env::var_os(name).is_none() && env::var_os(alias).is_some() {
-        alias
-    } else {
-        name
-    }
 }
 
 impl Inputs {

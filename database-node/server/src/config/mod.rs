@@ -417,7 +417,7 @@ mod tests {
             auditLog: /a
             masterKeyFile: /k
             maxBodySize: 1Mi
-            backupPlaces: [/backups, s3://bucket/db]
+            backupDestinations: [/backups, s3://bucket/db]
             minFreeSpace: 5000
             logFormat: json
             logLevel: debug

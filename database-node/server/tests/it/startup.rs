@@ -25,11 +25,14 @@ fn startup_error(data: &Path, arguments: &[&str]) -> String {
 }
 
 #[test]
-fn renamed_variables_work_under_both_names() {
-    for variable in ["PLIANT_AWAIT_BOOTSTRAP", "PLIANT_AWAIT_FORMATION"] {
+fn await_bootstrap_variable_is_read_and_its_former_name_is_refused() {
+    for (variable, expected) in [
+        ("PLIANT_AWAIT_BOOTSTRAP", "awaitBootstrap is set"),
+        ("PLIANT_AWAIT_FORMATION", "rename it to PLIANT_AWAIT_BOOTSTRAP"),
+    ] {
         let output = command().arg("check").env(variable, "true").output().unwrap();
         let error = String::from_utf8(output.stderr).unwrap();
-        assert!(error.contains("awaitBootstrap is set"), "{variable}: {error}");
+        assert!(error.contains(expected), "{variable}: {error}");
     }
 }
 

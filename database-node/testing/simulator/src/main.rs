@@ -33,13 +33,13 @@ struct Arguments {
     #[arg(long)]
     sharding: bool,
     /// Print every event to standard error.
-    #[arg(long = "verbose", alias = "loud")]
+    #[arg(long)]
     verbose: bool,
     /// Continue after a seed fails.
     #[arg(long)]
     keep_going: bool,
     /// Enable each seeded bug in turn, and report how many seeds it takes to detect it.
-    #[arg(id = "seeded-bugs", long = "seeded-bugs", alias = "mistakes")]
+    #[arg(id = "seeded-bugs", long = "seeded-bugs")]
     seeded_bugs: bool,
     /// With --seeded-bugs: test only the bug with this name. Can be repeated.
     #[arg(long, value_name = "NAME", value_parser = parse_bug, requires = "seeded-bugs")]

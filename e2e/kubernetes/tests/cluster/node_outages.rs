@@ -182,7 +182,7 @@ fn forced_failover_preserves_unreplicated_writes_as_lost(database: &Database<'_>
     database.signal(&old, "CONT");
     database.await_members(3, Duration::from_secs(120));
     database.await_ready();
-    let lost = ["exec", &old, "--", "pliant-node", "cluster", "lost"];
+    let lost = ["exec", &old, "--", "pliant-node", "cluster", "lost-writes"];
     wait_for(
         "the lost write to be listed",
         Duration::from_secs(30),

@@ -20,7 +20,7 @@ struct Thing(u32);
 fn any_node_takes_snapshots_and_complete_backups() {
     let _shared = TESTBED_LOCK.read();
     let namespace = Namespace::new("moments");
-    let env = json!([{"name": "PLIANT_BACKUP_PLACES", "value": BACKUP_DESTINATION}]);
+    let env = json!([{"name": "PLIANT_BACKUP_DESTINATIONS", "value": BACKUP_DESTINATION}]);
     let spec = json!({"nodes": 4, "mode": "Quorum", "podTemplate": {"env": env}});
     let database = Database::create(&namespace, "db", &spec);
     namespace.await_condition("db", "ModeReached", "True", "AsWanted");

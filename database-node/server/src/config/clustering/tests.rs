@@ -65,7 +65,7 @@ fn reads_every_key() {
         }
     );
     assert_eq!(clustering(files).advertise.with_port(1), "[::1]:1");
-    let awaits = |value| format!("{{awaitFormation: {value}, tokenFile: /t, {}", &files[1..]);
+    let awaits = |value| format!("{{awaitBootstrap: {value}, tokenFile: /t, {}", &files[1..]);
     assert_eq!(clustering(&awaits(true)).forming, BootstrapMode::Await);
     assert_eq!(clustering(&awaits(false)).forming, BootstrapMode::Found);
 }
@@ -122,7 +122,7 @@ fn errors_name_the_setting_and_the_fix() {
             &["joinTokenFile is set and join is not"],
         ),
         (
-            "awaitFormation: true",
+            "awaitBootstrap: true",
             &["awaitBootstrap is set and nodesListen is not"],
         ),
         (

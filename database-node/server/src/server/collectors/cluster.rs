@@ -186,8 +186,6 @@ fn counters(cluster: &Cluster, encoder: &mut DescriptorEncoder<'_>) -> Result<()
     counter("cluster_halts", help, None, events.halted)?;
     let help = "Forced failovers of a group to this node's replica. Each may have lost unreplicated writes";
     counter("cluster_forced_failovers", help, None, events.forced)?;
-    let help = "Deprecated: use pliantdb_cluster_forced_failovers_total";
-    counter("cluster_forced", help, None, events.forced)?;
     let help = "Unreplicated log entries on this node that were lost in a forced failover";
     counter("cluster_entries_lost", help, None, events.entries_lost)?;
     let help = "Snapshots installed by replicas on this node";
@@ -208,8 +206,6 @@ fn replicas(sample: &Sample, encoder: &mut DescriptorEncoder<'_>) -> Result<(), 
     };
     let help = "Whether this node is the meta leader: 1 or 0";
     gauge("cluster_is_meta_leader", help, usize::from(sample.is_meta_leader))?;
-    let help = "Deprecated: use pliantdb_cluster_is_meta_leader";
-    gauge("cluster_supervises", help, usize::from(sample.is_meta_leader))?;
     let leads = sample
         .local
         .iter()
@@ -268,14 +264,11 @@ fn replicas(sample: &Sample, encoder: &mut DescriptorEncoder<'_>) -> Result<(), 
             }
         }
     }
-    let mut seconds = |name: &str, help: &str| {
-        let kind = last_contact.metric_type();
-        last_contact.encode(encoder.encode_descriptor(name, help, Some(&Unit::Seconds), kind)?)
-    };
     let help = "Time since the last contact with a node. Reported by the meta leader only";
-    seconds("cluster_node_last_contact", help)?;
-    let help = "Deprecated: use pliantdb_cluster_node_last_contact_seconds";
-    seconds("cluster_node_silent", help)?;
+    let kind = last_contact.metric_type();
+    let descriptor =
+        encoder.encode_descriptor("cluster_node_last_contact", help, Some(&Unit::Seconds), kind)?;
+    last_contact.encode(descriptor)?;
     let help = "Log entries by which a node's replica of a database lags its leader; with several shards, the largest lag. \
  Reported by the meta leader only";
     let descriptor =

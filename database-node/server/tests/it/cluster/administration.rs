@@ -289,7 +289,7 @@ fn unsafe_recovery_of_two_node_cluster() {
             "{undecided}"
         );
     }
-    let promotion = json!({"node": "b", "force": true, "oldLeaderIsGone": true, "alone": true});
+    let promotion = json!({"node": "b", "force": true, "oldLeaderIsGone": true, "unsafeRecovery": true});
     let start = std::time::Instant::now();
     loop {
         // Rejected until the leader has been unreachable for long enough.
@@ -393,7 +393,6 @@ fn malformed_input_gets_bounded_client_error() {
     ];
     let paths = [
         ("POST", "/bootstrap"),
-        ("POST", "/formation"),
         ("POST", "/join-tokens"),
         ("PUT", "/mode"),
         ("POST", "/promote"),
@@ -527,9 +526,13 @@ fn exports_cluster_metrics() {
     let lag = r#"pliantdb_cluster_replica_lag_entries{node="b",database="default"} "#;
     assert!(value(lag).is_some_and(|lag| lag < 10.0), "{metrics}");
     for node in ["a", "b", "c"] {
-        let name = format!("pliantdb_cluster_node_silent_seconds{{node=\"{node}\"}} ");
+        let name = format!("pliantdb_cluster_node_last_contact_seconds{{node=\"{node}\"}} ");
         let line = metrics.lines().find_map(|line| line.strip_prefix(&name)).unwrap();
         assert!(line.parse::<f64>().unwrap() < 3.0, "{line}");
     }
-    assert!(!b.admin_get("/metrics", &[]).body.contains("cluster_node_silent"));
+    assert!(
+        !b.admin_get("/metrics", &[])
+            .body
+            .contains("cluster_node_last_contact")
+    );
 }

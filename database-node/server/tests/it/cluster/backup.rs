@@ -290,7 +290,7 @@ fn nodes_with_different_master_keys_or_none_write_one_encrypted_backup() {
     let c = cluster.join(
         "c",
         &token(&a),
-        &["--backup-places", &backups, "--allow-unencrypted"],
+        &["--backup-destinations", &backups, "--allow-unencrypted"],
     );
     until(&a, |status| names(status).len() == 3 && is_settled(status));
     assert_eq!(a.put("/v1/default/items/1", "7").status, 201);

@@ -184,7 +184,7 @@ fn old_leader_keeps_lost_writes_after_forced_failover() {
     until(&b, is_settled);
     assert_eq!(a.get("/v1/default/people/ada").json(), json!({"name": "Ada"}));
     let lost = |args: &[&str]| {
-        let printed = text(&a, &[&["lost"], args].concat());
+        let printed = text(&a, &[&["lost-writes"], args].concat());
         let lines = printed
             .lines()
             .map(|line| serde_json::from_str::<Value>(line).unwrap());
@@ -227,7 +227,7 @@ fn unsafe_recovery_of_two_node_cluster() {
     let force = ["promote", "b", "--force", "--old-leader-is-gone"];
     let start = Instant::now();
     loop {
-        let output = command_at(&b, &[&force[..], &["--alone"]].concat())
+        let output = command_at(&b, &[&force[..], &["--unsafe-recovery"]].concat())
             .output()
             .unwrap();
         let error = String::from_utf8_lossy(&output.stderr);

@@ -374,7 +374,7 @@ fn succeeds(command: &mut Command) {
 fn backup_from_any_node_restores_standalone() {
     let cluster = TestCluster::new();
     let backups = cluster.path("backups");
-    let allowed = ["--backup-places", backups.to_str().unwrap()];
+    let allowed = ["--backup-destinations", backups.to_str().unwrap()];
     let [a, b, c] = cluster.three_with(&allowed);
     expect(&administer(&a, "PUT", "/mode", &json!({"mode": "Quorum"})), 202);
     until(&a, |status| status["mode"] == "Quorum" && is_settled(status));
@@ -475,7 +475,7 @@ fn snapshot_is_consistent_on_node_without_replica() {
 fn backup_is_rejected_without_meta_leader() {
     let cluster = TestCluster::new();
     let backups = cluster.path("backups");
-    let allowed = ["--backup-places", backups.to_str().unwrap()];
+    let allowed = ["--backup-destinations", backups.to_str().unwrap()];
     let [a, mut b, mut c] = cluster.three_with(&allowed);
     let back_up = || {
         let mut backing_up = command();

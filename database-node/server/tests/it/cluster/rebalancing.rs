@@ -237,7 +237,13 @@ fn forced_recovery_takes_databases_from_other_survivors_and_names_the_lost_ones(
         node.kill();
     }
     until(&d, |status| status["supervised"] == false);
-    let recovery = ["promote", "d", "--force", "--old-leader-is-gone", "--alone"];
+    let recovery = [
+        "promote",
+        "d",
+        "--force",
+        "--old-leader-is-gone",
+        "--unsafe-recovery",
+    ];
     let output = command_at(&d, &recovery).output().unwrap();
     let notes = String::from_utf8_lossy(&output.stderr);
     let lost = notes.lines().find(|line| line.contains("not recovered yet"));

@@ -75,7 +75,7 @@ fn imported_shards_carry_the_filter_into_the_restored_cluster() {
 
 fn assert_backup_carries_the_filter(cluster: TestCluster) {
     let backups = cluster.path("backups");
-    let source = cluster.three_with(&[EUROPE, ["--backup-places", backups.to_str().unwrap()]].concat());
+    let source = cluster.three_with(&[EUROPE, ["--backup-destinations", backups.to_str().unwrap()]].concat());
     text(&source[0], &["switch", "quorum"]);
     text(
         &source[0],
@@ -101,7 +101,7 @@ fn filter_can_be_set_before_other_nodes_join_and_survives_a_restart() {
     let backups = cluster.path("backups");
     let source = Node::start_with(
         &cluster.path("source"),
-        &["--backup-places", backups.to_str().unwrap()],
+        &["--backup-destinations", backups.to_str().unwrap()],
     );
     assert_eq!(source.put("/v1/shop", "").status, 201);
     let first = restore_from(&cluster, &source);
@@ -118,7 +118,7 @@ fn automatic_failover_promotes_no_excluded_node() {
     let backups = cluster.path("backups");
     let source = Node::start_with(
         &cluster.path("source"),
-        &["--backup-places", backups.to_str().unwrap()],
+        &["--backup-destinations", backups.to_str().unwrap()],
     );
     assert_eq!(source.put("/v1/shop", "").status, 201);
     let first = restore_from(&cluster, &source);

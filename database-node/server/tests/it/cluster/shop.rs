@@ -491,7 +491,7 @@ fn shard_by_survives_a_restore_and_max_shards_a_restart() {
     let (backups, data) = (cluster.path("backups"), cluster.path("restored"));
     let (backups, data) = (backups.to_str().unwrap(), data.to_str().unwrap());
     let shop = Shop::on(
-        cluster.three_with(&["--backup-places", backups]),
+        cluster.three_with(&["--backup-destinations", backups]),
         cluster,
         4,
         SCHEMA,

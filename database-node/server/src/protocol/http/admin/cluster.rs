@@ -26,8 +26,6 @@ pub(crate) fn router() -> Router<Arc<App>> {
     Router::new()
         .route("/admin/v1/cluster", get(status))
         .route("/admin/v1/cluster/bootstrap", post(bootstrap))
-        // An alias, which the operator uses because older nodes have no other route.
-        .route("/admin/v1/cluster/formation", post(bootstrap))
         .route("/admin/v1/cluster/full-disks", get(full_disks))
         .route("/admin/v1/cluster/join-tokens", post(create_join_token))
         .route("/admin/v1/cluster/nodes/{name}", delete(remove))

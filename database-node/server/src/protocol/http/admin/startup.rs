@@ -31,8 +31,6 @@ pub(crate) fn router(access: Access) -> Router<Arc<StartupProgress>> {
     let cluster = Router::new()
         .route("/admin/v1/cluster", get(status))
         .route("/admin/v1/cluster/bootstrap", post(bootstrap))
-        // An alias, which the operator uses because older nodes have no other route.
-        .route("/admin/v1/cluster/formation", post(bootstrap))
         .layer(from_fn_with_state(access, auth::authenticate));
     Router::new()
         .route("/healthz", get(health::alive))
