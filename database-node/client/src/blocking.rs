@@ -119,12 +119,6 @@ impl Client {
         self.driver.block_on(self.client.request(request))
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `request`")]
-    pub fn ask(&self, ask: pliantdb_core::protocol::Ask) -> Result<pliantdb_core::protocol::Reply, Error> {
-        self.request(ask)
-    }
-
     fn wrap_database(&self, opened: Result<AsyncRemoteDatabase, Error>) -> Result<RemoteDatabase, Error> {
         Ok(RemoteDatabase {
             database: opened?,

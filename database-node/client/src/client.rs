@@ -150,15 +150,6 @@ impl AsyncClient {
         self.0.request(request, Consistency::default()).await?.result
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `request`")]
-    pub async fn ask(
-        &self,
-        ask: pliantdb_core::protocol::Ask,
-    ) -> Result<pliantdb_core::protocol::Reply, Error> {
-        self.request(ask).await
-    }
-
     fn open<S: Schema>(
         &self,
         name: &str,

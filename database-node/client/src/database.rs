@@ -51,13 +51,6 @@ impl AsyncRemoteDatabase {
         database.with_consistency(self.consistency)
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `with_client`")]
-    #[must_use]
-    pub fn by(&self, client: &AsyncClient) -> Self {
-        self.with_client(client)
-    }
-
     /// Returns a handle to the same database that reads at the given consistency level. Both handles share
     /// [`Self::position`].
     #[must_use]

@@ -166,11 +166,4 @@ impl Error {
     pub fn unexpected_response() -> Self {
         Self::Storage("the response type does not match the request".to_owned())
     }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `unexpected_response`")]
-    #[must_use]
-    pub fn unexpected_answer() -> Self {
-        Self::unexpected_response()
-    }
 }

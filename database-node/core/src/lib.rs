@@ -124,8 +124,3 @@ pub use values::slot::{InvalidSlotCount, Slot, SlotCount};
 #[doc(hidden)]
 pub use values::subslot::{SEGMENTS_VERSION, Subslot};
 pub use values::timestamp::{Clock, Timestamp};
-
-#[doc(hidden)]
-pub use client::connection::{Answer, converse, converse_async};
-#[doc(hidden)]
-pub use machine::request_id::REQUEST_MEMORY;

@@ -90,8 +90,6 @@ pub use engine::proposer::{Done, Proposer};
 pub use engine::writer::QUEUE_CAPACITY;
 pub use engine::{MAX_CHANGES, MAX_WRITE_BYTES};
 pub use error::StorageError;
-#[doc(hidden)]
-pub use layout::catalog::DatabaseMetadata as Makeup;
 pub use layout::catalog::{
     Catalog, DatabaseEntry, DatabaseId, DatabaseMetadata, DatabaseState, ViewRecord, ViewState,
 };
@@ -111,8 +109,6 @@ pub use pliantdb_core::{
     TypedDocument, View, ViewDefinition, ViewEntry, ViewId, ViewName, ViewPolicy, ViewQuery, ViewSchema,
     ViewStatus, Views, WriteAction,
 };
-#[doc(hidden)]
-pub use pliantdb_core::{Answer, REQUEST_MEMORY};
 /// Declared schemas: see [`Database::apply_schema`].
 pub use pliantdb_query as query;
 #[doc(hidden)]

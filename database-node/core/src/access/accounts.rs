@@ -402,13 +402,6 @@ impl Accounts {
         self.roles.get(name).map(Vec::as_slice)
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `custom_role`")]
-    #[must_use]
-    pub fn made_role(&self, name: &RoleName) -> Option<&[Permission]> {
-        self.custom_role(name)
-    }
-
     /// All accounts in order, except the built-in roles.
     pub fn all(&self) -> impl Iterator<Item = Account> {
         let users = self.users.keys().cloned().map(Account::User);

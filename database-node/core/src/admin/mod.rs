@@ -42,9 +42,6 @@ pub const PATH: &str = "/admin/v1/cluster";
 #[doc(hidden)]
 pub const ENCRYPTED: &str = "encrypted";
 
-#[doc(hidden)]
-pub use self::{Bootstrap as Formation, DesiredMode as WantedMode, StartedSwitch as Begun};
-
 /// The state of a cluster, as seen by one node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]

@@ -312,9 +312,6 @@ pub trait StorageConnection: Clone + Send + Sync + 'static {
 /// The result of a [`StorageConnection`] operation: `Result<T, Error>`, or a future of it.
 pub type StorageOutput<S, T> = <<S as StorageConnection>::Database as Connection>::Output<T>;
 
-#[doc(hidden)]
-pub use self::{StorageOutput as Answer, run_steps as converse, run_steps_async as converse_async};
-
 impl From<InvalidName> for Error {
     fn from(error: InvalidName) -> Self {
         Self::invalid(error)

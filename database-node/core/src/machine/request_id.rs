@@ -13,9 +13,6 @@ use crate::{DocumentId, shorten};
 /// past or future is rejected, because it could not be deduplicated. The value is part of [`crate::APPLY_VERSION`].
 pub const DEDUPLICATION_WINDOW: Duration = Duration::from_secs(300);
 
-#[doc(hidden)]
-pub use self::DEDUPLICATION_WINDOW as REQUEST_MEMORY;
-
 /// The last millisecond that 48 bits hold.
 const MAX_MILLIS: u64 = (1 << 48) - 1;
 /// The 74 random bits of a version 7 UUID.

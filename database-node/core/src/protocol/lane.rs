@@ -127,19 +127,6 @@ impl Lane {
     pub fn has_partial_message(&self) -> bool {
         self.start < self.bytes.len()
     }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `push`")]
-    pub fn arrived(&mut self, bytes: &[u8]) {
-        self.push(bytes);
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `has_partial_message`")]
-    #[must_use]
-    pub fn is_amid(&self) -> bool {
-        self.has_partial_message()
-    }
 }
 
 #[cfg(test)]

@@ -54,12 +54,6 @@ pub const MAX_HELLO: usize = 16 << 10;
 /// The maximum size of a server's message, in bytes.
 pub const MAX_SERVER_MESSAGE: usize = 256 << 20;
 
-#[doc(hidden)]
-pub use self::{
-    AccountsRequest as AccountsAsk, MAX_SERVER_MESSAGE as MAX_ANSWER, RequestEnvelope as Question,
-    ServerRequest as Ask, WireMessage as Sent,
-};
-
 /// A client's first message.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {

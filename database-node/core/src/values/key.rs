@@ -105,9 +105,6 @@ pub fn prefix_end(mut key: Vec<u8>) -> Option<Vec<u8>> {
     None
 }
 
-#[doc(hidden)]
-pub use self::prefix_end as behind;
-
 /// The length of the key at the front of `bytes`, or `None` if there is no complete key.
 #[must_use]
 pub fn encoded_length(bytes: &[u8]) -> Option<usize> {

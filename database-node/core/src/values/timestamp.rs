@@ -126,17 +126,8 @@ impl Clock {
         }
     }
 
-    /// Restricts the clock to the share of timestamps that belongs to a shard's slots, so that no two shards of a database
+    /// Restricts the clock to the share of timestamps that belongs to a shard's subslots, so that no two shards of a database
     /// commit at the same timestamp. A shard with all slots keeps all timestamps.
-    #[must_use]
-    pub fn for_slots(self, slots: Range<u16>, count: SlotCount) -> Self {
-        self.for_subslots(
-            Subslot::from_code(slots.start)..Subslot::from_code(slots.end),
-            count,
-        )
-    }
-
-    /// Like [`Clock::for_slots`]. A part of a slot gets a part of that slot's timestamps.
     #[doc(hidden)]
     #[must_use]
     pub fn for_subslots(self, subslots: Range<Subslot>, count: SlotCount) -> Self {
@@ -153,13 +144,6 @@ impl Clock {
     /// Makes all later timestamps greater than `seen`.
     pub fn observe(&mut self, seen: Timestamp) {
         self.last = self.last.max(seen);
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `for_incarnation`")]
-    #[must_use]
-    pub fn of_life(last: Timestamp, incarnation: u32) -> Self {
-        Self::for_incarnation(last, incarnation)
     }
 
     /// The next timestamp, given the wall clock's reading in milliseconds since the Unix epoch.

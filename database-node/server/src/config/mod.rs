@@ -17,8 +17,6 @@ use pliantdb_cluster_transport::socket::canonical;
 use pliantdb_core::shorten;
 use pliantdb_core::units::parse_duration;
 
-#[doc(hidden)]
-pub use clustering::BootstrapMode as Forming;
 pub use clustering::{
     Attribute, BootstrapMode, Clustering, Host, InvalidAttribute, InvalidHost, NodeCertificate,
 };

@@ -105,15 +105,6 @@ impl<'a> NodeBackup<'a> {
         self.state.position(group)
     }
 
-    /// Part of the API of 0.1.1. Always returns `false`, which tells the caller to use [`NodeBackup::import_shards`].
-    ///
-    /// # Errors
-    /// None.
-    #[doc(hidden)]
-    pub fn join_shards(&mut self, _shards: &[crate::shard::Redo]) -> Result<bool, StorageError> {
-        Ok(false)
-    }
-
     /// Imports a database from a snapshot of another replica, and replaces any version that the backup has. `fetch` returns
     /// the chunk after a cursor, as [`crate::group::GroupSnapshot::chunk`] does. One chunk is in memory at a time. Values are
     /// encrypted with this node's keys.

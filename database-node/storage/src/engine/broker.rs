@@ -51,11 +51,6 @@ impl Broker {
         inboxes.iter().for_each(|inbox| inbox.lose(count));
         inboxes.len() as u64
     }
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `notify_lost`")]
-    pub fn lose(&self, database: DatabaseId, count: u64) -> u64 {
-        self.notify_lost(database, count)
-    }
 
     /// Returns the live inboxes of the matching subscriptions. The lock is released on return, so that a woken receiver
     /// can subscribe or publish immediately.

@@ -175,13 +175,6 @@ impl DirectoryConversion {
         })
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `contents`")]
-    #[must_use]
-    pub fn heritage(&self) -> &StandaloneContents {
-        self.contents()
-    }
-
     /// The placement filters that the databases had, if the directory was restored from a cluster's backup.
     ///
     /// # Errors

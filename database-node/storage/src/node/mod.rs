@@ -16,11 +16,6 @@ use std::time::Duration;
 
 pub use crate::backup::node_copy::{CopySource, ImportError, Inventory};
 pub use conversion::{BootstrapData, ConversionStep, DirectoryConversion, StandaloneContents};
-#[doc(hidden)]
-pub use conversion::{
-    BootstrapData as Founding, ConversionStep as GrowthStep, DirectoryConversion as Growth,
-    StandaloneContents as Heritage,
-};
 
 use crate::directory::{DataDirectory, DirectoryKind, Format};
 use crate::embedded::storage::StateStore;

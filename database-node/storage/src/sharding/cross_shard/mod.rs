@@ -30,7 +30,6 @@ mod observation;
 mod operation;
 mod plan;
 mod read;
-mod redo;
 mod replica;
 mod routed;
 pub mod seeded_bugs;
@@ -59,7 +58,6 @@ pub use plan::{
     owner_slot, unique_lookups,
 };
 pub use read::{ShardRead, ShardResponse};
-pub use redo::{Redo, RedoLog};
 pub use replica::ShardReplica;
 pub use routed::{RoutedSnapshot, ShardRouter};
 pub(crate) use routed::{get_all, storage_error};

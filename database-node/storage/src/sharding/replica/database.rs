@@ -100,11 +100,6 @@ impl Database {
         self.entry()?;
         self.engine.notify_messages_lost(self.name(), count)
     }
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `notify_messages_lost`")]
-    pub fn lose_messages(&self, count: u64) -> Result<u64, Error> {
-        self.notify_messages_lost(count)
-    }
 
     /// Updates this node's lazy views and partial reduce results ahead of the next query. Call it on every node, every
     /// few seconds.
@@ -161,10 +156,5 @@ impl Database {
         let state = self.engine.state(self.name());
         let state = state.map_err(|_| StorageError::UnknownDatabase(self.name().clone()))?;
         housekeeping::propose_due(&self.engine, self.name(), &state, retention)
-    }
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `run_maintenance`")]
-    pub fn tend(&self, retention: Duration, keep_running: &dyn Fn() -> bool) -> Result<(), StorageError> {
-        self.run_maintenance(retention, keep_running)
     }
 }

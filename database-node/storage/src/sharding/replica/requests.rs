@@ -143,12 +143,6 @@ impl<S: OrderedStore> GroupState<S> {
         }
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `handle_read`")]
-    pub fn answer(&self, request: &Request) -> Result<Response, Error> {
-        self.handle_read(request)
-    }
-
     /// Converts a write request into an operation to propose, including its documents' view entries. `schematic` is the
     /// database's current schema. With an `id` the operation is applied at most once. Without one, generated document
     /// ids are random.

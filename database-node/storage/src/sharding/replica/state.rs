@@ -230,11 +230,6 @@ impl<S: OrderedStore> GroupState<S> {
     pub fn metadata(&self) -> Arc<DatabaseMetadata> {
         Arc::clone(&self.stored.makeup)
     }
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `metadata`")]
-    pub fn makeup(&self) -> Arc<DatabaseMetadata> {
-        self.metadata()
-    }
 
     /// The last batch written for this group. Once it is durable ([`OrderedStore::durable`]), so is the position. For a
     /// newly opened replica, this is the last batch of the whole store.
