@@ -27,14 +27,8 @@ pub(crate) fn collections(database: &TargetDatabase) -> Result<Vec<CollectionNam
     if let TargetDatabase::Embedded(database) = database {
         return Ok(database.collections()?);
     }
-    match call(database, COLLECTIONS_API, &()) {
-        Ok(Ok(names)) => names.read().map_err(|_| Error::unexpected_response()),
-        Ok(Err(_)) => Err(Error::unexpected_response()),
-        Err(Error::UnknownApi(_)) => Err(Error::Unavailable(
-            "the server runs an older version, which cannot list collections; upgrade it".to_owned(),
-        )),
-        Err(error) => Err(error),
-    }
+    let names = call(database, COLLECTIONS_API, &())?.map_err(|_| Error::unexpected_response())?;
+    names.read().map_err(|_| Error::unexpected_response())
 }
 
 pub(crate) fn find(database: &TargetDatabase, request: &FindRequest) -> Result<FindResponse, Failure> {
@@ -45,10 +39,6 @@ pub(crate) fn find(database: &TargetDatabase, request: &FindRequest) -> Result<F
     };
     match result {
         Ok(Ok(response) | Err(response)) => read(&response),
-        Err(Error::UnknownApi(_)) => Err(Failure::new(
-            Kind::Failed,
-            "the server runs an older version, which has no find; upgrade it",
-        )),
         Err(Error::Invalid(reason)) if Refusal::of(&reason) == Some(Refusal::OverBudget) => {
             Err(Failure::new(
                 Kind::Failed,
@@ -71,14 +61,9 @@ pub(crate) fn schema_command<T: DeserializeOwned>(
     database: &TargetDatabase,
     command: &Command,
 ) -> Result<T, Failure> {
-    match call(database, SCHEMA_API, command) {
-        Ok(Ok(response)) => read(&response),
-        Ok(Err(errors)) => Err(refusal(&read(&errors)?)),
-        Err(Error::UnknownApi(_)) => Err(Failure::new(
-            Kind::Failed,
-            "the server runs an older version, which has no declared schemas; upgrade it",
-        )),
-        Err(error) => Err(error.into()),
+    match call(database, SCHEMA_API, command)? {
+        Ok(response) => read(&response),
+        Err(errors) => Err(refusal(&read(&errors)?)),
     }
 }
 
@@ -92,22 +77,16 @@ pub(crate) fn queue_command<T: DeserializeOwned>(
             "tasks and functions need a running node; start it, and omit --data",
         ));
     }
-    match call(database, pliantdb_queue::QUEUE_API, command) {
-        Ok(Ok(response) | Err(response)) => read(&response),
-        Err(Error::UnknownApi(_)) => Err(Failure::new(
-            Kind::Failed,
-            "the server runs an older version, which has no task queue; upgrade it",
-        )),
-        Err(error) => Err(error.into()),
-    }
+    let (Ok(response) | Err(response)) = call(database, pliantdb_queue::QUEUE_API, command)?;
+    read(&response)
 }
 
-/// The declared schema. `None` also if the server is too old to have one, or does not show it to the caller.
+/// The declared schema. `None` also if the server does not show it to the caller.
 pub(crate) fn schema_if_any(database: &TargetDatabase) -> Result<Option<Schema>, Failure> {
     let stored: Option<Stored> = match call(database, SCHEMA_API, &Command::Get) {
         Ok(Ok(response)) => read(&response)?,
         Ok(Err(_)) => return Err(Error::unexpected_response().into()),
-        Err(Error::UnknownApi(_) | Error::Denied(_)) => None,
+        Err(Error::Denied(_)) => None,
         Err(error) => return Err(error.into()),
     };
     Ok(stored.as_ref().map(Stored::compile).transpose()?)

@@ -52,8 +52,6 @@ pub(crate) struct Session {
     address: Address,
     /// Whether a caller has already handled the disconnect.
     is_disconnect_handled: AtomicBool,
-    /// Whether the server has refused a request for a shard map.
-    lacks_shards_api: AtomicBool,
     send: mpsc::Sender<Vec<u8>>,
     welcome: Welcome,
     /// The local time at which the server's clock showed [`Welcome::now_ms`].
@@ -112,7 +110,6 @@ impl Session {
         let session = Arc::new(Self {
             address: address.clone(),
             is_disconnect_handled: AtomicBool::new(false),
-            lacks_shards_api: AtomicBool::new(false),
             send,
             permits: Semaphore::new(permits.clamp(1, Semaphore::MAX_PERMITS)),
             welcome,
@@ -152,14 +149,6 @@ impl Session {
     /// Returns `true` once, to the first caller after the session has ended.
     pub(crate) fn take_disconnect(&self) -> bool {
         !self.is_open() && !self.is_disconnect_handled.swap(true, Ordering::AcqRel)
-    }
-
-    pub(crate) fn lacks_shards_api(&self) -> bool {
-        self.lacks_shards_api.load(Ordering::Relaxed)
-    }
-
-    pub(crate) fn set_lacks_shards_api(&self) {
-        self.lacks_shards_api.store(true, Ordering::Relaxed);
     }
 
     /// Whether the session accepts requests.

@@ -62,8 +62,7 @@ fn classify(response: Result<AdminResponse, Failure>) -> Attempt {
         Ok(AdminResponse::Problem { status, detail }) => match status {
             401 | 403 => Err(Fault::Denied(detail)),
             404 | 405 => Err(Fault::Unsupported(format!(
-                "{detail}; check that this is its admin listener. A standalone node must become a one-node cluster, and an \
-                 older release must be upgraded"
+                "{detail}; check that this is its admin listener. A standalone node must become a one-node cluster"
             ))),
             501 => Err(Fault::Unsupported(detail)),
             408 | 429 | 502..=504 => Ok(Err(CallError::Unavailable(detail))),

@@ -366,22 +366,12 @@ fn promote(args: &PromoteArgs, out: Output) -> Result<(), Failure> {
 
 /// Names the databases with a shard that was never forced and has not reached its new leader: no survivor may have it.
 fn report_unrecovered(admin: &connection::AdminClient, out: Output) -> Result<(), Failure> {
-    let status = admin.status()?;
-    if status.mode != Mode::OneLeader {
+    if admin.status()?.mode != Mode::OneLeader {
         return Ok(());
     }
-    // Older nodes lack the route, and need none: apart from the meta group, they have one group per database.
-    let mut names: Vec<String> = if status.groups > status.databases.len() + 1 {
-        let shards = shards::fetch(admin, None)?.shards;
-        let pending = shards.iter().filter(|shard| !shard.settled && shard.forced == 0);
-        pending.map(|shard| shard.database.to_string()).collect()
-    } else {
-        let pending = status
-            .databases
-            .iter()
-            .filter(|database| !database.settled && database.forced == 0);
-        pending.map(|database| database.name.to_string()).collect()
-    };
+    let shards = shards::fetch(admin, None)?.shards;
+    let pending = shards.iter().filter(|shard| !shard.settled && shard.forced == 0);
+    let mut names: Vec<_> = pending.map(|shard| shard.database.to_string()).collect();
     names.dedup();
     if !names.is_empty() {
         out.note(&format!(

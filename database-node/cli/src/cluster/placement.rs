@@ -88,7 +88,6 @@ pub(super) fn run(command: &PlacementCommand, out: Output) -> Result<(), Failure
                 prefer: prefer.clone(),
                 spread_by: spread_by.clone(),
             };
-            // Older nodes reject these parameters, so they are sent only if given.
             let parameter =
                 |name, value: &Option<u16>| value.map(|value| format!("&{name}={value}")).unwrap_or_default();
             let path = format!(

@@ -141,7 +141,6 @@ fn split(
     out: Output,
 ) -> Result<(), Failure> {
     let path = format!("/databases/{}/shards/split", path_segment(database));
-    // Older nodes ignore the parameter, and respond when the split has finished.
     let response = admin.send("POST", &format!("{path}?wait=false"), Some(json!(SplitAt { at })))?;
     let at = match parse_json(&response)? {
         SplitStatus::Finished(list) => return show(list, out),

@@ -20,7 +20,7 @@ struct Report<'a> {
     full_disks: &'a [String],
 }
 
-/// The nodes that reject writes for lack of space. A node of an earlier release reports only itself.
+/// The nodes that reject writes for lack of space. A node of 0.1.2 reports only itself.
 fn full_disks(admin: &AdminClient, status: &ClusterStatus) -> Result<Vec<String>, Failure> {
     match admin.try_send("GET", "/full-disks", None)? {
         AdminResponse::Success(names) => connection::parse_json(&names),

@@ -118,15 +118,12 @@ async fn send(session: &Session, call: ServerRequest, timeout: Duration) -> Resu
     }
 }
 
-/// Returns `None` if the database has one shard, or if the server predates shards.
+/// Returns `None` if the database has one shard, or if the caller has no permission in it.
 async fn fetch_shards(
     session: &Session,
     database: &DatabaseName,
     timeout: Duration,
 ) -> Result<Option<ShardLeaders>, Error> {
-    if session.lacks_shards_api() {
-        return Ok(None);
-    }
     let call = ServerRequest::Request {
         database: database.clone().into(),
         request: Request::Call {
@@ -136,11 +133,8 @@ async fn fetch_shards(
     };
     match send(session, call, timeout).await {
         Ok(Reply::Response(Response::Called(Ok(body)))) => body.read().map_err(Error::invalid),
-        // An older server treats the name as a custom API. Repeated calls would only add to its error metrics and logs.
-        Err(Error::UnknownApi(_) | Error::Denied(_)) => {
-            session.set_lacks_shards_api();
-            Ok(None)
-        }
+        // An error would make the client repeat the lookup early.
+        Err(Error::Denied(_)) => Ok(None),
         Ok(_) => Err(Error::unexpected_response()),
         Err(error) => Err(error),
     }

@@ -300,7 +300,7 @@ impl Databases {
     /// The collections that hold documents, in order.
     ///
     /// # Errors
-    /// As [`Databases::request`], and [`crate::execution::work::outdated_node`] if the request had to be forwarded to a node that predates it.
+    /// As [`Databases::request`].
     pub(crate) async fn collections(
         &self,
         database: &DatabaseHandle,

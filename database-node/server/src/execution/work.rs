@@ -141,12 +141,3 @@ impl Output {
         }
     }
 }
-
-/// The error for forwarded work that the receiving node does not know.
-pub(crate) fn outdated_node() -> Error {
-    Error::Unavailable(
-        "the node that holds the database runs an older version, which does not support this request; finish the \
-         upgrade and retry"
-            .to_owned(),
-    )
-}

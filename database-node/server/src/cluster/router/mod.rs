@@ -46,7 +46,7 @@ use crate::cluster::admin::Cluster;
 use crate::execution::detach;
 use crate::execution::executor::Executor;
 use crate::execution::patch::Patch;
-use crate::execution::work::{DeclaredWork, Output, RequestOptions, Served, Work, outdated_node};
+use crate::execution::work::{DeclaredWork, Output, RequestOptions, Served, Work};
 use crate::security::accounts_lease::AccountsLease;
 pub(crate) use batch::serve_batch;
 pub(crate) use catalog::Catalog;
@@ -309,23 +309,18 @@ impl Router {
             }
         };
         let group = || Some(self.groups.get(choose(self.catalog().ok()?.as_ref())?));
-        let served = match (
-            self.run_anywhere(access, identity, request_id, choose, attempt)
-                .await,
-            &work,
-        ) {
+        let served = match self
+            .run_anywhere(access, identity, request_id, choose, attempt)
+            .await
+        {
             // The leader's response is too large to forward, so the lagging local replica has to serve the read.
-            (Err(Failure::Rejected(Error::AnswerTooLarge { .. })), _)
+            Err(Failure::Rejected(Error::AnswerTooLarge { .. }))
                 if access == Access::Read
                     && let Some(group) = group().filter(|group| group.serves(&work)) =>
             {
                 Box::pin(self.replica(&group).read_when_caught_up(work.clone())).await
             }
-            // Patches from different nodes then conflict with each other, but stay atomic.
-            (Err(Failure::Rejected(error)), Work::Patch(patch)) if error == outdated_node() => {
-                self.patch(first, patch.clone(), options.id).await
-            }
-            (result, _) => result,
+            result => result,
         }?;
         if access == Access::Read {
             self.check_accounts_after_read(admission, options.consistency, choose)

@@ -12,7 +12,7 @@ use pliantdb_core::{Operation, Outcome, Rejection, Request};
 use tokio::time::sleep;
 
 use super::{Group, Router, ShardWork, batch, rpc};
-use crate::execution::work::{DeclaredWork, RequestOptions, Served, Work, outdated_node};
+use crate::execution::work::{DeclaredWork, RequestOptions, Served, Work};
 
 /// Caps a forwarded long poll, because the number of concurrent long polls between nodes is limited.
 const MAX_FORWARDED_WAIT: Duration = Duration::from_secs(1);
@@ -54,7 +54,6 @@ impl Peer<'_> {
                 .is_err(),
             work => matches!(work, Work::Shard(_, ShardWork::Propose(_))),
         };
-        let has_fallback = matches!(work, Work::Collections | Work::Patch(_));
         let request = rpc::encode(&rpc::Forward {
             group: self.group.id,
             work,
@@ -83,10 +82,7 @@ impl Peer<'_> {
         let response = self
             .while_leader(self.router.peers.send(node, pool, &request))
             .await?;
-        match rpc::decode_response::<rpc::Forward>(&response) {
-            Err(failure) if has_fallback && rpc::is_unknown_request(&failure) => Err(outdated_node().into()),
-            result => result,
-        }
+        rpc::decode_response::<rpc::Forward>(&response)
     }
 
     /// Also waits until the local replica has applied the operation, because the caller then reads there.

@@ -26,7 +26,7 @@ use crate::access::Caller;
 use crate::dispatch::idempotency::{IdempotencyKey, key_reused};
 use crate::dispatch::{Called, EndpointRequest, NotCalled, Outcome, Write};
 use crate::execution::patch::Patch;
-use crate::execution::work::{RequestOptions, outdated_node};
+use crate::execution::work::RequestOptions;
 use crate::limits::request_memory::Reserved;
 use crate::protocol::app::App;
 use crate::telemetry::metrics::{self, OperationTracker, Protocol};
@@ -414,11 +414,11 @@ impl Exchange {
         }
     }
 
-    /// The collections with documents that the caller may see. `None` if only an outdated node could list them.
+    /// The collections with documents that the caller may see.
     pub(crate) async fn collections(
         &self,
         database: &DatabaseHandle,
-    ) -> Result<Option<Vec<CollectionName>>, Problem> {
+    ) -> Result<Vec<CollectionName>, Problem> {
         let tracker = self.track("collections");
         let listing = self
             .app
@@ -427,9 +427,8 @@ impl Exchange {
         match tokio::time::timeout(self.app.request_timeout, tracker.observe(listing)).await {
             Ok(Ok((names, position))) => {
                 self.response_position.record(position);
-                Ok(Some(names))
+                Ok(names)
             }
-            Ok(Err(error)) if error == outdated_node() => Ok(None),
             Ok(Err(error)) => Err(error.into()),
             Err(_) => Err(Problem::timed_out(self.app.request_timeout)),
         }

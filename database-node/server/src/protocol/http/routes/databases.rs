@@ -75,9 +75,7 @@ pub(crate) async fn describe(exchange: Exchange) -> Result<Response, Problem> {
         return Err(unexpected());
     };
     let schema = exchange.app.dispatcher().schema_of(&database.name).await?;
-    let names = exchange.collections(&database).await?;
-    let is_partial = names.is_none();
-    let names = names.into_iter().flatten();
+    let names = exchange.collections(&database).await?.into_iter();
     let mut collections: BTreeMap<CollectionName, Vec<Value>> =
         names.map(|name| (name, Vec::new())).collect();
     for view in schema.iter().flat_map(|schema| &schema.views) {
@@ -96,16 +94,13 @@ pub(crate) async fn describe(exchange: Exchange) -> Result<Response, Problem> {
         .map(|(name, views)| json!({ "name": name, "views": views }))
         .collect();
     let shards = exchange.app.databases.shard_count(&database).await?;
-    let mut description = json!({
+    let description = json!({
         "name": database.name,
         "number": database.number,
         "shards": shards,
         "schema": schema.map(|schema| schema.name),
         "collections": collections,
     });
-    if is_partial {
-        description["partial"] = Value::Bool(true);
-    }
     Ok(Json(description).into_response())
 }
 
