@@ -37,7 +37,7 @@ pub struct Rebalance {
     pub repair_delay: Duration,
 
     /// The size above which a shard is split in Quorum mode, before compression. At least 64Ki. Splits and merges are part
-    /// of rebalancing plans. Nodes that predate shards ignore this field.
+    /// of rebalancing plans.
     #[serde(default = "default_shard_size")]
     #[x_kube(validation = Rule::new("!quantity(self).isLessThan(quantity('64Ki'))").message("shardSize must be at least 64Ki"))]
     pub shard_size: Quantity,

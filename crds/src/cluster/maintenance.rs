@@ -143,8 +143,7 @@ pub struct Decision {
     pub not_before: Option<Time>,
 
     /// Blocks the operation until it is approved. The requested change stays in the spec, and a different change counts
-    /// as a new operation. `kubectl pliant` also sets `notBefore` to the year 9999, for older operators that ignore
-    /// this field.
+    /// as a new operation.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub cancelled: bool,
 

@@ -126,11 +126,6 @@ impl NodeClient {
     ) -> Result<Vec<T>, NodeError> {
         let path = format!("/v1/_{collection}");
         let response = self.send(node, Method::GET, &path, NO_BODY, READ_TIMEOUT).await?;
-        if response.status == StatusCode::NOT_FOUND {
-            return Err(NodeError::Refused(
-                "the nodes' version is too old for this resource; upgrade the cluster".into(),
-            ));
-        }
         let mut listing: std::collections::BTreeMap<String, Vec<T>> = read(&check_status(response)?)?;
         Ok(listing.remove(collection).unwrap_or_default())
     }

@@ -19,12 +19,12 @@ pub struct Layout {
 }
 
 impl NodeClient {
-    /// The rebalancing status; `None` if the node predates the route.
+    /// The rebalancing status.
     ///
     /// # Errors
     /// [`NodeError`].
-    pub async fn rebalance_status(&self, node: &Address) -> Result<Option<RebalanceReport>, NodeError> {
-        self.get_optional(node, "/rebalance").await
+    pub async fn rebalance_status(&self, node: &Address) -> Result<RebalanceReport, NodeError> {
+        self.get(node, "/rebalance").await
     }
 
     /// Changes the rebalancing settings.
@@ -79,12 +79,17 @@ impl NodeClient {
         node: &Address,
         database: &DatabaseName,
     ) -> Result<Option<Explanation>, NodeError> {
-        self.get_optional(node, &format!("/databases/{database}/placement"))
-            .await
+        let path = format!("/databases/{database}/placement");
+        let response = self
+            .request(node, Method::GET, &path, NO_BODY, READ_TIMEOUT)
+            .await?;
+        match response.status {
+            StatusCode::NOT_FOUND => Ok(None),
+            _ => read(&check_status(response)?).map(Some),
+        }
     }
 
-    /// Sets the placement of a database, and creates the database with `layout` if it is missing. Nodes that predate
-    /// shards refuse any layout but the empty one.
+    /// Sets the placement of a database, and creates the database with `layout` if it is missing.
     ///
     /// # Errors
     /// [`NodeError::Refused`] if the rule is invalid or, except in a dry run, cannot be met.
@@ -107,7 +112,7 @@ impl NodeClient {
         read(&self.change(node, Method::PUT, &path, Some(placement)).await?)
     }
 
-    /// The limits on a database's number of shards; `None` if the node predates shards.
+    /// The limits on a database's number of shards.
     ///
     /// # Errors
     /// [`NodeError`].
@@ -115,9 +120,8 @@ impl NodeClient {
         &self,
         node: &Address,
         database: &DatabaseName,
-    ) -> Result<Option<ShardLimits>, NodeError> {
-        self.get_optional(node, &format!("/databases/{database}/shards"))
-            .await
+    ) -> Result<ShardLimits, NodeError> {
+        self.get(node, &format!("/databases/{database}/shards")).await
     }
 
     /// Changes the limits of an existing database.
@@ -168,17 +172,10 @@ impl NodeClient {
             .map(drop)
     }
 
-    async fn get_optional<T: DeserializeOwned>(
-        &self,
-        node: &Address,
-        path: &str,
-    ) -> Result<Option<T>, NodeError> {
+    async fn get<T: DeserializeOwned>(&self, node: &Address, path: &str) -> Result<T, NodeError> {
         let response = self
             .request(node, Method::GET, path, NO_BODY, READ_TIMEOUT)
             .await?;
-        match response.status {
-            StatusCode::NOT_FOUND => Ok(None),
-            _ => read(&check_status(response)?).map(Some),
-        }
+        read(&check_status(response)?)
     }
 }

@@ -126,11 +126,6 @@ pub fn is_replaced(error: &kube::Error) -> bool {
     status.code == 422 && causes.any(|cause| cause.field == "metadata.uid")
 }
 
-/// Whether server-side apply failed because the installed CRD lacks a field.
-pub fn is_unknown_field(error: &kube::Error) -> bool {
-    matches!(error, kube::Error::Api(status) if status.message.contains("field not declared in schema"))
-}
-
 /// The API server's message as one bounded line, without object dumps.
 pub fn api_message(error: &kube::Error) -> String {
     let text = match error {

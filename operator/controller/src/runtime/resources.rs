@@ -66,9 +66,6 @@ pub fn cluster_not_found(name: &str) -> String {
     format!("spec.cluster: there is no PliantCluster {name} in this namespace")
 }
 
-/// The status fields that the CRDs of 0.1.1 lack.
-const NEWER_STATUS_FIELDS: [&str; 3] = ["apiKeys", "clusterId", "schemaHistory"];
-
 /// Writes the status if it differs from `before`.
 pub async fn write_status<K: Namespaced, S: Serialize + PartialEq>(
     context: &Context,
@@ -80,18 +77,11 @@ pub async fn write_status<K: Namespaced, S: Serialize + PartialEq>(
         return Ok(());
     }
     let (kind, name) = (K::kind(&()), resource.name_any());
-    let mut patch = json!({"apiVersion": K::api_version(&()), "kind": kind, "metadata": {"uid": resource.uid()}, "status": status});
+    let patch = json!({"apiVersion": K::api_version(&()), "kind": kind, "metadata": {"uid": resource.uid()}, "status": status});
     let params = PatchParams::apply(names::FIELD_MANAGER).force();
     context.metrics.record_write(Verb::Patch, &kind);
     let api = context.api::<K>(&resource.namespace().unwrap_or_default());
-    let mut written = api.patch_status(&name, &params, &Patch::Apply(&patch)).await;
-    if written.as_ref().is_err_and(super::error::is_unknown_field)
-        && let Some(status) = patch["status"].as_object_mut()
-    {
-        tracing::warn!(%kind, "The CRD is older than the operator; apply the current CRDs");
-        status.retain(|field, _| !NEWER_STATUS_FIELDS.contains(&field.as_str()));
-        written = api.patch_status(&name, &params, &Patch::Apply(&patch)).await;
-    }
+    let written = api.patch_status(&name, &params, &Patch::Apply(&patch)).await;
     written
         .map(drop)
         .map_err(Error::api(format!("write the status of the {kind} {name}")))
@@ -173,31 +163,5 @@ pub async fn set_finalizer<K: Namespaced>(
         Err(error) => Err(Error::api(format!("change the finalizers of the {kind} {name}"))(
             error,
         )),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::samples;
-    use crate::samples::api::Api;
-
-    #[tokio::test]
-    async fn status_is_written_without_the_fields_that_an_older_crd_lacks() {
-        let api = Api::default();
-        api.objects().undeclared = Some("clusterId");
-        let status = json!({"observedGeneration": 1, "clusterId": "c1"});
-        let path = "/apis/pliantdb.dev/v1alpha1/namespaces/store/pliantdatabases/orders";
-        let stored =
-            json!({"metadata": {"name": "orders", "namespace": "store"}, "spec": {"cluster": "shop"}});
-        api.objects().by_path.insert(path.into(), stored.clone());
-        let database: pliant_crds::PliantDatabase = serde_json::from_value(stored).expect("a PliantDatabase");
-        write_status(&samples::context(&api), &database, None, &status)
-            .await
-            .expect("written");
-        assert_eq!(
-            api.objects().by_path[path]["status"],
-            json!({"observedGeneration": 1})
-        );
     }
 }

@@ -1,7 +1,5 @@
 //! `kubectl pliant cancel`: cancels a pending operation, a rebalance or a mode switch.
 
-use jiff::Timestamp;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt;
 use pliant_crds::{Decision, Mode, OperationKind, PliantCluster, PliantClusterStatus, SwitchPhase};
 use serde_json::json;
@@ -10,9 +8,6 @@ use super::decision::{self, OperationArgs};
 use crate::access::Access;
 use crate::failure::Failure;
 use crate::output::Output;
-
-/// The start of the year 9999, the last year that RFC 3339 can represent.
-const NEVER: Timestamp = Timestamp::constant(253_370_764_800, 0);
 
 #[derive(Clone, Debug, PartialEq)]
 enum Cancelled {
@@ -33,8 +28,7 @@ pub(crate) async fn run(args: &OperationArgs, access: &Access, out: Output) -> R
             Cancelled::Operation(operation) | Cancelled::Plan(operation) => {
                 let decision = Decision {
                     operation: operation.clone(),
-                    // An older operator ignores `cancelled`, and would otherwise read this as an approval.
-                    not_before: Some(Time(NEVER)),
+                    not_before: None,
                     cancelled: true,
                     in_window: false,
                 };

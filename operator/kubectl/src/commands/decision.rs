@@ -44,9 +44,7 @@ pub(crate) struct DeferArgs {
 }
 
 pub(crate) async fn approve(args: &ApproveArgs, access: &Access, out: Output) -> Result<(), Failure> {
-    // An operator that predates `inWindow` would take a decision without `notBefore` for "at once".
-    let not_before = args.next_window.then(Timestamp::now);
-    let (cluster, pending) = decide(&args.target, not_before, args.next_window, access).await?;
+    let (cluster, pending) = decide(&args.target, None, args.next_window, access).await?;
     let operation = pending.name;
     let has_windows = cluster
         .spec

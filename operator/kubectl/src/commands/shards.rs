@@ -92,16 +92,6 @@ fn field(stderr: &str, name: &str) -> Option<String> {
 }
 
 fn failure(pod: &str, code: Option<i32>, stderr: &str) -> Failure {
-    if stderr.contains("unrecognized subcommand") || stderr.contains("unexpected argument 'split'") {
-        return Failure::failed(format!(
-            "{pod} runs a version of PliantDB without shards; upgrade the cluster"
-        ));
-    }
-    if stderr.contains("--at") && stderr.contains("invalid digit") {
-        return Failure::usage(format!(
-            "{pod} runs a version of PliantDB that cannot divide a slot; give --at a whole slot, or upgrade the cluster"
-        ));
-    }
     let kinds = [Kind::Usage, Kind::Unreachable, Kind::Denied];
     let kind = match kinds.into_iter().find(|kind| code == Some(kind.code().into())) {
         Some(kind) => kind,

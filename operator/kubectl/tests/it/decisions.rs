@@ -83,7 +83,7 @@ fn pending_upgrade_is_cancelled_until_approved() {
     );
     assert_eq!(
         decisions(),
-        json!([{"operation": "upgrade-shop-1", "notBefore": "9999-01-01T00:00:00Z", "cancelled": true}])
+        json!([{"operation": "upgrade-shop-1", "cancelled": true}])
     );
     api.run(&["approve", "shop"]);
     assert_eq!(decisions(), json!([{"operation": "upgrade-shop-1"}]));

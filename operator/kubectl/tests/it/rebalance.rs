@@ -112,7 +112,7 @@ fn a_manual_plan_is_deferred_approved_for_a_window_and_cancelled() {
     assert_eq!(deferred["inWindow"], Value::Null);
     let approved = decide(&["approve", "shop", "--next-window"], "for the next window");
     assert!(
-        approved["inWindow"] == true && approved["notBefore"].is_string(),
+        approved["inWindow"] == true && approved["notBefore"].is_null(),
         "{approved}"
     );
     assert_eq!(

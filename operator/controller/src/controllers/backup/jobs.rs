@@ -21,8 +21,8 @@ use crate::runtime::resources::{Namespaced, created_at};
 const START_TIMEOUT: SignedDuration = SignedDuration::from_mins(10);
 /// A log comes from the kubelet, which may be unreachable.
 const LOG_TIMEOUT: Duration = Duration::from_secs(3);
-/// The flags that older images refuse, with the fields that they come from.
-const NEWER_FLAGS: [(&str, &str); 6] = [
+/// The flags that the image of 0.1.2 refuses, with the fields that they come from.
+const NEWER_FLAGS: [(&str, &str); 2] = [
     (
         "--allow-missing-databases",
         "spec.bootstrap.backup.allowMissingDatabases",
@@ -31,10 +31,6 @@ const NEWER_FLAGS: [(&str, &str); 6] = [
         "--allow-plaintext-keys",
         "spec.bootstrap.backup.allowPlaintextKeys",
     ),
-    ("--time", "spec.bootstrap.backup.time"),
-    ("--cluster", "spec.bootstrap.backup.clusterId"),
-    ("--if-missing", "spec.bootstrap.backup.ifMissing"),
-    ("--verify", "spec.verify"),
 ];
 
 #[derive(Debug, PartialEq, Eq)]
@@ -182,12 +178,11 @@ fn termination(pod: &Pod) -> Option<&ContainerStateTerminated> {
 /// The error at the end of the log.
 fn error_message(ended: &ContainerStateTerminated) -> String {
     let log = ended.message.as_deref().unwrap_or_default();
-    if log.contains("unexpected argument") || log.contains("unrecognized subcommand") {
-        let refused = NEWER_FLAGS
-            .into_iter()
-            .find(|(flag, _)| log.contains(&format!("unexpected argument '{flag}")));
-        let subject = refused.map_or("this operation", |(_, field)| field);
-        return format!("the cluster's image is too old for {subject}; upgrade the cluster");
+    let refused = NEWER_FLAGS
+        .into_iter()
+        .find(|(flag, _)| log.contains(&format!("unexpected argument '{flag}")));
+    if let Some((_, field)) = refused {
+        return format!("the cluster's image is too old for {field}; upgrade the cluster");
     }
     match log.rsplit_once("pliant-node: ") {
         Some((_, error)) => single_line(error),

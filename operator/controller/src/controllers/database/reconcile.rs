@@ -213,10 +213,7 @@ pub(super) async fn apply(
         if (was_set || spec.max_shards.is_some())
             && connection.status.apply_version >= layout::MAX_SHARDS_VERSION
         {
-            maximum = client
-                .shard_limits(node, name)
-                .await?
-                .and_then(|limits| limits.max_shards?);
+            maximum = client.shard_limits(node, name).await?.max_shards.flatten();
         }
         if let Some(limits) = layout::changed_limits(spec, &explanation, maximum) {
             client.set_shard_limits(node, name, limits).await?;

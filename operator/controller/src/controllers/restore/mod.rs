@@ -21,7 +21,7 @@ use serde::Deserialize;
 use super::cluster::reconcile_result::Problem;
 use crate::runtime::resources;
 
-/// What `pliant-node restore --report-file` writes. Versions up to 0.1.1 write nothing.
+/// What `pliant-node restore --report-file` writes.
 #[derive(Debug, Default, PartialEq, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(super) struct Report {

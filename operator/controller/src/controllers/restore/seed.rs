@@ -251,9 +251,7 @@ async fn run_job(
             if status.as_ref().is_some_and(RestoreStatus::is_unfinished)
                 && cluster.restore() != status.as_ref()
             {
-                return Ok(in_progress(
-                    "recording status.restore; if this persists, apply the current CRDs".into(),
-                ));
+                return Ok(in_progress("recording status.restore".into()));
             }
             // From now on, `spec.storage.retention` decides about the PVC.
             let annotations = json!({REQUEST_ANNOTATION: null, RESTORED_ANNOTATION: valid.uid, BACKUP_ANNOTATION: report.backup});

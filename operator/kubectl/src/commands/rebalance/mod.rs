@@ -100,15 +100,7 @@ async fn watch(access: &Access, name: &str, out: Output) -> Result<(), Failure> 
 async fn read(access: &Access, name: &str) -> Result<View, Failure> {
     let cluster = access.cluster(name).await?;
     let selector = ListParams::default().labels(&objects::selector(name));
-    let records = match access.api::<PliantRebalance>().list(&selector).await {
-        Ok(records) => records.items,
-        Err(kube::Error::Api(status)) if status.code == 404 => {
-            return Err(Failure::failed(
-                "the CRD pliantrebalances.pliantdb.dev is not installed: upgrade the operator and its CRDs",
-            ));
-        }
-        Err(error) => return Err(error.into()),
-    };
+    let records = access.api::<PliantRebalance>().list(&selector).await?.items;
     let records = records
         .into_iter()
         .filter(|record| record.spec.cluster == cluster.name_any() && record.status.is_some());

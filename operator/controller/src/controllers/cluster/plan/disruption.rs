@@ -53,7 +53,7 @@ pub fn blocks_evictions(observed: &Observed) -> bool {
             };
             health.unhealthy.iter().any(is_at_risk) || (is_closed && !health.complete)
         }
-        // Older nodes report no health, and a sole leader can be replaced only in a settled cluster.
+        // There is no health report without a meta leader, and a sole leader can be replaced only in a settled cluster.
         _ if is_closed && observed.pods().any(is_joining) => true,
         _ if status.nodes.iter().all(|node| is_serving(&node.name)) => {
             !plan::is_settled(status) || !status.nodes.iter().all(plan::has_caught_up)

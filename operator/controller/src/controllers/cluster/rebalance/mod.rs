@@ -245,8 +245,8 @@ async fn read(
     if !is_supported(cluster) {
         return Ok(None);
     }
-    let status = client.rebalance_status(node).await?;
-    Ok(status.filter(|report| report.status.state != PlannerState::Unavailable))
+    let report = client.rebalance_status(node).await?;
+    Ok((report.status.state != PlannerState::Unavailable).then_some(report))
 }
 
 /// The settings go first, so that no plan starts with the previous bandwidth.

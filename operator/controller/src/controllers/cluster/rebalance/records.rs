@@ -18,7 +18,7 @@ use super::report;
 use crate::metrics::{RebalanceEvent, Verb};
 use crate::runtime::apply::with_preconditions;
 use crate::runtime::context::Context;
-use crate::runtime::error::{Error, is_not_found, is_refusal};
+use crate::runtime::error::Error;
 use crate::runtime::{events, names};
 
 const KIND: &str = "PliantRebalance";
@@ -47,9 +47,7 @@ pub(super) async fn sync(
         return Ok(());
     };
     let api = context.api::<PliantRebalance>(&namespace);
-    let Some(mut records) = list(context, cluster).await? else {
-        return Ok(());
-    };
+    let mut records = list(context, cluster).await?;
     // Only the current plan gets a new record, so that a deleted record of an ended plan stays deleted.
     if let Some(spec) = current.map(|plan| report::identity(cluster, plan))
         && !records.contains_key(&spec.plan)
@@ -91,7 +89,7 @@ pub(super) async fn sync(
 /// Marks the unfinished plans of a stopped cluster as waiting, with `message`.
 pub(super) async fn suspend(context: &Context, cluster: &PliantCluster, message: &str) -> Result<(), Error> {
     let mut remaining = 0;
-    for record in list(context, cluster).await?.unwrap_or_default().values() {
+    for record in list(context, cluster).await?.values() {
         let Some(stored) = &record.status else { continue };
         let phase = match stored.phase {
             RebalancePhase::Running | RebalancePhase::Paused => RebalancePhase::Paused,
@@ -113,27 +111,18 @@ pub(super) async fn suspend(context: &Context, cluster: &PliantCluster, message:
     Ok(())
 }
 
-/// The cluster's records by plan id; `None` if there can be none.
-async fn list(
-    context: &Context,
-    cluster: &PliantCluster,
-) -> Result<Option<BTreeMap<i64, PliantRebalance>>, Error> {
+/// The cluster's records by plan id.
+async fn list(context: &Context, cluster: &PliantCluster) -> Result<BTreeMap<i64, PliantRebalance>, Error> {
     let api = context.api::<PliantRebalance>(&cluster.namespace().unwrap_or_default());
-    let listed = match api
-        .list(&ListParams::default().labels(&names::cluster_selector(&cluster.name_any())))
-        .await
-    {
-        Ok(listed) => listed,
-        // The CRD or its RBAC rules are not installed. Rebalancing works without the records.
-        Err(error) if is_not_found(&error) || is_refusal(&error) => return Ok(None),
-        Err(error) => return Err(Error::api("list the PliantRebalances")(error)),
-    };
+    let selector = ListParams::default().labels(&names::cluster_selector(&cluster.name_any()));
+    let listed = api.list(&selector).await;
+    let listed = listed.map_err(Error::api("list the PliantRebalances"))?;
     let is_owned = |record: &PliantRebalance| {
         let mut owners = record.owner_references().iter();
         owners.any(|owner| Some(&owner.uid) == cluster.metadata.uid.as_ref())
     };
     let owned = listed.items.into_iter().filter(is_owned);
-    Ok(Some(owned.map(|record| (record.spec.plan, record)).collect()))
+    Ok(owned.map(|record| (record.spec.plan, record)).collect())
 }
 
 async fn create(
@@ -303,15 +292,6 @@ mod tests {
             .await
             .expect("recorded");
         assert_eq!(api.objects().writes, writes);
-    }
-
-    #[tokio::test]
-    async fn a_missing_crd_is_not_an_error() {
-        let api = Api::default();
-        api.objects().unknown = Some(RECORDS);
-        let status = status(Some(plan(1, &[1])));
-        let synced = sync(&samples::context(&api), &samples::cluster(), &status, &[], None).await;
-        assert!(synced.is_ok() && api.objects().writes == 0, "{synced:?}");
     }
 
     #[test]

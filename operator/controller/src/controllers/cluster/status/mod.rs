@@ -149,7 +149,7 @@ pub fn status(
     }
 }
 
-/// The status without the fields that were added for rebalancing and restores.
+/// The status without the fields that report the progress of rebalancing and restores.
 pub fn without_progress(status: &PliantClusterStatus) -> PliantClusterStatus {
     let mut status = status.clone();
     status.rebalance = None;

@@ -11,7 +11,7 @@ use crate::controllers::cluster::reconcile_result::ReconcileResult;
 use crate::controllers::cluster::{Reconciliation, build};
 use crate::metrics::{ClusterHealth, Verb};
 use crate::runtime::context::Context;
-use crate::runtime::error::{Error, is_not_found, is_unknown_field};
+use crate::runtime::error::{Error, is_not_found};
 use crate::runtime::{events, names};
 
 impl Reconciliation<'_> {
@@ -43,26 +43,7 @@ impl Reconciliation<'_> {
         let before = cluster.status.clone().unwrap_or_default();
         // The progress of a move changes all the time, and must not cause an immediate reconciliation.
         let has_changed = without_progress(&now) != without_progress(&before);
-        let mut written = write_status(context, cluster, &now).await;
-        // The installed CRD may predate `status.mode.provisional`, `status.restore`, or even rebalancing.
-        let mut without_provisional = now.clone();
-        if let Some(mode) = &mut without_provisional.mode {
-            mode.provisional = false;
-        }
-        let without_restore = PliantClusterStatus {
-            restore: None,
-            ..without_provisional.clone()
-        };
-        for older in [
-            &without_provisional,
-            &without_restore,
-            &without_progress(&without_restore),
-        ] {
-            if written.as_ref().is_err_and(is_unknown_field) {
-                written = write_status(context, cluster, older).await;
-            }
-        }
-        match written {
+        match write_status(context, cluster, &now).await {
             Ok(()) => events::publish_changes(context, cluster, &before, &now).await,
             // The cluster was just deleted.
             Err(error) if is_not_found(&error) => {}

@@ -1,8 +1,10 @@
 //! `spec.bootstrap`, with an operator that restarts before every reconciliation.
 
+use std::sync::Arc;
+
 use serde_json::{Value, json};
 
-use super::{CLUSTERS, CORE, SETS, api, cluster, condition, get, put, run_reconcile, set_spec};
+use super::{CLUSTERS, CORE, SETS, api, cluster, condition, get, put, reconcile, run_reconcile, set_spec};
 use crate::samples;
 use crate::samples::api::Api;
 
@@ -82,20 +84,28 @@ async fn warnings_of_the_seed_become_one_restore_warning() {
 
 #[tokio::test]
 async fn no_node_starts_until_the_seed_is_recorded() {
-    let old_crd = after_seed(0, SEEDED).await;
-    old_crd.objects().undeclared = Some("restore");
+    let unwritable = after_seed(0, SEEDED).await;
+    unwritable.objects().undeclared = Some("restore");
+    for _ in 0..4 {
+        let result = reconcile(Arc::new(cluster(false)), samples::context(&unwritable)).await;
+        assert!(result.is_err() && !has_nodes(&unwritable));
+    }
+
     let lost_report = after_seed(0, SEEDED).await;
     lost_report
         .objects()
         .by_path
         .remove(&format!("{CORE}/pods/attempt"));
     let truncated = after_seed(0, &SEEDED[..9]).await;
-    let old_image = after_seed(2, "error: unexpected argument '--time' found").await;
+    let old_image = after_seed(2, "error: unexpected argument '--allow-missing-databases' found").await;
     for (api, type_, expected) in [
-        (old_crd, "Progressing", "apply the current CRDs"),
         (lost_report, "Progressing", "with the Job"),
         (truncated, "Degraded", "malformed"),
-        (old_image, "Degraded", "too old for spec.bootstrap.backup.time"),
+        (
+            old_image,
+            "Degraded",
+            "too old for spec.bootstrap.backup.allowMissingDatabases",
+        ),
     ] {
         settle(&api).await;
         let (_, message) = condition(&api, type_);
