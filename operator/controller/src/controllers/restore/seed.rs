@@ -231,10 +231,6 @@ async fn run_job(
         JobState::Succeeded(Some(report)) => {
             let report = match serde_json::from_str::<Report>(&report) {
                 Ok(report) => report,
-                Err(_) if report.is_empty() => Report {
-                    backup: source.id.clone(),
-                    ..Report::default()
-                },
                 Err(error) => {
                     let error = format!("the report of the Job {name} is malformed: {error}");
                     return Ok(ReconcileResult::blocked(failed(error)));

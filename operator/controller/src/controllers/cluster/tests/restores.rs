@@ -52,7 +52,6 @@ async fn report_of_the_seed_decides_whether_databases_are_loaded() {
         (SEEDED, "Pending"),
         (r#"{"missing": true}"#, "Skipped"),
         (r#"{"backup": "b1"}"#, "Completed"),
-        ("", "Completed"),
     ] {
         let api = after_seed(0, report).await;
         settle(&api).await;
