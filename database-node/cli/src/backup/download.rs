@@ -44,7 +44,7 @@ fn prepare_any(nodes: &[AdminClient], out: Output) -> Result<(Export<'_>, Backup
                 Ok(AdminResponse::Success(body)) => Export::await_manifest(node, &body),
                 Ok(AdminResponse::Problem { status: 404, .. }) => Err(Failure::new(
                     Kind::Failed,
-                    "the node's version does not support --pull, or this is not its admin listener; upgrade it",
+                    "the address serves no backups; give --pull the node's admin listener",
                 )),
                 Ok(AdminResponse::Problem { status, detail }) => {
                     is_busy |= status == 409;

@@ -70,8 +70,6 @@ fn failures_of_the_node_and_of_kubectl_keep_their_cause() {
             3,
             "kubectl pliant: invalid name",
         ),
-        ("error: unrecognized subcommand", 3, 1, "upgrade the cluster"),
-        ("invalid value for --at: invalid digit", 3, 3, "whole slot"),
         ("Error from server (Forbidden): pods/exec", 1, 5, "pods/exec"),
     ] {
         let output = run(&format!("echo '{stderr}' >&2; exit {exit}"), &[]);

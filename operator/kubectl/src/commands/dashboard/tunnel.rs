@@ -60,7 +60,7 @@ impl Tunnel {
         match self.send(request).await?.status() {
             status if status.is_success() => Ok(()),
             status => Err(Failure::failed(format!(
-                "the nodes of {} have no dashboard (GET /ui/ returned {status}): upgrade the cluster",
+                "the nodes of {} have no dashboard (GET /ui/ returned {status})",
                 self.cluster
             ))),
         }
