@@ -93,7 +93,7 @@ impl Nodes {
         };
         let routes = Router::new()
             .route("/admin/v1/cluster", get(status))
-            .route("/admin/v1/cluster/formation", post(bootstrap))
+            .route("/admin/v1/cluster/bootstrap", post(bootstrap))
             .route(
                 "/admin/v1/cluster/mode",
                 put(|| async { Json(StartedSwitch { switch: None }) }),

@@ -12,8 +12,6 @@ import { DocumentViewer } from "./viewer";
 
 interface Description {
   collections: { name: string }[];
-  /** Whether collections may be missing. */
-  partial?: boolean;
 }
 
 export function DocumentsPage({ query }: PageProps) {
@@ -45,7 +43,7 @@ export function DocumentsPage({ query }: PageProps) {
         <NamePicker
           label="Collection"
           value={collection}
-          names={description.data?.partial ? undefined : collections}
+          names={collections}
           onChange={(collection) => navigate("documents", { database, collection })}
         />
         <TextFilter
