@@ -376,8 +376,7 @@ spec:
                         cancelled:
                           description: >-
                             Blocks the operation until it is approved. The requested change stays in the
-                            spec, and a different change counts as a new operation. `kubectl pliant` also sets
-                            `notBefore` to the year 9999, for older operators that ignore this field.
+                            spec, and a different change counts as a new operation.
                           type: boolean
                         inWindow:
                           description: >-
@@ -1980,8 +1979,7 @@ spec:
                     default: 1Gi
                     description: >-
                       The size above which a shard is split in Quorum mode, before compression. At
-                      least 64Ki. Splits and merges are part of rebalancing plans. Nodes that predate
-                      shards ignore this field.
+                      least 64Ki. Splits and merges are part of rebalancing plans.
                     maxLength: 24
                     pattern: ^[0-9]{1,15}(\.[0-9]{1,3})?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                     type: string

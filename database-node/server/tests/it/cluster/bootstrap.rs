@@ -119,7 +119,7 @@ fn node_waits_for_bootstrap_request() {
     a.token = Some(TOKEN);
     request_bootstrap(&a, &["db-1:0"]).invalid("join", "db-1:0");
     for body in [json!({}), json!([]), json!("join"), json!({"join": []})] {
-        send(&a, "POST", "/formation", &body).problem(400, "invalid-value");
+        send(&a, "POST", "/bootstrap", &body).problem(400, "invalid-value");
     }
     assert!(!wait_until_pending(&a), "the node still waits");
 
@@ -131,7 +131,7 @@ fn node_waits_for_bootstrap_request() {
     let again = request_bootstrap(&a, &[]).problem(409, "refused");
     assert!(detail(&again).contains("already part of a cluster"), "{again}");
     assert!(
-        a.log().contains("found cluster"),
+        a.log().contains("bootstrap cluster"),
         "the bootstrap is in the audit log"
     );
     a.stop();

@@ -92,7 +92,7 @@ async fn bootstrap(
         }
     };
     let action = match instruction {
-        Bootstrap::Found => "found cluster",
+        Bootstrap::Found => "bootstrap cluster",
         Bootstrap::Join(_) => "join cluster",
     };
     let instructing = async { startup.instruct(instruction).map_err(refusal) };
