@@ -487,7 +487,7 @@ fn exports_cluster_metrics() {
     };
     // After a stall another node may lead the meta group for a moment, until it transfers the leadership back.
     until(&a, |_| {
-        [&a, &b, &c].map(|node| metric(node, "supervises")) == [1.0, 0.0, 0.0]
+        [&a, &b, &c].map(|node| metric(node, "is_meta_leader")) == [1.0, 0.0, 0.0]
     });
     assert_eq!((metric(&b, "nodes"), metric(&b, "switching")), (3.0, 0.0));
     assert!(metric(&a, "leaderships_total") >= 1.0);
