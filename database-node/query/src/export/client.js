@@ -12,15 +12,16 @@
 /**
  * Pass `next` as the parameter `after` to get the following page.
  * @template Item
- * @typedef {{ items: Item[], next: string | null }} Page
+ * @typedef {{ items: Item[]; next: string | null }} Page
  */
 
 /**
  * An error response (RFC 9457). `errors` lists the wrong parameters or fields.
- * @typedef {{ type?: string, detail?: string, field?: string, errors?: { field: string, message: string }[] }} Problem
+ * @typedef {{ type?: string; detail?: string; field?: string; errors?: { field: string; message: string }[] }} Problem
  */
 
 export class PliantError extends Error {
+
   /**
    * @param {number} status
    * @param {Problem} problem
@@ -110,7 +111,7 @@ function decode(json, floats, bigint) {
   return result;
 }
 
-/** @typedef {ClientOptions & { database: string, version: number, bigint?: boolean }} Target */
+/** @typedef {ClientOptions & { database: string; version: number; bigint?: boolean }} Target */
 
 /**
  * @param {Target} target
@@ -174,7 +175,7 @@ function backoff(failures, signal) {
 
 /**
  * After an attempt with an unknown outcome, a rate limit must not make the write look refused.
- * @param {PliantError} error
+ * @param {PliantError} argument0
  * @param {number} failures
  * @returns {boolean}
  */
@@ -224,7 +225,14 @@ async function write(target, url, init) {
  * @param {string[]} floats
  * @returns {Promise<Result>}
  */
-export async function request(target, method, endpoint, params, init = {}, floats = []) {
+export async function request(
+  target,
+  method,
+  endpoint,
+  params,
+  init = {},
+  floats = [],
+) {
   const url = address(target, endpoint, method === "GET" ? params : {}, floats);
   const json =
     method === "GET"
@@ -243,7 +251,14 @@ export async function request(target, method, endpoint, params, init = {}, float
  * @param {string[]} floats
  * @returns {Promise<Page<Item>>}
  */
-export function call(target, method, endpoint, params, init = {}, floats = []) {
+export function call(
+  target,
+  method,
+  endpoint,
+  params,
+  init = {},
+  floats = [],
+) {
   return request(target, method, endpoint, params, init, floats);
 }
 
@@ -287,7 +302,13 @@ async function* events(response) {
  * @param {string[]} floats
  * @returns {AsyncGenerator<Result, void>}
  */
-export async function* subscribe(target, endpoint, params, init = {}, floats = []) {
+export async function* subscribe(
+  target,
+  endpoint,
+  params,
+  init = {},
+  floats = [],
+) {
   const url = address(target, endpoint, params, floats);
   for (let failures = 0; !init.signal?.aborted; failures++) {
     const [headers, started] = [await authorize(target, init), Date.now()];

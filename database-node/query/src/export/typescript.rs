@@ -1,4 +1,7 @@
 //! A module with the types of a model and a fetch client, in TypeScript or in JavaScript with JSDoc.
+//!
+//! Edit only the template `client.ts`. `.ci/jsdoc` generates `client.js` from it, which is committed so that a build
+//! needs no Node.js.
 
 use pliantdb_core::DatabaseName;
 
