@@ -67,8 +67,7 @@ build_release() {
         fail "the build failed: see the messages above"
 }
 
-# Builds the node on its own, so that its dependencies have the same features as with `cargo install`. Other features would
-# also rename some of the symbols in hot-functions.txt.
+# Builds the node on its own, so that its dependencies have the same features as with `cargo install`.
 build_release_node() { build_release -p pliantdb-server --features functions; }
 
 build_release_operator() { build_release -p pliant-operator -p pliant-kubectl; }
