@@ -1,4 +1,4 @@
-//! The load generator of the benchmarks, which tests and the BonsaiDb peer also use. Each measured database runs as a
+//! The load generator of the benchmarks, which tests also use. Each measured database runs as a
 //! *contender*: a program that reads one job per line from stdin and writes the result to stdout.
 //!
 //! - [`job`]: jobs, results, and the contender's main loop

@@ -3,7 +3,6 @@
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "it is a command")]
 
-mod cluster;
 mod contender;
 mod engine;
 mod http_clients;
@@ -25,14 +24,12 @@ use tempfile::TempDir;
 #[global_allocator]
 static ALLOCATOR: pliantdb_allocator::Jemalloc = pliantdb_allocator::Jemalloc;
 
-const USAGE: &str =
-    "usage: benchmarks cluster|engine|nodes|operator-scale|server|server-memory|soak ARGUMENT...";
+const USAGE: &str = "usage: benchmarks engine|nodes|operator-scale|server|server-memory|soak ARGUMENT...";
 
 fn main() -> Result<ExitCode, Failure> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     match arguments.as_slice() {
-        ["cluster", rest @ ..] => cluster::run(rest)?,
         ["engine", rest @ ..] => engine::run(rest)?,
         ["nodes", rest @ ..] => nodes::run(rest)?,
         ["operator-scale", rest @ ..] => operator_scale::run(rest)?,

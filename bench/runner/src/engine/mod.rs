@@ -1,7 +1,7 @@
-//! Compares embedded PliantDB with BonsaiDb and raw RocksDB on the same disk. Each job runs on every contender in turn,
+//! Compares embedded PliantDB with raw RocksDB on the same disk. Each job runs on every contender in turn,
 //! for several rounds. Prints one JSON line per metric.
 //!
-//! `e2e/bench engine` passes the paths of the binaries. Environment: `ENGINE_ROUNDS`, `ENGINE_MILLISECONDS` (per timed
+//! `e2e/bench engine` passes the path of a build with jemalloc. Environment: `ENGINE_ROUNDS`, `ENGINE_MILLISECONDS` (per timed
 //! run), `ENGINE_DOCUMENTS`, `ENGINE_MEMORY_DOCUMENTS`, `ENGINE_DIRECTORY`.
 
 mod pliantdb;
@@ -16,30 +16,15 @@ use crate::contender::{Contender, Deployment, run_jobs};
 use crate::data_directory;
 use crate::nodes::regression::{self, BASELINE};
 
-const BONSAIDB: &str = "BonsaiDb 0.5";
 const ROCKSDB_ASYNC: &str = "raw RocksDB, tasks";
 const ROCKSDB_BLOCKING: &str = "raw RocksDB, threads";
 
-/// The job, the PliantDB contender, the peer, and the target throughput ratio.
-const GOALS: [(&str, &str, &str, Option<f64>); 18] = [
-    ("insert_64", "async", BONSAIDB, Some(25.0)),
-    ("insert_64", "async", ROCKSDB_ASYNC, Some(0.7)),
-    ("insert_64", "blocking", BONSAIDB, Some(25.0)),
-    ("insert_64", "blocking", ROCKSDB_BLOCKING, Some(0.7)),
-    ("insert_1", "async", BONSAIDB, Some(2.5)),
-    ("insert_1", "async", ROCKSDB_ASYNC, Some(0.85)),
-    ("insert_1", "blocking", BONSAIDB, Some(2.5)),
-    ("insert_1", "blocking", ROCKSDB_BLOCKING, Some(0.85)),
-    ("get_64", "async", BONSAIDB, Some(3.0)),
-    ("get_64", "async", ROCKSDB_ASYNC, Some(0.6)),
-    ("get_64", "blocking", BONSAIDB, Some(3.0)),
-    ("get_64", "blocking", ROCKSDB_BLOCKING, Some(0.6)),
-    ("get_1", "async", BONSAIDB, Some(10.0)),
-    ("get_1", "async", ROCKSDB_ASYNC, Some(0.6)),
-    ("get_1", "blocking", BONSAIDB, Some(10.0)),
-    ("get_1", "blocking", ROCKSDB_BLOCKING, Some(0.6)),
-    ("view_1", "async", BONSAIDB, Some(5.0)),
-    ("reduce", "async", BONSAIDB, None),
+/// The jobs, and their target throughput ratios to raw RocksDB.
+const GOALS: [(&str, f64); 4] = [
+    ("insert_64", 0.7),
+    ("insert_1", 0.85),
+    ("get_64", 0.6),
+    ("get_1", 0.6),
 ];
 
 pub fn run(arguments: &[&str]) -> Result<(), Failure> {
@@ -48,18 +33,24 @@ pub fn run(arguments: &[&str]) -> Result<(), Failure> {
         ["pliantdb", directory, api, limit] => pliantdb::run(directory, api, Some(limit.parse()?)),
         ["rocksdb", directory, api] => raw_rocksdb::run(directory, api),
         ["regression", baseline] => compare_builds(baseline.as_ref()),
-        [bonsaidb, with_jemalloc] => compare(bonsaidb.as_ref(), with_jemalloc.as_ref()),
-        _ => Err("usage: benchmarks engine CONTENDER-BONSAIDB BENCHMARKS-WITH-JEMALLOC".into()),
+        [with_jemalloc] => compare(with_jemalloc.as_ref()),
+        _ => Err("usage: benchmarks engine BENCHMARKS-WITH-JEMALLOC".into()),
     }
 }
 
-fn jobs(documents: u64, milliseconds: u64) -> [(&'static str, Job); 8] {
+fn document_jobs(documents: u64, milliseconds: u64) -> [(&'static str, Job); 5] {
     [
         ("load", Job::Load { documents }),
         ("get_1", Job::get(1, milliseconds)),
         ("get_64", Job::get(64, milliseconds)),
         ("insert_1", Job::insert(1, milliseconds)),
         ("insert_64", Job::insert(64, milliseconds)),
+    ]
+}
+
+/// Raw RocksDB has no views, so only another build can be their peer.
+fn view_jobs(documents: u64, milliseconds: u64) -> [(&'static str, Job); 3] {
+    [
         ("load_view", Job::LoadView { documents }),
         (
             "view_1",
@@ -82,7 +73,9 @@ fn compare_builds(baseline: &Path) -> Result<(), Failure> {
     };
     let this = std::env::current_exe()?;
     let contenders = vec![start("embedded", &*this)?, start(BASELINE, baseline)?];
-    let jobs = jobs(env_number("ENGINE_DOCUMENTS", 100_000)?, milliseconds);
+    let documents = env_number("ENGINE_DOCUMENTS", 100_000)?;
+    let mut jobs = document_jobs(documents, milliseconds).to_vec();
+    jobs.extend(view_jobs(documents, milliseconds));
     let samples = run_jobs(contenders, &jobs, rounds, Deployment::Embedded)?;
     for (job, _) in jobs {
         for line in samples.lines(
@@ -98,7 +91,7 @@ fn compare_builds(baseline: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-fn compare(bonsaidb: &Path, with_jemalloc: &Path) -> Result<(), Failure> {
+fn compare(with_jemalloc: &Path) -> Result<(), Failure> {
     let rounds = env_number("ENGINE_ROUNDS", 7)?.max(1);
     let milliseconds = env_number("ENGINE_MILLISECONDS", 1000)?;
     let documents = env_number("ENGINE_DOCUMENTS", 1_000_000)?;
@@ -117,14 +110,14 @@ fn compare(bonsaidb: &Path, with_jemalloc: &Path) -> Result<(), Failure> {
         start(ROCKSDB_ASYNC, "rocksdb", "async")?,
         start("blocking", "pliantdb", "blocking")?,
         start(ROCKSDB_BLOCKING, "rocksdb", "blocking")?,
-        Contender::start(BONSAIDB, bonsaidb, &[&data("bonsaidb")])?,
     ];
-    let jobs = jobs(documents, milliseconds);
+    let jobs = document_jobs(documents, milliseconds);
     let samples = run_jobs(contenders, &jobs, rounds, Deployment::Embedded)?;
-    for (job, ours, peer, ratio) in GOALS {
-        let goal = ratio.map(|ratio| ("per_s", ratio));
-        for line in samples.lines("engine", job, ours, peer, goal.as_slice()) {
-            println!("{line}");
+    for (job, goal) in GOALS {
+        for (ours, peer) in [("async", ROCKSDB_ASYNC), ("blocking", ROCKSDB_BLOCKING)] {
+            for line in samples.lines("engine", job, ours, peer, &[("per_s", goal)]) {
+                println!("{line}");
+            }
         }
     }
     for (allocator, program) in [("glibc", this.as_path()), ("jemalloc", with_jemalloc)] {

@@ -1,6 +1,5 @@
-//! Compares `pliant-node` with BonsaiDb's server (both over QUIC) and with PostgreSQL (HTTP against its native
-//! protocol), on the same machine and disk. Each job runs on every contender in turn, for several rounds. Prints one
-//! JSON line per metric.
+//! Compares `pliant-node`, over QUIC and HTTP, with PostgreSQL on the same machine and disk. Each job runs on every
+//! contender in turn, for several rounds. Prints one JSON line per metric.
 //!
 //! `e2e/bench server` passes the paths of the binaries. Environment: `SERVER_ROUNDS`, `SERVER_MILLISECONDS` (per timed
 //! run), `SERVER_DOCUMENTS`, `SERVER_DIRECTORY`.
@@ -8,24 +7,16 @@
 mod node_contender;
 mod postgres_contender;
 
-use std::path::Path;
-
 use load::job::Job;
 use load::{Failure, env_number};
 
 use crate::contender::{Contender, Deployment, run_jobs};
 use crate::data_directory;
 
-const BONSAIDB: &str = "BonsaiDb 0.5 server";
 const POSTGRES: &str = "PostgreSQL 15";
 
-/// The job, the PliantDB contender, the peer, and the target throughput ratio.
-const GOALS: [(&str, &str, &str, f64); 4] = [
-    ("insert_64", "quic", BONSAIDB, 20.0),
-    ("get_64", "quic", BONSAIDB, 2.5),
-    ("insert_64", "http", POSTGRES, 1.0),
-    ("get_64", "http", POSTGRES, 1.0),
-];
+/// The target throughput ratio to PostgreSQL.
+const GOAL: f64 = 1.0;
 
 pub fn run(arguments: &[&str]) -> Result<(), Failure> {
     match arguments {
@@ -33,12 +24,12 @@ pub fn run(arguments: &[&str]) -> Result<(), Failure> {
             node_contender::run(directory.as_ref(), node.as_ref(), protocol)
         }
         ["postgres", directory, programs] => postgres_contender::run(directory, programs),
-        [node, bonsaidb, postgres] => compare(node, bonsaidb.as_ref(), postgres),
-        _ => Err("usage: benchmarks server PLIANT-NODE CONTENDER-BONSAIDB POSTGRES-PROGRAMS".into()),
+        [node, postgres] => compare(node, postgres),
+        _ => Err("usage: benchmarks server PLIANT-NODE POSTGRES-PROGRAMS".into()),
     }
 }
 
-fn compare(node: &str, bonsaidb: &Path, postgres: &str) -> Result<(), Failure> {
+fn compare(node: &str, postgres: &str) -> Result<(), Failure> {
     let rounds = env_number("SERVER_ROUNDS", 5)?.max(1);
     let milliseconds = env_number("SERVER_MILLISECONDS", 3000)?;
     let documents = env_number("SERVER_DOCUMENTS", 100_000)?;
@@ -47,7 +38,6 @@ fn compare(node: &str, bonsaidb: &Path, postgres: &str) -> Result<(), Failure> {
     let this = std::env::current_exe()?;
     let contenders = vec![
         Contender::start("quic", &this, &["server", "node", &data("quic"), node, "quic"])?,
-        Contender::start(BONSAIDB, bonsaidb, &[&data("bonsaidb"), "server"])?,
         Contender::start("http", &this, &["server", "node", &data("http"), node, "http"])?,
         Contender::start(POSTGRES, &this, &["server", "postgres", &data("pg"), postgres])?,
     ];
@@ -57,9 +47,11 @@ fn compare(node: &str, bonsaidb: &Path, postgres: &str) -> Result<(), Failure> {
         ("insert_64", Job::insert(64, milliseconds)),
     ];
     let samples = run_jobs(contenders, &jobs, rounds, Deployment::Server)?;
-    for (job, ours, peer, goal) in GOALS {
-        for line in samples.lines("server", job, ours, peer, &[("per_s", goal)]) {
-            println!("{line}");
+    for protocol in ["quic", "http"] {
+        for job in ["insert_64", "get_64"] {
+            for line in samples.lines("server", job, protocol, POSTGRES, &[("per_s", GOAL)]) {
+                println!("{line}");
+            }
         }
     }
     Ok(())
