@@ -1,4 +1,6 @@
-//! Turns the bytes of a file into UTF-8: gzip, byte order marks and other encodings.
+//! Turns the bytes of a file into UTF-8. A byte order mark names the encoding. Without one, it is UTF-8 or `--encoding`.
+//!
+//! The encoding is never guessed. A file whose start does not fit it is refused.
 
 use std::io::{self, BufRead, BufReader, Cursor, Read};
 
@@ -13,29 +15,11 @@ const SAMPLE: usize = 256 << 10;
 /// The fix for bytes that cannot be decoded.
 pub(crate) const ENCODING_HINT: &str = "name the file's encoding with --encoding, such as windows-1252";
 
-/// Signatures of files that are not text, and what to do about them.
-const BINARY: &[(&[u8], &str)] = &[
-    (
-        b"PK\x03\x04",
-        "a ZIP archive or a workbook; unpack it, or save the sheet as CSV",
-    ),
-    (b"\xd0\xcf\x11\xe0", "an Excel workbook; save the sheet as CSV"),
-    (
-        b"\x28\xb5\x2f\xfd",
-        "compressed with zstd; decompress it and pipe it to --from -",
-    ),
-    (
-        b"\xfd7zXZ\0",
-        "compressed with xz; decompress it and pipe it to --from -",
-    ),
-    (
-        b"BZh91AY",
-        "compressed with bzip2; decompress it and pipe it to --from -",
-    ),
-    (b"PAR1\x15", "a Parquet file; convert it to CSV or JSON"),
-    (b"\xff\xfe\0\0", "UTF-32; convert it to UTF-8"),
-    (b"\0\0\xfe\xff", "UTF-32; convert it to UTF-8"),
-];
+const UTF16_HINT: &str =
+    "for UTF-16 without a byte order mark, pass --encoding utf-16le or --encoding utf-16be";
+
+/// The fix for files that are not text.
+const BINARY_HINT: &str = "unpack an archive first, and save a workbook as CSV";
 
 pub(crate) type Input = Box<dyn Read + Send>;
 
@@ -70,22 +54,29 @@ impl Text {
             text.is_gzip = true;
             text.filter(|input| Box::new(MultiGzDecoder::new(input)))?;
         }
-        if let Some((_, what)) = BINARY.iter().find(|(magic, _)| text.sample.starts_with(magic)) {
-            return Err(Error::Content(format!("the file is {what}")));
-        }
-        if text.sample.get(257..262) == Some(b"ustar") && text.sample.contains(&0) {
-            return Err(Error::Content("the file is a tar archive; unpack it".to_owned()));
-        }
         let mark = Encoding::for_bom(&text.sample);
-        let encoding = choose(&text.sample, declared, warnings);
+        let (encoding, mark_length) = mark.unwrap_or((declared.unwrap_or(UTF_8), 0));
         text.encoding = encoding;
-        if encoding != UTF_8 {
-            text.filter(|input| Box::new(Transcoder::new(input, encoding)))?;
-        } else if let Some((_, length)) = mark.filter(|(marked, _)| *marked == UTF_8) {
-            text.discard(length)?;
+        if mark.is_none() && encoding != UTF_8 && is_multibyte_utf8(text.whole_lines()) {
+            warnings.push(format!(
+                "the file looks like UTF-8, but is read as {} because of --encoding",
+                encoding.name()
+            ));
         }
-        if declared.is_none() && mark.is_none() && encoding == UTF_8 {
-            check_utf8(text.whole_lines())?;
+        if encoding == UTF_8 {
+            text.discard(mark_length)?;
+        } else {
+            text.filter(|input| Box::new(Transcoder::new(input, encoding)))?;
+        }
+        match check_nul(&text.sample) {
+            // This flag lets the user import a cell that really has such a character.
+            Err(error) if declared == Some(UTF_8) => warnings.push(error.to_string()),
+            result => result?,
+        }
+        match (mark, declared) {
+            (None, None) => check_utf8(&text.sample)?,
+            (None, Some(_)) if encoding == UTF_16LE || encoding == UTF_16BE => check_utf16(&text)?,
+            _ => {}
         }
         Ok(text)
     }
@@ -150,71 +141,58 @@ impl Text {
     }
 }
 
-fn choose(
-    sample: &[u8],
-    declared: Option<&'static Encoding>,
-    warnings: &mut Vec<String>,
-) -> &'static Encoding {
-    let is_utf16 = |encoding| encoding == UTF_16LE || encoding == UTF_16BE;
-    let evident = match (Encoding::for_bom(sample), sample) {
-        (Some((marked, _)), _) => Some(marked),
-        (None, [1..=255, 0, 1..=255, 0, ..]) => Some(UTF_16LE),
-        (None, [0, 1..=255, 0, 1..=255, ..]) => Some(UTF_16BE),
-        _ => {
-            let (valid, invalid) = count_non_ascii(sample);
-            (valid > 0 && invalid == 0).then_some(UTF_8)
-        }
-    };
-    match (declared, evident) {
-        // The label "utf-16" means little-endian, but users mean either byte order.
-        (Some(declared), Some(evident)) if is_utf16(declared) && is_utf16(evident) => evident,
-        (Some(declared), Some(evident)) if declared != evident => {
-            warnings.push(format!(
-                "the file looks like {}, but is read as {} because of --encoding",
-                evident.name(),
-                declared.name()
-            ));
-            declared
-        }
-        _ => declared.or(evident).unwrap_or(UTF_8),
+fn is_multibyte_utf8(bytes: &[u8]) -> bool {
+    !bytes.is_ascii() && str::from_utf8(bytes).is_ok()
+}
+
+/// The number of the line that has the byte at `offset`, from 1.
+fn line_at(sample: &[u8], offset: usize) -> usize {
+    let count = |end| memchr::memchr_iter(end, &sample[..offset]).count();
+    count(b'\n').max(count(b'\r')) + 1
+}
+
+/// Refuses UTF-16 or UTF-32 that was decoded as a narrower encoding, in which it is often valid. Each of its line ends
+/// then touches a NUL. A NUL elsewhere after the first line is data.
+fn check_nul(sample: &[u8]) -> Result<(), Error> {
+    let is_line_end = |at: usize| matches!(sample.get(at), Some(b'\n' | b'\r'));
+    let first_end = memchr::memchr2(b'\n', b'\r', sample).unwrap_or(sample.len());
+    let mut nuls = memchr::memchr_iter(0, sample);
+    match nuls.find(|&at| at < first_end || is_line_end(at - 1) || is_line_end(at + 1)) {
+        Some(at) => Err(Error::Content(format!(
+            "line {} has a NUL character; {UTF16_HINT}; convert UTF-32 to UTF-8, {BINARY_HINT}; --encoding utf-8 keeps \
+             the character",
+            line_at(sample, at)
+        ))),
+        None => Ok(()),
     }
 }
 
-/// Counts the valid non-ASCII characters and the invalid sequences, ignoring a character that is cut off at the end.
-fn count_non_ascii(bytes: &[u8]) -> (usize, usize) {
-    let whole = match str::from_utf8(bytes) {
-        Ok(text) if text.is_ascii() => return (0, 0),
-        Err(error) if error.error_len().is_none() => &bytes[..error.valid_up_to()],
-        _ => bytes,
-    };
-    whole.utf8_chunks().fold((0, 0), |(valid, invalid), chunk| {
-        (
-            valid + chunk.valid().chars().filter(|c| !c.is_ascii()).count(),
-            invalid + usize::from(!chunk.invalid().is_empty()),
-        )
-    })
-}
-
-/// Refuses a file in another encoding. A few damaged bytes in a UTF-8 file only reject their records.
+/// Refuses a sample that is not UTF-8. It may end within a character.
 fn check_utf8(sample: &[u8]) -> Result<(), Error> {
-    let (valid, invalid) = count_non_ascii(sample);
     match str::from_utf8(sample) {
-        Err(error) if invalid > valid => {
-            let (before, after) = sample.split_at(error.valid_up_to());
-            let count = |end| memchr::memchr_iter(end, before).count();
-            Err(Error::Content(format!(
-                "line {} has the byte {:#04x}, which is not UTF-8; {ENCODING_HINT}, or pass --encoding utf-8 to reject \
-                 only such records",
-                count(b'\n').max(count(b'\r')) + 1,
-                after[0]
-            )))
-        }
+        Err(error) if error.error_len().is_some() => Err(Error::Content(format!(
+            "line {} has the byte {:#04x}, which is not UTF-8; {ENCODING_HINT}, or pass --encoding utf-8 to reject \
+             only such records; {BINARY_HINT}",
+            line_at(sample, error.valid_up_to()),
+            sample[error.valid_up_to()]
+        ))),
         _ => Ok(()),
     }
 }
 
-/// Converts to UTF-8. Malformed input becomes the invalid byte 0xff, so that its record is rejected: a replacement
-/// character would be imported unnoticed.
+/// Refuses the wrong byte order. Almost any bytes are valid UTF-16, but they then decode to one line without ASCII.
+fn check_utf16(text: &Text) -> Result<(), Error> {
+    if text.sample.is_empty() || text.sample.iter().any(|byte| b"\n\r\",".contains(byte)) {
+        return Ok(());
+    }
+    Err(Error::Content(format!(
+        "the file has no line end, comma or quote when it is read as {}; {UTF16_HINT}, whichever has its byte order",
+        text.encoding.name()
+    )))
+}
+
+/// Converts to UTF-8. Malformed input becomes the invalid byte 0xff, so that its record is rejected. `encoding_rs_io`
+/// would write a replacement character, which would be imported unnoticed.
 struct Transcoder {
     input: BufReader<Input>,
     /// `None` after the end of the input.

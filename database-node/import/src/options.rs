@@ -11,7 +11,7 @@ use pliantdb_core::shorten;
 pub struct Options {
     /// The file format.
     pub format: Option<Format>,
-    /// The text encoding.
+    /// The text encoding of a file without a byte order mark. The default is UTF-8.
     pub encoding: Option<Encoding>,
     /// The number of lines to skip at the start.
     pub skip_rows: Option<u64>,

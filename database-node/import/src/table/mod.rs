@@ -265,6 +265,7 @@ impl Table {
     }
 
     fn describe_extra(&self, record: &str, cells: &[Cell<'_>], is_last: bool) -> Option<&'static str> {
+        // In concatenated files, each header can start with a byte order mark.
         if record.trim_start_matches('\u{feff}') == self.header {
             Some("repeats the header")
         } else {

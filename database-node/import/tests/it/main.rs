@@ -4,6 +4,7 @@
 
 mod ambiguity;
 mod dialects;
+mod encodings;
 mod json;
 mod schema;
 mod tables;

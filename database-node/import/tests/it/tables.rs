@@ -4,7 +4,7 @@ use std::io::Cursor;
 
 use pliantdb_import::{ExtraRows, Options, Reader};
 
-use crate::{Read, assert_mentions, gzip, read, typed, utf16, with};
+use crate::{Read, assert_mentions, gzip, read, typed, with};
 
 const PARTS: [&str; 2] = [
     r#"p1 {"part":"Nut","bin":"4"}"#,
@@ -145,27 +145,6 @@ fn shifted_and_misquoted_rows_are_rejected() {
     let literal = read("t.tsv", content, &with(|options| options.no_quotes = true));
     assert_eq!(literal.unwrap().clean()[0], r#"p1 {"part":"\"Big\" nut"}"#);
     assert_refused("_id,part\np1,\"Nut\np2,Bolt\n", &["quote", "line 2"]);
-}
-
-#[test]
-fn other_encodings_are_named_and_never_replaced() {
-    let latin = b"_id;part;bin\np1;Nut;4\np2;\xd6se, big;12\n";
-    assert_refused(latin, &["line 3", "0xd6", "--encoding"]);
-    let declared = |name: &str| with(|options| options.encoding = name.parse().ok());
-    assert_eq!(read("t.csv", latin, &declared("latin-1")).unwrap().clean(), PARTS);
-    assert_mentions(
-        &read("t.csv", latin, &declared("utf-8")).unwrap().rejected,
-        &["3: ", "--encoding"],
-    );
-    assert_mentions(
-        &read("t.csv", "a\nÖ\n", &declared("cp1252")).unwrap().warnings,
-        &["looks like UTF-8"],
-    );
-    let mut lone_surrogate = utf16("a,b\n1,2\n3,", u16::to_le_bytes);
-    lone_surrogate.extend([0, 0xd8, b'x', 0]);
-    let found = read("t.csv", lone_surrogate, &Options::default()).unwrap();
-    assert_mentions(&found.rejected, &["3: it is not valid UTF-16LE"]);
-    assert_refused(b"PK\x03\x04", &["workbook", "CSV"]);
 }
 
 #[test]
