@@ -59,6 +59,8 @@ jobs:
       - uses: ./.github/actions/setup
       # The gate covers the prebuilt Kubernetes, which is older.
       - run: PLIANT_KUBERNETES=source e2e/test --all
+      - if: ${{ !cancelled() }}
+        run: PLIANT_KUBERNETES=source .ci/go
 
   # GitHub's runners use cgroup v2.
   demo:
