@@ -41,7 +41,7 @@ pub struct ImportArgs {
     )]
     format: Option<Format>,
 
-    /// The text encoding, such as windows-1252 [default: UTF-8 or UTF-16, detected]
+    /// The text encoding of a file without a byte order mark, such as windows-1252 [default: UTF-8]
     #[arg(long, value_name = "NAME")]
     encoding: Option<Encoding>,
 
