@@ -4,19 +4,16 @@
 
 use std::io::{self, BufRead, BufReader, Cursor, Read};
 
-use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
+use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8};
 use flate2::read::MultiGzDecoder;
 
 use crate::Error;
 
-/// The number of bytes at the start of a file that detection looks at.
+/// The number of bytes at the start of a file that are checked, and from which its format is detected.
 const SAMPLE: usize = 256 << 10;
 
 /// The fix for bytes that cannot be decoded.
 pub(crate) const ENCODING_HINT: &str = "name the file's encoding with --encoding, such as windows-1252";
-
-const UTF16_HINT: &str =
-    "for UTF-16 without a byte order mark, pass --encoding utf-16le or --encoding utf-16be";
 
 /// The fix for files that are not text.
 const BINARY_HINT: &str = "unpack an archive first, and save a workbook as CSV";
@@ -36,11 +33,7 @@ pub(crate) struct Text {
 }
 
 impl Text {
-    pub(crate) fn open(
-        input: Input,
-        declared: Option<&'static Encoding>,
-        warnings: &mut Vec<String>,
-    ) -> Result<Self, Error> {
+    pub(crate) fn open(input: Input, declared: Option<&'static Encoding>) -> Result<Self, Error> {
         let mut text = Self {
             sample: Vec::new(),
             rest: input,
@@ -57,26 +50,16 @@ impl Text {
         let mark = Encoding::for_bom(&text.sample);
         let (encoding, mark_length) = mark.unwrap_or((declared.unwrap_or(UTF_8), 0));
         text.encoding = encoding;
-        if mark.is_none() && encoding != UTF_8 && is_multibyte_utf8(text.whole_lines()) {
-            warnings.push(format!(
-                "the file looks like UTF-8, but is read as {} because of --encoding",
-                encoding.name()
-            ));
-        }
         if encoding == UTF_8 {
             text.discard(mark_length)?;
         } else {
             text.filter(|input| Box::new(Transcoder::new(input, encoding)))?;
         }
-        match check_nul(&text.sample) {
-            // This flag lets the user import a cell that really has such a character.
-            Err(error) if declared == Some(UTF_8) => warnings.push(error.to_string()),
-            result => result?,
+        if declared != Some(UTF_8) {
+            check_nul(&text.sample)?;
         }
-        match (mark, declared) {
-            (None, None) => check_utf8(&text.sample)?,
-            (None, Some(_)) if encoding == UTF_16LE || encoding == UTF_16BE => check_utf16(&text)?,
-            _ => {}
+        if mark.is_none() && declared.is_none() {
+            check_utf8(&text.sample)?;
         }
         Ok(text)
     }
@@ -141,10 +124,6 @@ impl Text {
     }
 }
 
-fn is_multibyte_utf8(bytes: &[u8]) -> bool {
-    !bytes.is_ascii() && str::from_utf8(bytes).is_ok()
-}
-
 /// The number of the line that has the byte at `offset`, from 1.
 fn line_at(sample: &[u8], offset: usize) -> usize {
     let count = |end| memchr::memchr_iter(end, &sample[..offset]).count();
@@ -159,8 +138,8 @@ fn check_nul(sample: &[u8]) -> Result<(), Error> {
     let mut nuls = memchr::memchr_iter(0, sample);
     match nuls.find(|&at| at < first_end || is_line_end(at - 1) || is_line_end(at + 1)) {
         Some(at) => Err(Error::Content(format!(
-            "line {} has a NUL character; {UTF16_HINT}; convert UTF-32 to UTF-8, {BINARY_HINT}; --encoding utf-8 keeps \
-             the character",
+            "line {} has a NUL character; for UTF-16 without a byte order mark, pass --encoding utf-16le or --encoding \
+             utf-16be; convert UTF-32 to UTF-8, {BINARY_HINT}; --encoding utf-8 keeps the character",
             line_at(sample, at)
         ))),
         None => Ok(()),
@@ -178,17 +157,6 @@ fn check_utf8(sample: &[u8]) -> Result<(), Error> {
         ))),
         _ => Ok(()),
     }
-}
-
-/// Refuses the wrong byte order. Almost any bytes are valid UTF-16, but they then decode to one line without ASCII.
-fn check_utf16(text: &Text) -> Result<(), Error> {
-    if text.sample.is_empty() || text.sample.iter().any(|byte| b"\n\r\",".contains(byte)) {
-        return Ok(());
-    }
-    Err(Error::Content(format!(
-        "the file has no line end, comma or quote when it is read as {}; {UTF16_HINT}, whichever has its byte order",
-        text.encoding.name()
-    )))
 }
 
 /// Converts to UTF-8. Malformed input becomes the invalid byte 0xff, so that its record is rejected. `encoding_rs_io`

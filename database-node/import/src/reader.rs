@@ -52,7 +52,7 @@ impl Reader {
     ) -> Result<Self, Error> {
         let mut warnings = Vec::new();
         let encoding = options.encoding.map(|encoding| encoding.0);
-        let mut text = Text::open(Box::new(input), encoding, &mut warnings)?;
+        let mut text = Text::open(Box::new(input), encoding)?;
         let by_name = Format::of_name(format::without_gz(file_name));
         let file_name = if text.is_gzip {
             format::without_gz(file_name)

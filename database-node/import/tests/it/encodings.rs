@@ -39,8 +39,6 @@ fn other_encodings_need_the_flag() {
     assert_refused(LATIN, "", &["line 3", "0xd6", "--encoding"]);
     assert_refused(b"a\n\xc3\x96\xc3\x96\n\xd6\n", "", &["line 3", "0xd6"]);
     assert_eq!(read("t.csv", LATIN, &declared("latin-1")).unwrap().clean(), PARTS);
-    let found = read("t.csv", TABLE, &declared("cp1252")).unwrap();
-    assert_mentions(&found.warnings, &["looks like UTF-8"]);
 }
 
 #[test]
@@ -61,15 +59,15 @@ fn undecodable_bytes_reject_their_record() {
 
 #[test]
 fn utf16_without_a_mark_needs_its_byte_order() {
-    for (to_bytes, right, wrong) in [
-        (u16::to_le_bytes as fn(u16) -> [u8; 2], "utf-16le", "utf-16be"),
-        (u16::to_be_bytes as fn(u16) -> [u8; 2], "utf-16be", "utf-16le"),
+    for (to_bytes, order) in [
+        (u16::to_le_bytes as fn(u16) -> [u8; 2], "utf-16le"),
+        (u16::to_be_bytes as fn(u16) -> [u8; 2], "utf-16be"),
     ] {
-        let found = read("t.csv", utf16(TABLE, to_bytes), &declared(right));
+        let found = read("t.csv", utf16(TABLE, to_bytes), &declared(order));
         assert_eq!(found.unwrap().clean(), PARTS);
         // Both are valid UTF-8 too. The second one has the byte of a line end before its first NUL.
         for table in ["_id,part\np1,Nut\n", "名前\n上\n"] {
-            for flag in ["", "cp1252", wrong] {
+            for flag in ["", "cp1252"] {
                 assert_refused(utf16(table, to_bytes), flag, &["--encoding utf-16le"]);
             }
         }
@@ -91,8 +89,7 @@ fn nul_in_a_cell_is_kept() {
     let at_line_end = "_id,part\np1,a\0\n";
     assert_refused(at_line_end, "", &["line 2", "--encoding utf-8"]);
     let found = read("t.csv", at_line_end, &declared("utf-8")).unwrap();
-    assert_eq!(found.documents, [r#"p1 {"part":"a\u0000"}"#]);
-    assert_mentions(&found.warnings, &["NUL"]);
+    assert_eq!(found.clean(), [r#"p1 {"part":"a\u0000"}"#]);
 }
 
 #[test]
