@@ -144,12 +144,7 @@ async function write(target: Target, url: string, init: RequestInit): Promise<st
     try {
       return await (await send(target, url, { ...init, headers })).text();
     } catch (error) {
-      if (error instanceof PliantError && !isRetryable(error, failures)) {
-        // A cluster refuses the key until all its nodes are upgraded.
-        const isUnsupported = error.status === 400 && error.problem.field === "Idempotency-Key";
-        if (key && failures === 0 && isUnsupported) return write({ ...target, retries: 0 }, url, init);
-        throw error;
-      }
+      if (error instanceof PliantError && !isRetryable(error, failures)) throw error;
       if (!(failures < retries) || init.signal?.aborted) throw error;
     }
     await backoff(failures, init.signal);

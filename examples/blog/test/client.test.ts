@@ -3,7 +3,7 @@ import { test } from "node:test";
 import { type ClientOptions, createBigIntClient, createClient } from "../src/client";
 
 const slug = { slug: "a" };
-const problem = (status: number, field?: string) => Response.json({ field }, { status });
+const problem = (status: number) => Response.json({}, { status });
 const event = (name: string, json: string) => `: keep-alive\n\nevent: ${name}\ndata: ${json}\n\n`;
 
 /** Arrives one byte at a time. */
@@ -38,12 +38,6 @@ test("a write is retried with its own key, but not after a refusal", async () =>
     sent("Idempotency-Key").map((key, _, keys) => keys.indexOf(key)),
     [0, 0, 0, 3],
   );
-});
-
-test("a write is not retried on a server that refuses keys", async () => {
-  const { options, sent } = mock(problem(400, "Idempotency-Key"), problem(504));
-  await assert.rejects(createClient(options).favorite(slug), { status: 504 });
-  assert.deepEqual(sent("Idempotency-Key").map(Boolean), [true, false]);
 });
 
 test("a subscription reconnects until its token cannot be renewed", async () => {
