@@ -27,6 +27,10 @@ use crate::{
 /// shard boundaries within a slot, and a request record names its subslot. Version 12 makes write endpoints serializable.
 pub const APPLY_VERSION: u16 = 12;
 
+/// The lowest apply version at which a cluster serves clients. Below it, nodes only replicate and apply their logs, until
+/// all of them are upgraded.
+pub const MIN_APPLY_VERSION: u16 = 11;
+
 /// A put into this collection stores nothing. It requires that the ranges which a call has scanned are unchanged.
 #[doc(hidden)]
 pub const SCAN_CHECKS: &str = "pliantdb.queue.scans";

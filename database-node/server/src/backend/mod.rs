@@ -23,7 +23,6 @@ use pliantdb_core::{
 };
 use pliantdb_query::{Call, Writes};
 use pliantdb_storage::backup::PreparedBackup;
-use pliantdb_storage::recovery::protocol::RECOVERY_VERSION;
 use pliantdb_storage::{AsyncDatabaseSnapshot, FeedHistory, Found, SharedAccounts, StorageError};
 
 pub(crate) use crate::STORAGE_API;
@@ -235,7 +234,7 @@ impl Databases {
             Self::Standalone(_) => Some(0),
             Self::Clustered(node, _) => {
                 let (leader, term) = node.meta_leader()?;
-                (leader == node.router.node && self.check_queue().is_ok()).then_some(term)
+                (leader == node.router.node && node.check_upgraded().is_ok()).then_some(term)
             }
             Self::Remote(_) => None,
         }
@@ -431,9 +430,8 @@ impl Databases {
         }
         let target = tokio::task::spawn_blocking(move || backup_place::open(&to)).await;
         let target = target.map_err(|_| Error::Closed)?.map_err(backup_error)?;
-        if let Self::Clustered(node, _) = self
-            && self.apply_version()? >= RECOVERY_VERSION
-        {
+        if let Self::Clustered(node, _) = self {
+            node.check_upgraded()?;
             return node.back_up(target).await;
         }
         self.with_backup(move |prepared| Ok(prepared.upload(&target).map_err(backup_error)?.summary()))

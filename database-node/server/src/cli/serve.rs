@@ -23,9 +23,9 @@ pub(crate) struct ServeArgs {
     #[arg(long, env = "PLIANT_CONFIG", value_name = "FILE")]
     config: Option<PathBuf>,
 
-    /// Keep the cluster at this apply version or below, so that a rollback stays possible; rebalancing needs 2, and shards need 3
+    /// Keep the cluster at this apply version or below, so that a rollback stays possible; at least 11
     /// [default: no limit]
-    #[arg(long, env = "PLIANT_MAX_APPLY_VERSION", value_name = "VERSION", value_parser = clap::value_parser!(u16).range(1..))]
+    #[arg(long, env = "PLIANT_MAX_APPLY_VERSION", value_name = "VERSION")]
     max_apply_version: Option<u16>,
 
     /// On SIGTERM, transfer leadership without loss even with manual failover, and drain keep-alive connections and

@@ -172,10 +172,11 @@ impl Builder {
     }
 
     /// Keeps the cluster from rising above an apply version, so that its nodes can return to an earlier release. It has
-    /// no effect once the cluster's version is higher. Versions start at 1.
+    /// no effect once the cluster's version is higher. The server refuses to start with a version below
+    /// [`pliantdb_core::MIN_APPLY_VERSION`].
     #[must_use]
     pub fn max_apply_version(mut self, version: u16) -> Self {
-        self.member_options.max_apply_version = Some(version.max(1));
+        self.member_options.max_apply_version = Some(version);
         self
     }
 

@@ -72,6 +72,7 @@ impl Prepared {
             metrics_listen: _,
         } = builder;
         role.check(&settings)?;
+        check_max_apply_version(member_options.max_apply_version)?;
         // An embedding program can change the settings after loading them.
         check_provider(&settings)?;
         if let Role::Worker(_) = role {
@@ -173,9 +174,7 @@ impl Prepared {
                     .max_apply_version
                     .is_some_and(|version| version < pliantdb_core::APPLY_VERSION)
                 {
-                    tracing::warn!(
-                        "A standalone node ignores --max-apply-version; creating or repacking a database prevents a rollback"
-                    );
+                    tracing::warn!("A standalone node ignores --max-apply-version");
                 }
                 schemas.define_all(&storage).map_err(StartError::Schemas)?;
                 collectors::register_standalone(&metrics, &storage);
@@ -229,6 +228,19 @@ impl Prepared {
             failed,
             watchers,
         })
+    }
+}
+
+/// A lower limit would keep the cluster from ever serving.
+fn check_max_apply_version(limit: Option<u16>) -> Result<(), ConfigError> {
+    match limit {
+        Some(version) if version < pliantdb_core::MIN_APPLY_VERSION => Err(ConfigError::Impossible {
+            setting: "--max-apply-version (PLIANT_MAX_APPLY_VERSION)",
+            value: version.to_string(),
+            right: "unset it, or choose at least 11, which keeps a rollback to 0.1.2 possible. If the cluster is below \
+                    version 11, stop all its nodes before you start them with this release",
+        }),
+        _ => Ok(()),
     }
 }
 

@@ -25,6 +25,21 @@ fn startup_error(data: &Path, arguments: &[&str]) -> String {
 }
 
 #[test]
+fn max_apply_version_below_11_is_refused_before_the_directory_is_touched() {
+    let data = tempfile::tempdir().unwrap();
+    let error = startup_error(
+        data.path(),
+        &["--nodes-listen=127.0.0.1:0", "--max-apply-version=10"],
+    );
+    assert!(
+        error.contains("(PLIANT_MAX_APPLY_VERSION) is 10")
+            && error.contains("unset it, or choose at least 11"),
+        "{error}"
+    );
+    assert!(!data.path().join("FORMAT").exists());
+}
+
+#[test]
 fn await_bootstrap_variable_is_read_and_its_former_name_is_refused() {
     for (variable, expected) in [
         ("PLIANT_AWAIT_BOOTSTRAP", "awaitBootstrap is set"),

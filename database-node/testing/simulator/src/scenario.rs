@@ -17,7 +17,8 @@ pub enum Clocks {
     Intermittent,
 }
 
-/// The apply version at which a cluster runs.
+/// The apply version at which a cluster runs. Clients also write at the old versions, as those of an earlier release did, so
+/// that faults meet the replay of old entries. Moves, splits and merges wait for the upgrade.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Version {
     Newest,

@@ -18,6 +18,7 @@ mod resharding;
 mod shards;
 #[cfg(test)]
 mod tests;
+mod upgrade_gate;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -42,6 +43,7 @@ pub use resharding::{
     TransferPhase, min_width, width,
 };
 pub use shards::{InvalidLayout, Layout, MAX_SHARDED_SLOTS, MAX_SHARDS, SHARDING_VERSION, ShardMap};
+pub use upgrade_gate::UpgradePending;
 
 use crate::group::config::Members;
 use crate::ids::{EntryId, Epoch, Incarnation, NodeId, ReplicaId};

@@ -24,6 +24,9 @@ use crate::timing::{Instant, Now};
 const ORPHANED_WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a read waits for its replica to catch up, or for a majority to confirm the leader.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
+/// Retryable, because the local meta state may be stale.
+const AWAITS_UPGRADE: Refusal =
+    Refusal::Busy("the cluster accepts no changes until all its nodes are upgraded");
 
 /// The requests that await a response.
 #[derive(Default)]
@@ -155,6 +158,10 @@ impl<L: OrderedStore> Node<L> {
         Ok(group)
     }
 
+    fn awaits_upgrade(&self) -> bool {
+        !self.meta().is_some_and(Meta::is_upgraded) && !self.settings.limits.writes_old_versions
+    }
+
     fn leader_by_meta(&self, id: GroupId) -> Option<crate::ids::NodeId> {
         self.meta()?.group(id).map(|record| record.leader)
     }
@@ -168,6 +175,7 @@ impl<L: OrderedStore> Node<L> {
         }
         let refusal = match self.led_group(id) {
             Err(refusal) => Some(refusal),
+            Ok(_) if self.awaits_upgrade() => Some(AWAITS_UPGRADE),
             Ok(group)
                 if group
                     .leadership()
@@ -628,6 +636,9 @@ impl<L: OrderedStore> Node<L> {
         {
             let reason = "this command is internal to the cluster and cannot be requested".to_owned();
             return self.refuse(token, Refusal::Invalid(reason));
+        }
+        if self.awaits_upgrade() && !command.is_allowed_before_upgrade() {
+            return self.refuse(token, AWAITS_UPGRADE);
         }
         let obstacle = match command {
             MetaCommand::Rebalance(_) => self

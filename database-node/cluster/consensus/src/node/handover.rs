@@ -128,6 +128,7 @@ impl<L: OrderedStore> Node<L> {
     pub(super) fn propose_handover(&mut self, now: Now, id: GroupId) {
         let Some(transfer) = self
             .meta()
+            .filter(|meta| meta.is_upgraded())
             .and_then(|meta| meta.transfer_of(id))
             .filter(|transfer| transfer.phase != TransferPhase::Preparing)
         else {

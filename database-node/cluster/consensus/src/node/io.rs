@@ -56,6 +56,8 @@ pub struct Limits {
     /// The node announces no higher apply version than this, which keeps a rollback possible. If the cluster's version
     /// has already risen, the node still applies it.
     pub max_apply_version: u16,
+    /// Accepts requests below [`pliantdb_core::MIN_APPLY_VERSION`], so that tests can write the logs of earlier releases.
+    pub writes_old_versions: bool,
 }
 
 impl Default for Limits {
@@ -70,6 +72,7 @@ impl Default for Limits {
             repack_step_bytes: pliantdb_storage::shard::STEP_BYTES,
             repack_run_bytes: 32 << 20,
             max_apply_version: u16::MAX,
+            writes_old_versions: false,
         }
     }
 }

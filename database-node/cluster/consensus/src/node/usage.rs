@@ -57,7 +57,7 @@ impl<L: OrderedStore> Node<L> {
 
     pub(super) fn report_usage(&mut self) {
         let is_needed = self.meta().is_some_and(|meta| {
-            meta.is_planner_active() || (meta.supports_rebalancing() && meta.leased_leader().is_some())
+            meta.is_upgraded() && (meta.is_planner_active() || meta.leased_leader().is_some())
         });
         let Some((leader, term)) = self.leader_in_term(META).filter(|_| is_needed) else {
             return;

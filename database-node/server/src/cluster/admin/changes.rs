@@ -346,9 +346,20 @@ impl Cluster {
     }
 
     async fn change(&self, command: MetaCommand) -> AdminResult<MetaOutcome> {
-        let meta = self.meta()?;
+        let meta = self.meta_for(&command)?;
         let changed = self.member.change(command).await;
         changed.map_err(|error| from_change(error, &meta))
+    }
+
+    /// The meta state, unless `command` must wait for the upgrade of the cluster's nodes.
+    pub(super) fn meta_for(&self, command: &MetaCommand) -> AdminResult<Arc<Meta>> {
+        let meta = self.meta()?;
+        match meta.check_upgraded() {
+            Err(pending) if !command.is_allowed_before_upgrade() => {
+                Err(AdminError::Unavailable(pending.to_string()))
+            }
+            _ => Ok(meta),
+        }
     }
 
     pub(super) fn meta(&self) -> AdminResult<Arc<Meta>> {

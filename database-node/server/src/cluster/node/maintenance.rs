@@ -61,6 +61,9 @@ fn run(cluster: &Weak<ClusterNode>, retention: Duration) {
         let Some(cluster) = cluster.upgrade().filter(|cluster| !cluster.stop.is_cancelled()) else {
             return;
         };
+        if cluster.check_upgraded().is_err() {
+            continue;
+        }
         round += 1;
         cluster.router.snapshots.remove_expired();
         cluster.router.shard_snapshots.remove_expired();

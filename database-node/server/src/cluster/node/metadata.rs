@@ -55,7 +55,7 @@ fn may_revoke(change: &AccountsChange, accounts: &Accounts) -> bool {
 impl ClusterNode {
     /// The database names, sorted.
     pub(crate) fn names(&self) -> Result<Vec<DatabaseName>, Error> {
-        let mut names: Vec<_> = self.catalog()?.databases.keys().cloned().collect();
+        let mut names: Vec<_> = self.served_catalog()?.databases.keys().cloned().collect();
         names.sort_unstable();
         Ok(names)
     }
@@ -70,6 +70,7 @@ impl ClusterNode {
     /// # Errors
     /// [`Rejection::DatabaseExists`], [`Error::Unavailable`] and [`Error::UnknownOutcome`].
     pub(crate) async fn create(&self, name: &DatabaseName, layout: Layout) -> Result<(), Error> {
+        self.check_upgraded()?;
         let admission = self.router.admission();
         self.cluster
             .prepare_placement(name)
@@ -116,6 +117,7 @@ impl ClusterNode {
     }
 
     async fn change(&self, command: MetaCommand, admission: &Admission) -> Result<(), Error> {
+        self.check_upgraded()?;
         let (_, accounts) = self.router.accounts.current();
         let is_revocation =
             matches!(&command, MetaCommand::ChangeAccounts(change) if may_revoke(change, &accounts));

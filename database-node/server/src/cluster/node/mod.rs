@@ -135,6 +135,9 @@ impl ClusterNode {
         clustered.sync_from_meta();
         // Apply the account and catalog changes from the node's downtime before accepting clients.
         clustered.catch_up_meta().await;
+        if let Err(error) = clustered.check_upgraded() {
+            tracing::warn!(%error, "Serving no clients until all nodes are upgraded");
+        }
         tokio::spawn(metadata::watch_meta(
             Arc::downgrade(&clustered),
             clustered.router.handle.meta_view(),
@@ -192,10 +195,23 @@ impl ClusterNode {
         self.router.catalog()
     }
 
+    /// Fails with [`Error::Unavailable`] while the cluster waits for the upgrade of its nodes.
+    pub(crate) fn check_upgraded(&self) -> Result<(), Error> {
+        self.served_catalog().map(drop)
+    }
+
+    /// The catalog for a client's request.
+    fn served_catalog(&self) -> Result<Arc<Catalog>, Error> {
+        let catalog = self.catalog()?;
+        let upgraded = catalog.meta.check_upgraded();
+        upgraded.map_err(|pending| Error::Unavailable(pending.to_string()))?;
+        Ok(catalog)
+    }
+
     /// Resolves a handle to its shards. An unknown database may be new, so the node catches up with
     /// the meta group and tries again.
     pub(crate) async fn find(&self, database: &DatabaseHandle) -> Result<Arc<ShardMap>, Error> {
-        let mut found = self.catalog()?.find(database);
+        let mut found = self.served_catalog()?.find(database);
         if found.is_err() {
             let admission = self.router.admission();
             Box::pin(self.catch_up_meta()).await;

@@ -27,6 +27,7 @@ impl ClusterNode {
     }
 
     pub(crate) async fn queue(self: &Arc<Self>, request: QueueRequest) -> Result<QueueResponse, Error> {
+        self.check_upgraded()?;
         let (started, mut ambiguous) = (Instant::now(), None);
         loop {
             let result = match self.meta_leader() {

@@ -92,6 +92,8 @@ impl ClusterNode {
     async fn handle_forward(&self, bytes: &[u8], is_batched: bool) -> Vec<u8> {
         dispatch! { bytes,
             Forward { group, work, options } => {
+                // The sender may already know that the version has risen.
+                self.check_upgraded().map_err(|error| Failure::Retryable(error.to_string()))?;
                 let group = self.router.groups.get(group);
                 let mut replica = self.router.replica(&group);
                 replica.is_batched = is_batched;

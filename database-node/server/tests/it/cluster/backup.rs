@@ -12,7 +12,7 @@ use pliantdb_server::{Collection, Connection, Embedded, Options, Server, Storage
 use pliantdb_storage::backup::{BackupTarget, restore};
 use pliantdb_storage::check::check;
 use pliantdb_storage::encryption::MasterKey;
-use pliantdb_storage::recovery::protocol::{self, RECOVERY_VERSION};
+use pliantdb_storage::recovery::protocol;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -34,7 +34,6 @@ struct Cluster {
     nodes: Vec<Embedded>,
     /// The number of [`Cluster::write`] calls so far.
     rounds: usize,
-    apply_version: u16,
     root: TempDir,
 }
 
@@ -52,11 +51,10 @@ fn items(database: usize, round: usize) -> Vec<String> {
 }
 
 impl Cluster {
-    async fn start(apply_version: u16) -> Self {
+    async fn start() -> Self {
         let mut cluster = Self {
             nodes: Vec::new(),
             rounds: 0,
-            apply_version,
             root: tempfile::tempdir().unwrap(),
         };
         fs::write(cluster.path("key"), "a1".repeat(32)).unwrap();
@@ -107,8 +105,7 @@ impl Cluster {
             inputs.join = Some(vec![join_token["seeds"][0].as_str().unwrap().to_owned()]);
             inputs.join_token_file = Some(token);
         }
-        let builder =
-            Server::builder(Settings::load(inputs, None).unwrap()).max_apply_version(self.apply_version);
+        let builder = Server::builder(Settings::load(inputs, None).unwrap());
         self.nodes
             .push(builder.memory_limit(128 << 20).embed().await.unwrap());
     }
@@ -211,15 +208,7 @@ fn holds(database: &Value, node: &str) -> bool {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn any_node_backs_up_the_databases_that_it_does_not_hold() {
-    assert_any_node_backs_up(Cluster::start(RECOVERY_VERSION).await).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn held_back_node_imports_the_databases_that_it_does_not_hold() {
-    assert_any_node_backs_up(Cluster::start(RECOVERY_VERSION - 1).await).await;
-}
-
-async fn assert_any_node_backs_up(mut cluster: Cluster) {
+    let mut cluster = Cluster::start().await;
     let status = cluster.settled_status().await;
     for name in NAMES {
         let mut databases = status["databases"].as_array().unwrap().iter();
@@ -252,7 +241,7 @@ async fn assert_any_node_backs_up(mut cluster: Cluster) {
     let second = running.remove(second);
     // Until its lease of under a second expires, the last replica may still serve a backup.
     sleep(Duration::from_secs(2)).await;
-    // A node that does not hold such a database fails while it imports, after it has begun its copy.
+    // A node that does not hold such a database fails only after it has begun the backup.
     let held = |node: &usize| {
         leaderless(second)
             .filter(|database| holds(database, running[*node]))
@@ -268,7 +257,6 @@ async fn assert_any_node_backs_up(mut cluster: Cluster) {
         "{reason}"
     );
     assert_eq!(backups(), before);
-    assert!(!cluster.path(running[backup_node]).join("backup").exists());
     for node in cluster.nodes {
         node.stop().await;
     }

@@ -2,13 +2,12 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use pliantdb_conformance::ports::reserved_address;
 use serde_json::{Value, json};
 
 use super::cli::text;
 use super::nodes::{TestCluster, is_settled, send, until};
 use crate::declared::{NEXT_SCHEMA, SCHEMA, apply, cache, cursors, fill, find, live, ok, wait_for, writes};
-use crate::node::{Node, serve};
+use crate::node::Node;
 use crate::queue::eventually;
 
 const READS: [&str; 5] = [
@@ -211,23 +210,6 @@ fn find_merges_all_shards() {
 }
 
 #[test]
-fn held_back_cluster_refuses_declared_schemas() {
-    let cluster = TestCluster::with_env(&[("PLIANT_MAX_APPLY_VERSION", "3")]);
-    let nodes = cluster.three();
-    let refused = apply(&nodes[1], "default", SCHEMA).problem(422, "unfit-request");
-    assert!(
-        refused["detail"]
-            .as_str()
-            .unwrap()
-            .contains("PLIANT_MAX_APPLY_VERSION")
-    );
-    nodes[1].get("/get_user").problem(404, "unknown-route");
-    let refused = nodes[1].send("POST", "/v1/default/_find/notes", &[], "{}");
-    refused.problem(422, "unfit-request");
-    assert!(refused.body.contains("find needs apply version 9"));
-}
-
-#[test]
 fn keyed_calls_take_effect_once_across_shards_and_a_failover() {
     let cluster = TestCluster::new();
     let nodes = cluster.three();
@@ -247,46 +229,4 @@ fn keyed_calls_take_effect_once_across_shards_and_a_failover() {
     drop(lost);
     assert_eq!(add(&survivor, "second"), r#"{"id":"a","value":2}"#);
     assert_eq!(add(&survivor, "first"), first);
-}
-
-#[test]
-fn extended_schemas_and_keyed_calls_need_apply_version_9() {
-    let cluster = TestCluster::with_env(&[("PLIANT_MAX_APPLY_VERSION", "8")]);
-    let node = cluster.start("a", &[]);
-    until(&node, |status| status["applyVersion"] == 8);
-    let refused = apply(&node, "default", writes::SCHEMA).problem(422, "unfit-request");
-    assert!(
-        refused
-            .to_string()
-            .contains("endpoints.add needs apply version 9"),
-        "{refused}"
-    );
-    ok(apply(&node, "default", SCHEMA));
-    node.send(
-        "POST",
-        "/add_customer?name=a&country=b",
-        &[("Idempotency-Key", "k")],
-        "{}",
-    )
-    .invalid("Idempotency-Key", "k");
-}
-
-#[test]
-fn held_back_node_does_not_convert_a_directory_with_an_extended_schema() {
-    let data = tempfile::tempdir().unwrap();
-    let mut node = Node::start(data.path());
-    ok(apply(&node, "default", writes::SCHEMA));
-    node.stop();
-    let address = reserved_address().to_string();
-    let output = serve(
-        data.path(),
-        &["--nodes-listen", &address, "--max-apply-version", "8"],
-    )
-    .output()
-    .unwrap();
-    assert!(
-        format!("{output:?}").contains("needs a higher apply version than 8"),
-        "{output:?}"
-    );
-    ok(Node::start(data.path()).get("/counters/all"));
 }

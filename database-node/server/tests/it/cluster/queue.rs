@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use serde_json::json;
 
 use super::nodes::{self, TestCluster, is_settled, until};
-use crate::declared::{apply, ok};
+use crate::declared::ok;
 use crate::queue::schema_changes::confirm_under_load;
 use crate::queue::{
     ADMIN, Processes, SCHEMA, TOKEN, await_state, counter, eventually, prepare, send, submit,
@@ -68,18 +68,4 @@ fn tasks_take_effect_once_on_shards_while_nodes_and_workers_are_killed() {
     }
     assert_eq!(counter(&server, "shop"), tasks.len());
     confirm_under_load(&server, "shop");
-}
-
-#[test]
-fn queued_endpoints_need_apply_version_5() {
-    let cluster = TestCluster::with_env(&[("PLIANT_MAX_APPLY_VERSION", "4")]);
-    let node = cluster.start("a", &[]);
-    until(&node, |status| status["applyVersion"] == 4);
-    let refused = apply(&node, "default", SCHEMA).problem(422, "unfit-request");
-    assert!(refused["detail"].as_str().unwrap().contains("apply version 5"));
-    ok(apply(
-        &node,
-        "default",
-        &SCHEMA.replace("queued: true", "queued: false"),
-    ));
 }

@@ -257,22 +257,19 @@ fn forced_recovery_takes_databases_from_other_survivors_and_names_the_lost_ones(
 }
 
 #[test]
-fn a_held_back_cluster_refuses_rebalancing_until_it_is_released() {
+fn a_held_back_cluster_serves_and_rises_when_it_is_released() {
     let cluster = TestCluster::new();
-    let mut a = cluster.start("a", &["--max-apply-version", "1"]);
-    assert_eq!(until(&a, is_settled)["applyVersion"], 1);
-    assert_eq!(json(&a, &["rebalance", "show"])["state"], "Unavailable");
-    let refusal = refused(&a, &["rebalance", "configure", "--bandwidth", "1Mi"], 1);
-    assert!(refusal.contains("PLIANT_MAX_APPLY_VERSION"), "{refusal}");
+    let mut a = cluster.start("a", &["--max-apply-version", "11"]);
+    assert_eq!(until(&a, is_settled)["applyVersion"], 11);
+    assert_eq!(
+        json(&a, &["rebalance", "configure", "--bandwidth", "1Mi"])["bandwidth"],
+        1 << 20
+    );
     a.stop();
     let a = cluster.start("a", &[]);
     until(&a, |status| {
         status["applyVersion"] == pliantdb_core::APPLY_VERSION
     });
-    assert_eq!(
-        json(&a, &["rebalance", "configure", "--bandwidth", "1Mi"])["bandwidth"],
-        1 << 20
-    );
 }
 
 #[test]

@@ -65,15 +65,7 @@ fn assert_only_eligible_nodes_get_replicas(cluster: &TestCluster, first: &Node) 
 
 #[test]
 fn backup_carries_the_filter_into_the_restored_cluster() {
-    assert_backup_carries_the_filter(TestCluster::new());
-}
-
-#[test]
-fn imported_shards_carry_the_filter_into_the_restored_cluster() {
-    assert_backup_carries_the_filter(TestCluster::with_env(&[("PLIANT_MAX_APPLY_VERSION", "9")]));
-}
-
-fn assert_backup_carries_the_filter(cluster: TestCluster) {
+    let cluster = TestCluster::new();
     let backups = cluster.path("backups");
     let source = cluster.three_with(&[EUROPE, ["--backup-destinations", backups.to_str().unwrap()]].concat());
     text(&source[0], &["switch", "quorum"]);

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use pliantdb_core::SlotCount;
 use serde_json::{Value, json};
 
 use super::cli::{json, refused, text};
@@ -42,37 +43,6 @@ fn standalone_server_validates_the_layout_and_refuses_several_shards() {
     assert_eq!(node.put("/v1/shop", r#"{"shards": 1, "slots": 4}"#).status, 201);
     assert_eq!(node.get("/v1/shop").json()["shards"], 1);
     send(&node, "GET", "/shards", &Value::Null).problem(409, "no-cluster");
-}
-
-#[test]
-fn held_back_cluster_creates_only_default_layouts() {
-    let cluster = TestCluster::new();
-    let a = cluster.start("a", &["--max-apply-version", "2"]);
-    assert_eq!(until(&a, is_settled)["applyVersion"], 2);
-    for body in [r#"{"shards": 2}"#, r#"{"slots": 32}"#] {
-        let response = a.put("/v1/shop", body);
-        assert!(
-            response.body.contains("PLIANT_MAX_APPLY_VERSION"),
-            "{}",
-            response.body
-        );
-    }
-    assert_eq!(a.put("/v1/shop", r#"{"shards": 1}"#).status, 201);
-
-    let settings = send(&a, "GET", "/rebalance", &Value::Null).json()["settings"].take();
-    assert!(
-        settings.is_object() && settings.get("shardSize").is_none(),
-        "{settings}"
-    );
-    for command in [
-        &["rebalance", "configure", "--shard-size", "1Mi"][..],
-        &["shards", "minimum", "shop", "2"],
-        &["shards", "split", "shop"],
-        &["shards", "split", "shop", "--at", "3.25"],
-    ] {
-        assert!(refused(&a, command, 1).contains("PLIANT_MAX_APPLY_VERSION"));
-    }
-    text(&a, &["shards", "minimum", "shop", "1"]);
 }
 
 #[test]
@@ -278,19 +248,35 @@ fn placement_creates_shards_and_a_plan_names_each_shard_that_it_moves() {
 
 #[test]
 fn watch_fails_when_an_oversized_shard_cannot_be_split() {
-    // From apply version 11, a single slot can be split.
-    let cluster = TestCluster::with_env(&[("PLIANT_MAX_APPLY_VERSION", "10")]);
+    let cluster = TestCluster::new();
     let [a, _b, _c] = cluster.three();
     text(&a, &["switch", "quorum"]);
-    text(&a, &["rebalance", "configure", "--shard-size", "64Ki"]);
-    assert_eq!(a.put("/v1/shop", r#"{"slots": 1}"#).status, 201);
-    for number in 0..8 {
-        let response = a.put(
-            &format!("/v1/shop/items/{number}"),
-            &json!("x".repeat(32 << 10)).to_string(),
-        );
-        assert_eq!(response.status, 201, "{}", response.body);
+    text(
+        &a,
+        &[
+            "rebalance",
+            "configure",
+            "--shard-size",
+            "64Ki",
+            "--approval",
+            "manual",
+        ],
+    );
+    assert_eq!(a.put("/v1/shop", "").status, 201);
+    let response = a.put("/v1/shop/items/large", &json!("x".repeat(256 << 10)).to_string());
+    assert_eq!(response.status, 201, "{}", response.body);
+    // The document gets a shard of one subslot.
+    let slots = SlotCount::default();
+    let index = slots.subslot_of(b"large").index(slots);
+    for cut in [index, index + 1] {
+        if (1..slots.subslot_count()).contains(&cut) {
+            text(
+                &a,
+                &["shards", "split", "shop", "--at", &slots.subslot(cut).to_string()],
+            );
+        }
     }
+    text(&a, &["rebalance", "configure", "--approval", "automatic"]);
     until(&a, |_| {
         send(&a, "GET", "/rebalance", &Value::Null).json()["state"] == "Blocked"
     });

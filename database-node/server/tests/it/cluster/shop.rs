@@ -2,14 +2,13 @@
 
 use std::time::Instant;
 
-use pliantdb_conformance::ports::reserved_address;
 use pliantdb_core::SlotCount;
 use serde_json::{Value, json};
 
 use super::cli::{refused, text};
 use super::nodes::{TestCluster, is_settled, until};
 use crate::declared::{apply, ok, wait_for};
-use crate::node::{HttpResponse, Node, run, serve};
+use crate::node::{HttpResponse, Node, run};
 use crate::queue::eventually;
 
 const SCHEMA: &str = r"
@@ -290,27 +289,6 @@ fn contended_calls_get_their_own_results() {
 }
 
 #[test]
-fn held_back_cluster_serves_contended_calls_from_snapshots() {
-    let cluster = TestCluster::with_env(&[("PLIANT_MAX_APPLY_VERSION", "5")]);
-    let shop = Shop::on(
-        cluster.three(),
-        cluster,
-        4,
-        &SCHEMA.replace("shardBy: customer", ""),
-    );
-    assert!(
-        apply(shop.node(0), "shop", SCHEMA)
-            .body
-            .contains("shardBy needs apply version 7")
-    );
-    assert!(
-        refused(shop.node(0), &["shards", "maximum", "shop", "8"], 1)
-            .contains("maxShards needs apply version 7")
-    );
-    assert_eq!(shop.cost("shard_reads", || sell_out(&shop)), 0);
-}
-
-#[test]
 fn children_of_one_parent_do_not_conflict() {
     const ORDERS: usize = 400;
     let shop = Shop::open(TestCluster::new(), 4);
@@ -506,17 +484,6 @@ fn shard_by_survives_a_restore_and_max_shards_a_restart() {
         let output = run(arguments);
         assert!(output.status.success(), "{output:?}");
     }
-    let address = reserved_address().to_string();
-    let held_back = serve(
-        data.as_ref(),
-        &["--nodes-listen", &address, "--max-apply-version", "6"],
-    )
-    .output()
-    .unwrap();
-    assert!(
-        format!("{held_back:?}").contains("shop uses shardBy"),
-        "{held_back:?}"
-    );
 
     let restored = shop.cluster.start("restored", &[]);
     until(&restored, is_settled);

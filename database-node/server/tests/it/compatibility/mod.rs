@@ -2,6 +2,7 @@
 
 mod formats;
 mod killed;
+mod upgrade_gate;
 
 use std::io::ErrorKind;
 use std::net::UdpSocket;
@@ -77,25 +78,23 @@ impl Fixture {
         Node::start_with(&self.path(directory), &[arguments, &[&token]].concat())
     }
 
-    /// The meta group has the nodes' addresses, so every test must use the same. The socket locks them against other tests.
     fn start_cluster(&self) -> (UdpSocket, [Node; 3]) {
-        let lock = loop {
-            match UdpSocket::bind("127.83.0.1:6489") {
-                Err(error) if error.kind() == ErrorKind::AddrInUse => sleep(Duration::from_millis(100)),
-                bound => break bound.unwrap(),
-            }
-        };
+        let (lock, nodes) = (lock_addresses(), self.start_nodes([1, 2, 3]));
+        nodes.iter().for_each(Node::wait_until_ready);
+        (lock, nodes)
+    }
+
+    /// The caller holds [`lock_addresses`].
+    fn start_nodes<const N: usize>(&self, numbers: [u8; N]) -> [Node; N] {
         let start = |number| {
             let name = format!("--node-name=node-{number}");
             let address = format!("--nodes-listen=127.83.0.{number}:6482");
             self.serve(&format!("cluster/node-{number}"), &[&name, &address])
         };
-        let nodes = std::thread::scope(|scope| {
-            let starting = [1, 2, 3].map(|number| scope.spawn(move || start(number)));
+        std::thread::scope(|scope| {
+            let starting = numbers.map(|number| scope.spawn(move || start(number)));
             starting.map(|node| node.join().unwrap())
-        });
-        nodes.iter().for_each(Node::wait_until_ready);
-        (lock, nodes)
+        })
     }
 
     /// The paths that the release read, and its responses.
@@ -125,6 +124,16 @@ impl Fixture {
             (as_clerk("/v1/shop/orders/1"), as_clerk("/v1/default/people/ada")),
             (200, 403)
         );
+    }
+}
+
+/// The meta group has the nodes' addresses, so every test must use the same. The socket locks them against other tests.
+fn lock_addresses() -> UdpSocket {
+    loop {
+        match UdpSocket::bind("127.83.0.1:6489") {
+            Err(error) if error.kind() == ErrorKind::AddrInUse => sleep(Duration::from_millis(100)),
+            bound => break bound.unwrap(),
+        }
     }
 }
 
@@ -291,7 +300,7 @@ fn assert_splits(fixture: &Fixture, node: &Node) {
             json!({"at": at}).to_string(),
         );
         let started = Instant::now();
-        // A split is refused until the apply version has risen and the shard has settled.
+        // A split is refused until the shard has settled.
         loop {
             let response = node.admin_send("POST", path, &[BEARER], &body);
             if response.status == 200 {

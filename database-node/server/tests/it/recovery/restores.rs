@@ -53,7 +53,7 @@ fn sharded_backup_restores_onto_one_node_and_into_a_directory() {
 }
 
 #[test]
-fn fractional_shards_are_restored_but_not_below_apply_version_11() {
+fn fractional_shards_are_restored() {
     let ((cluster, written), store) = (shop(3, 1), Store::directory());
     for at in [3.25, 3.5] {
         cluster.admin("POST", "/databases/shop/shards/split", &json!({"at": at}));
@@ -72,23 +72,6 @@ fn fractional_shards_are_restored_but_not_below_apply_version_11() {
     );
     cluster.split("copy");
     assert_eq!(contents(cluster.http(), "copy"), written);
-
-    let old = Cluster::start_in(
-        TestCluster::with_env(&[("PLIANT_MAX_APPLY_VERSION", "10")]),
-        1,
-        &[],
-    );
-    store.restore_copy(&old.urls(), &[]).fails("apply version 11");
-    old.assert_not_served("copy");
-
-    // Original segments restore at either version.
-    old.create("shop", 1);
-    cluster.delete("copy");
-    let (written, store) = (fill(old.http(), "shop", 0..32), Store::directory());
-    store.backup(&old.urls(), &[]).succeeds();
-    for target in [&old, &cluster] {
-        assert_eq!(store.restored(target, &[]), written);
-    }
 }
 
 #[test]

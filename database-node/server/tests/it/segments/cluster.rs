@@ -1,4 +1,4 @@
-//! Three nodes in quorum mode that can be upgraded and killed while clients use them.
+//! Three nodes in quorum mode that can be upgraded, and restarted or killed while clients use them.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -6,7 +6,6 @@ use std::process::Command;
 use std::time::Duration;
 
 use pliantdb_conformance::ports::reserved_address;
-use pliantdb_core::SEGMENTS_VERSION;
 use pliantdb_testkit::cluster::{Join, MemberConfig, is_caught_up};
 use pliantdb_testkit::{poll, serve_command};
 use serde_json::{Value, json};
@@ -142,12 +141,14 @@ impl Cluster {
         }
     }
 
+    /// Stops all nodes, and starts them with this build. No client may run meanwhile.
     pub(super) fn upgrade(&mut self) {
         self.build = Build::Current;
-        (0..3).rev().for_each(|index| self.restart(index));
-        until(&self.nodes[0], |status| {
-            status["applyVersion"].as_u64() >= Some(SEGMENTS_VERSION.into())
-        });
+        for (index, node) in self.nodes.iter_mut().enumerate() {
+            self.client.set_backend(index, None);
+            node.stop();
+        }
+        self.relaunch(&[0, 1, 2]);
     }
 
     /// Retries an admin request until it succeeds, because elections and leadership transfers refuse some.

@@ -23,12 +23,12 @@ fn step<'p>(plan: &'p Value, kind: &str) -> Option<&'p Value> {
 
 #[test]
 #[ignore = "needs release 0.1.1: run e2e/test segments"]
-fn released_database_is_upgraded_under_load_and_grows_to_64_shards_in_windows() {
+fn released_database_is_upgraded_and_grows_to_64_shards_in_windows_under_load() {
     let mut cluster = Cluster::start(Build::Released, &[]);
     let mut shop = Shop::create(cluster.client(), 4096);
     let bookmarks = Bookmarks::take(cluster.client());
+    cluster.upgrade();
     shop.serve_during(|| {
-        cluster.upgrade();
         // A 32nd of the 16 MiB is twice the shard size, and only the maximum ends the splits.
         cluster.admin("PUT", "/databases/shop/shards", &json!({"maxShards": 64}));
         cluster.configure(&json!({"shardSize": 256 << 10}));

@@ -47,7 +47,7 @@ impl Faults {
     pub(super) fn awaits_move(&self, world: &World) -> bool {
         self.scenario.is_rebalancing
             && Self::meta(world)
-                .is_some_and(|(_, meta)| meta.supports_rebalancing() && meta.rebalancing().moves.is_empty())
+                .is_some_and(|(_, meta)| meta.is_upgraded() && meta.rebalancing().moves.is_empty())
     }
 
     /// Injects a fault into a move that has just entered a phase.

@@ -22,7 +22,7 @@ impl Faults {
     /// Takes the admin's next action. Runs about once per second.
     pub(super) fn manage_rebalancing(&mut self, world: &mut World) {
         self.schedule_action(world, 500 * MS..1_500 * MS, FaultAction::Rebalance);
-        let Some((_, meta)) = Self::meta(world).filter(|(_, meta)| meta.supports_rebalancing()) else {
+        let Some((_, meta)) = Self::meta(world).filter(|(_, meta)| meta.is_upgraded()) else {
             return;
         };
         let rebalancing = meta.rebalancing();

@@ -56,7 +56,7 @@ fn check_store(machine: &Host, meta: &Meta) -> Result<(), String> {
 
 /// Whether no repack is unfinished, and an active planner has left each shard with one packed segment.
 pub(crate) fn have_ended(world: &World, meta: &Meta) -> bool {
-    let must_pack = meta.is_planner_active() && meta.supports_segments();
+    let must_pack = meta.is_planner_active() && meta.is_upgraded();
     let mut states = world.hosts.iter().flat_map(|machine| replicas(machine, meta));
     states.all(|state| {
         let segments = state.segments();

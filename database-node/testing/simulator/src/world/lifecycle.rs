@@ -146,5 +146,6 @@ fn limits(max_apply_version: u16, repack_step_bytes: u32) -> Limits {
         repack_step_bytes,
         repack_run_bytes: 4 * repack_step_bytes,
         max_apply_version,
+        writes_old_versions: true,
     }
 }

@@ -193,7 +193,7 @@ impl<L: OrderedStore> Node<L> {
     }
 
     pub(super) fn advance_repacks(&mut self, now: Now) {
-        let Some(meta) = self.meta().filter(|meta| meta.supports_segments()) else {
+        let Some(meta) = self.meta().filter(|meta| meta.is_upgraded()) else {
             return;
         };
         let ids = meta
@@ -206,7 +206,7 @@ impl<L: OrderedStore> Node<L> {
 
     /// Proposes a leader's next entry, or reports a follower's progress.
     pub(super) fn advance_repack(&mut self, now: Now, id: GroupId) {
-        let Some(meta) = self.shared_meta().filter(|meta| meta.supports_segments()) else {
+        let Some(meta) = self.shared_meta().filter(|meta| meta.is_upgraded()) else {
             return;
         };
         if !self.leads(id) {
@@ -320,7 +320,7 @@ impl<L: OrderedStore> Node<L> {
     }
 
     pub(super) fn report_segments(&mut self, now: Now) {
-        let meta = self.meta().filter(|meta| meta.supports_segments());
+        let meta = self.meta().filter(|meta| meta.is_upgraded());
         let Some((meta, (leader, term))) = meta.zip(self.leader_in_term(META)) else {
             return;
         };

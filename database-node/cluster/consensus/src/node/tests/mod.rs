@@ -16,6 +16,7 @@ mod shutdown;
 mod snapshots;
 mod space;
 mod staleness;
+mod upgrade_gate;
 mod versions;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -160,6 +161,8 @@ impl Cluster {
             limits: Limits {
                 repack_step_bytes: 4_096,
                 repack_run_bytes: 20_000,
+                // Such a host stands in for an earlier release.
+                writes_old_versions: self.hosts[host].apply_version < pliantdb_core::MIN_APPLY_VERSION,
                 ..Limits::default()
             },
         };

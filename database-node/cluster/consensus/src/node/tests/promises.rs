@@ -7,8 +7,8 @@ use super::*;
 use crate::meta::ReshardCommand;
 
 /// A cluster with two shards, and the leader of the first.
-fn sharded(version: u16) -> (Cluster, usize) {
-    let mut cluster = Cluster::quiescent_at(version, 3, 1, true);
+fn sharded() -> (Cluster, usize) {
+    let mut cluster = Cluster::quiescent(3, 1, true);
     cluster.change(MetaCommand::Reshard(ReshardCommand::Split {
         database: "database-0".parse().unwrap(),
         at: 2.into(),
@@ -40,18 +40,16 @@ fn from_now(cluster: &Cluster, millis: u64) -> Timestamp {
 }
 
 #[test]
-fn one_entry_reserves_half_a_second_from_apply_version_6() {
-    for (version, entries) in [(5, 100), (6, 2)] {
-        let (mut cluster, leader) = sharded(version);
-        let mut promised = Timestamp::ZERO;
-        for step in 0..100 {
-            let wanted = from_now(&cluster, 10 * step);
-            promised = close(&mut cluster, leader, wanted).unwrap();
-            assert!(promised >= wanted);
-        }
-        assert_eq!(cluster.node(leader).proposed_entries(), entries);
-        assert!(close(&mut cluster, leader, Timestamp::ZERO).unwrap() > promised);
+fn one_entry_reserves_half_a_second() {
+    let (mut cluster, leader) = sharded();
+    let (before, mut promised) = (cluster.node(leader).proposed_entries(), Timestamp::ZERO);
+    for step in 0..100 {
+        let wanted = from_now(&cluster, 10 * step);
+        promised = close(&mut cluster, leader, wanted).unwrap();
+        assert!(promised >= wanted);
     }
+    assert_eq!(cluster.node(leader).proposed_entries() - before, 2);
+    assert!(close(&mut cluster, leader, Timestamp::ZERO).unwrap() > promised);
 }
 
 /// Promises a timestamp that is far ahead of all wall clocks, and beyond the last entry.
@@ -63,7 +61,7 @@ fn promise_ahead(cluster: &mut Cluster, leader: usize) -> Timestamp {
 
 #[test]
 fn elected_leader_with_a_slow_clock_keeps_the_promises() {
-    let (mut cluster, leader) = sharded(PROMISES_VERSION);
+    let (mut cluster, leader) = sharded();
     let (promised, mut next) = (promise_ahead(&mut cluster, leader), None);
     cluster.stop(leader);
     cluster.until(100, |cluster| {
@@ -77,7 +75,7 @@ fn elected_leader_with_a_slow_clock_keeps_the_promises() {
 
 #[test]
 fn transfer_keeps_the_promises_without_waiting_for_the_reservation() {
-    let (mut cluster, leader) = sharded(PROMISES_VERSION);
+    let (mut cluster, leader) = sharded();
     let promised = promise_ahead(&mut cluster, leader);
     cluster.submit(leader, NodeRequest::TransferLeadership { timeout: 50 * TICK });
     cluster.until(50, |cluster| {

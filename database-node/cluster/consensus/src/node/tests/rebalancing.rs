@@ -1,6 +1,6 @@
 //! Plans, permits, moves and the throttle, on clusters of whole nodes.
 
-use pliantdb_core::admin::rebalance::{Approval, MoveState, PlannerState};
+use pliantdb_core::admin::rebalance::{Approval, PlannerState};
 use pliantdb_storage::group::Chunk;
 use pliantdb_storage::group::ShardSize;
 use pliantdb_storage::store::Fault;
@@ -149,11 +149,7 @@ impl Cluster {
 
     /// Four nodes and one full database, with a plan that moves it from the first node to the last.
     fn with_one_planned_move() -> Self {
-        Self::with_one_planned_move_at(pliantdb_core::APPLY_VERSION)
-    }
-
-    fn with_one_planned_move_at(version: u16) -> Self {
-        let mut cluster = Self::quiescent_at(version, 3, 1, true);
+        let mut cluster = Self::quiescent(3, 1, true);
         cluster.configure(Approval::Manual, 600);
         cluster.fill(GROUP);
         cluster.add_nodes(1);
@@ -276,33 +272,6 @@ fn a_plan_waits_for_its_permit_and_copies_at_the_bandwidth() {
         [1, 1, 1, 0],
         "the source votes until the copy is complete"
     );
-    assert_eq!(cluster.until_plan_ends(), PlanEnd::Completed);
-    assert_eq!(cluster.replica_counts(), [0, 1, 1, 1]);
-}
-
-#[test]
-fn before_version_8_a_move_that_cannot_finish_in_the_window_does_not_start() {
-    let mut cluster = Cluster::with_one_planned_move_at(7);
-    cluster.permit(0, Some(8));
-    assert_eq!(cluster.transferred_in(20), 0);
-    let obstacle = &cluster.progress().obstacles[&0];
-    assert!(
-        obstacle.contains("database-0") && obstacle.contains("raise the bandwidth"),
-        "{obstacle}"
-    );
-}
-
-#[test]
-fn before_version_8_the_close_rolls_a_transfer_back() {
-    let mut cluster = Cluster::with_one_planned_move_at(7);
-    cluster.permit(0, None);
-    assert!(cluster.transferred_in(30) > 0);
-    cluster.permit(0, Some(1));
-    cluster.advance(11);
-    assert_eq!(cluster.transferred_in(100), 0);
-    assert!(cluster.is_in_place() && !cluster.node(3).groups.contains_key(&GROUP));
-    assert_eq!(cluster.plan().unwrap().steps[0].state, MoveState::Pending);
-    cluster.permit(0, None);
     assert_eq!(cluster.until_plan_ends(), PlanEnd::Completed);
     assert_eq!(cluster.replica_counts(), [0, 1, 1, 1]);
 }

@@ -153,7 +153,7 @@ impl Cluster {
         loop {
             tokio::time::sleep(REFRESH_INTERVAL).await;
             let Some(cluster) = cluster.upgrade() else { return };
-            let Some(meta) = cluster.member.meta().filter(|meta| meta.supports_rebalancing()) else {
+            let Some(meta) = cluster.member.meta().filter(|meta| meta.is_upgraded()) else {
                 continue;
             };
             let inputs = cluster.rule_inputs(&meta);

@@ -84,7 +84,7 @@ impl Cluster {
 
     /// Returns the meta log index at which the change is visible.
     pub(super) async fn change_and_apply(&self, command: MetaCommand) -> AdminResult<u64> {
-        let meta = self.meta()?;
+        let meta = self.meta_for(&command)?;
         let changed = self.member.change_with_index(command).await;
         let (_, index) = changed.map_err(|error| from_change(error, &meta))?;
         self.wait_until_applied(index).await;

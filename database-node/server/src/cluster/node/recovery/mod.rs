@@ -58,10 +58,7 @@ impl ClusterNode {
     }
 
     async fn dispatch_recovery(&self, name: &str, body: Vec<u8>) -> Handled<[Vec<u8>; 2]> {
-        if !self.catalog()?.meta.supports_recovery() {
-            let supported = self.current_catalog().await?.meta.require_recovery();
-            supported.map_err(|reason| CallError::Unsupported(reason.to_string()))?;
-        }
+        self.check_upgraded()?;
         macro_rules! dispatch {
             ($($type:ident($request:pat, $payload:pat) => $handler:expr,)*) => {$(
                 if name == protocol::$type::NAME {

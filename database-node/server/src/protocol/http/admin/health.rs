@@ -25,6 +25,9 @@ pub(crate) async fn ready(State(app): State<Arc<App>>) -> Result<&'static str, P
     if app.is_draining() {
         return Err(not_ready("the server is shutting down"));
     }
+    if let Some(Err(error)) = app.databases.cluster_node().map(|node| node.check_upgraded()) {
+        return Err(not_ready(error.to_string()));
+    }
     if app
         .databases
         .cluster_node()

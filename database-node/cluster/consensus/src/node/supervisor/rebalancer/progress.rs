@@ -87,8 +87,8 @@ impl View<'_> {
 
     fn planner_state(self, applied: u64) -> (PlannerState, String) {
         let (rebalancer, rebalancing) = (&self.supervisor.rebalancer, self.meta.rebalancing());
-        if let Err(refusal) = self.meta.require_rebalancing() {
-            return (PlannerState::Unavailable, refusal.to_string());
+        if let Err(pending) = self.meta.check_upgraded() {
+            return (PlannerState::Unavailable, pending.to_string());
         }
         let has_required = !rebalancer.required.is_empty()
             || rebalancing
