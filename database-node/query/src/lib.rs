@@ -49,11 +49,10 @@ pub use planning::explain::{Explanation, QueryPlan};
 pub use planning::location::Location;
 pub use schema::corrected::CORRECTED_SCHEMA_VERSION;
 pub use schema::definition::Definition;
-pub use schema::extended::EXTENDED_SCHEMA_VERSION;
 pub use schema::infer::Inference;
 pub use schema::model::Model;
 pub use schema::plaintext::PLAINTEXT_VERSION;
-pub use schema::shard_key::{SHARD_BY_VERSION, SHARD_BY_VIEW, id_prefix, shard_key_of_unique};
+pub use schema::shard_key::{SHARD_BY_VIEW, id_prefix, shard_key_of_unique};
 pub use schema::views::{
     CONVERSION_VIEW, RESERVED_PREFIX, is_colocated_guard_collection, is_guard_collection,
     is_queue_collection, is_reserved, is_system_collection,

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use pliantdb_cluster::log::{LostWriteId, discard_lost, read_lost};
 use pliantdb_cluster::meta::{Consent, MetaCommand, MetaOutcome, MetaRejection};
 use pliantdb_cluster::node::{NodeRequest, NodeResponse, RebalanceProgress, ShardUsage};
-use pliantdb_cluster::wire::MESSAGE_LEVEL_ATTRIBUTE;
+use pliantdb_cluster::wire::MESSAGE_LEVEL;
 use pliantdb_cluster::{Meta, NodeId};
 use pliantdb_cluster_driver::{Driver, Failure, Handle};
 use pliantdb_cluster_transport::{Credentials, JoinToken, Network, Pool, RequestError, TokenError};
@@ -271,7 +271,7 @@ impl Member {
     /// Sets an attribute of this node and publishes it in the background. Ignores the address and the supported
     /// version, which cannot be changed.
     pub fn set_attribute(&self, name: &str, value: String) {
-        if name == ADDRESS || name == MESSAGE_LEVEL_ATTRIBUTE {
+        if name == ADDRESS || name == MESSAGE_LEVEL.0 {
             return;
         }
         self.attributes.send_if_modified(|attributes| {

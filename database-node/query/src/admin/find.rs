@@ -12,7 +12,7 @@ use crate::{Find, Reader, Schema};
 /// A server's built-in API that takes a [`FindRequest`] and returns a [`FindResponse`].
 pub const FIND_API: &str = "pliantdb.find";
 
-/// Nodes exchange it from [`crate::EXTENDED_SCHEMA_VERSION`] on.
+/// Nodes exchange it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct FindRequest {

@@ -28,7 +28,7 @@ use crate::values::path::Warnings;
 /// The name of its query.
 pub(crate) const FIND: &str = "find";
 
-/// What to find. Nodes exchange it from [`crate::EXTENDED_SCHEMA_VERSION`] on.
+/// What to find. Nodes exchange it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 pub struct Find {

@@ -34,7 +34,7 @@ pub struct Definition {
 }
 
 impl Definition {
-    /// Whether it has keys that need apply version 5.
+    /// Whether it has queued endpoints, or settings for the task queue.
     #[must_use]
     pub fn uses_queue(&self) -> bool {
         !is_default(&self.queue) || self.endpoints.values().any(Endpoint::is_queued)

@@ -1,4 +1,6 @@
-//! Decides whether a definition uses what nodes before apply version 9 would refuse or misread.
+//! Decides whether a definition uses what release 0.1.1 refused or misread.
+//!
+//! A stored schema records the result. One of 0.1.1 lacks it, so its endpoints with such a part stay disabled until the next apply.
 
 use std::collections::BTreeMap;
 
@@ -8,12 +10,8 @@ use crate::schema::definition::{Definition, Endpoint, Include, WriteStep};
 use crate::schema::group_keys;
 use crate::schema::model::Model;
 
-/// The apply version from which every node can execute a [`crate::Find`], and a definition with an
-/// [extended part](Definition::extended_part).
-pub const EXTENDED_SCHEMA_VERSION: u16 = 9;
-
 impl Definition {
-    /// The path of the first part that needs [`EXTENDED_SCHEMA_VERSION`], if any. It compiles the definition.
+    /// The path of the first such part, if any. It compiles the definition.
     #[must_use]
     pub fn extended_part(&self) -> Option<String> {
         with_large_stack(|| {
@@ -43,23 +41,8 @@ impl Definition {
     }
 }
 
-impl crate::Schema {
-    /// Whether it was applied with a part that needs [`EXTENDED_SCHEMA_VERSION`].
-    #[must_use]
-    pub fn is_extended(&self) -> bool {
-        let record = &self.record;
-        let mut converted = record
-            .conversion
-            .iter()
-            .flat_map(|conversion| [&conversion.from, &conversion.to]);
-        record.current.is_extended
-            || record.next.as_ref().is_some_and(|next| next.is_extended)
-            || converted.any(|definition| definition.extended_part().is_some())
-    }
-}
-
 impl Endpoint {
-    /// Whether an older node could not even parse it.
+    /// Whether 0.1.1 could not even parse it.
     pub(crate) fn has_extended_keys(&self) -> bool {
         fn computes(include: &Include) -> bool {
             !include.compute.is_empty() || include.include.iter().any(computes)

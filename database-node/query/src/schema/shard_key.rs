@@ -14,8 +14,6 @@ use crate::schema::{Record, Schema, Version};
 use crate::values::json::{Doc, Value};
 use crate::values::path::{FieldPath, Shape};
 
-/// The apply version from which every node places documents by the prefix of their id.
-pub const SHARD_BY_VERSION: u16 = 7;
 /// Has no entries. It marks a collection with `shardBy`, and can be added, changed or removed only while that is empty.
 pub const SHARD_BY_VIEW: &str = "pliantdb.shardBy";
 /// Starts the name of a unique index that contains the `shardBy` field. The field's position follows.

@@ -176,26 +176,9 @@ impl Databases {
         })
     }
 
-    /// Whether every node supports declared schemas.
-    pub(crate) fn supports_declared(&self) -> Result<bool, Error> {
-        const DECLARED_SCHEMAS_VERSION: u16 = 4;
-        Ok(self.apply_version()? >= DECLARED_SCHEMAS_VERSION)
-    }
-
-    /// Fails unless every node supports the task queue.
-    pub(crate) fn check_queue(&self) -> Result<(), Error> {
-        if self.apply_version()? < pliantdb_queue::QUEUE_VERSION {
-            return Err(Error::invalid(
-                "tasks and functions need apply version 5; upgrade all nodes, and unset PLIANT_MAX_APPLY_VERSION",
-            ));
-        }
-        Ok(())
-    }
-
     /// Calls the task queue's broker, wherever it is. Boxed, because the broker calls back into this type.
     pub(crate) fn queue(&self, request: QueueRequest) -> BoxFuture<'_, Result<QueueResponse, Error>> {
         Box::pin(async move {
-            self.check_queue()?;
             match self {
                 Self::Standalone(standalone) => standalone.broker.serve(self, request).await,
                 Self::Clustered(cluster, _) => cluster.queue(request).await,

@@ -7,8 +7,8 @@ use pliantdb_core::access::{Action, Need, Resource};
 use pliantdb_core::protocol::DatabaseHandle;
 use pliantdb_core::sync::RwLock;
 use pliantdb_core::{Body, Consistency, DatabaseName, Error, Response};
+use pliantdb_query::Schema;
 use pliantdb_query::admin::{Command, Stored};
-use pliantdb_query::{Definition, Schema};
 
 use super::Dispatcher;
 use crate::access::Caller;
@@ -37,9 +37,6 @@ impl Dispatcher {
         database: &DatabaseHandle,
         consistency: Consistency,
     ) -> Result<Option<Arc<Schema>>, Error> {
-        if !self.databases.supports_declared()? {
-            return Ok(None);
-        }
         let cached = self.cached_schema(&database.name);
         let known = cached.as_ref().map_or(0, |schema| schema.generation());
         let stored: Option<Stored> = match self
@@ -118,20 +115,6 @@ impl Dispatcher {
             caller.check_need(&Need::Action(*action, Resource::Database(&database.name)))
         })?;
         caller.check_need(&Need::Any(&database.name))?;
-        if !self.databases.supports_declared()? {
-            return match command {
-                Command::Get => Body::of(&()).map(Ok).map_err(Error::invalid),
-                _ => Err(Error::invalid(
-                    "declared schemas need apply version 4; upgrade all nodes, and unset PLIANT_MAX_APPLY_VERSION",
-                )),
-            };
-        }
-        if let Command::Apply { source, .. } = command
-            && let Err(error) = self.databases.check_queue()
-            && Definition::parse(source).is_ok_and(|definition| definition.uses_queue())
-        {
-            return Err(error);
-        }
         check_apply_version(command, self.databases.apply_version()?).await?;
         let _invalidation = audited.map(|_| self.responses.invalidate_after(&database.name, || None));
         let is_repeatable = !matches!(command, Command::Confirm | Command::Rollback);

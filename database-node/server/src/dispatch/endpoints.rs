@@ -8,7 +8,7 @@ use pliantdb_core::access::{Action, Need, Resource, administrator};
 use pliantdb_core::protocol::{DatabaseHandle, Reply};
 use pliantdb_core::{ApiName, Body, Consistency, DatabaseName, Error, Position, Rejection, Response};
 use pliantdb_query::definition::Method;
-use pliantdb_query::{Call, EXTENDED_SCHEMA_VERSION, Endpoint, Parameters, Schema, User, Violations};
+use pliantdb_query::{Call, Endpoint, Parameters, Schema, User, Violations};
 
 use pliantdb_queue::{State, Task};
 
@@ -267,10 +267,7 @@ impl Dispatcher {
         if endpoint.is_write() && request.is_read_only {
             return Err(NotCalled::ReadOnlyRequest);
         }
-        if request.key.is_some()
-            && !endpoint.definition().is_queued()
-            && (!endpoint.is_write() || self.databases.apply_version()? < EXTENDED_SCHEMA_VERSION)
-        {
+        if request.key.is_some() && !endpoint.definition().is_queued() && !endpoint.is_write() {
             return Err(NotCalled::UnsupportedKey);
         }
         let mut parameters = Cow::Borrowed(&request.parameters);

@@ -5,7 +5,6 @@ use std::time::Duration;
 use pliantdb_core::access::{Action, Need, Resource};
 use pliantdb_core::protocol::{DatabaseHandle, Reply};
 use pliantdb_core::{Body, Consistency, Error, Rejection};
-use pliantdb_query::EXTENDED_SCHEMA_VERSION;
 use pliantdb_query::admin::FindRequest;
 
 use super::{Dispatcher, Outcome};
@@ -29,11 +28,6 @@ impl Dispatcher {
             .map_err(|error| Error::Invalid(format!("the request is not a find request: {error}")))?;
         let documents = Resource::Collection(&database.name, &request.collection);
         caller.check_need(&Need::Action(Action::Read, documents))?;
-        if self.databases.apply_version()? < EXTENDED_SCHEMA_VERSION {
-            return Err(Error::Invalid(format!(
-                "find needs apply version {EXTENDED_SCHEMA_VERSION}; upgrade all nodes, and unset PLIANT_MAX_APPLY_VERSION"
-            )));
-        }
         for _ in 0..ATTEMPTS {
             let work = DeclaredWork::Find(Box::new(request.clone()));
             match self.databases.declared(database, work, consistency).await {

@@ -2,19 +2,16 @@
 
 use pliantdb_core::{
     Body, DEDUPLICATION_WINDOW, DatabaseName, KeyAction, KeyOutcome, KeyStatus, Outcome, Rejection,
-    RequestId, SEGMENTS_VERSION, Timestamp, WriteAction,
+    RequestId, Timestamp, WriteAction,
 };
 
-use super::Applier;
+use super::{Applier, replay_rules};
 use crate::error::StorageError;
 use crate::layout::{keys, records};
 use crate::store::OrderedStore;
 
 /// How long request ids are remembered, in milliseconds.
 pub(crate) const DEDUP_WINDOW_MS: u64 = DEDUPLICATION_WINDOW.as_millis() as u64;
-
-/// From this apply version on, a request record omits a value that the request itself contains.
-const COMPACT_RECORD_VERSION: u16 = 2;
 
 /// The value in `write`, if `outcome` shows that it became the key's value.
 fn written_value<'w>(outcome: &KeyOutcome, write: &'w WriteAction) -> Option<&'w Body> {
@@ -74,10 +71,11 @@ impl<S: OrderedStore> Applier<'_, S> {
             } => Outcome::Key(self.change_key(&state, namespace, key, action, time)?),
         };
         if let Some(request) = request {
-            let slot = slot.filter(|_| self.version >= SEGMENTS_VERSION);
+            let slot = slot.filter(|_| replay_rules::records_subslot(self.version));
             let record = match &outcome {
                 Outcome::Key(key)
-                    if self.version >= COMPACT_RECORD_VERSION && written_value(key, write).is_some() =>
+                    if replay_rules::compacts_request_records(self.version)
+                        && written_value(key, write).is_some() =>
                 {
                     let previous = key.previous.clone();
                     let compact = KeyOutcome {

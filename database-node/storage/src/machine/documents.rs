@@ -99,7 +99,7 @@ impl<S: OrderedStore> Applier<'_, S> {
             (DocumentAction::Put { .. } | DocumentAction::Create { .. }, None) => ChangeKind::Inserted,
             (DocumentAction::Put { .. } | DocumentAction::Create { .. }, Some(_)) => ChangeKind::Updated,
         };
-        if self.version >= pliantdb_query::CORRECTED_SCHEMA_VERSION {
+        if super::replay_rules::enforces_failed_indexes(self.version) {
             check_not_failed(database, action)?;
         }
         for view in database.makeup.eager_views(collection) {

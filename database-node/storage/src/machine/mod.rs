@@ -6,6 +6,7 @@ mod documents;
 pub(crate) mod log_clock;
 mod pending;
 pub(crate) mod recovery;
+pub(crate) mod replay_rules;
 mod scan_checks;
 mod schema;
 pub(crate) mod schema_records;

@@ -1,11 +1,9 @@
 //! Commands that change databases, their schemas and their change retention.
 
-use pliantdb_core::{
-    DatabaseName, Rejection, SEGMENTS_VERSION, SchemaName, SlotCount, Timestamp, ViewDefinition, ViewId,
-};
+use pliantdb_core::{DatabaseName, Rejection, SchemaName, SlotCount, Timestamp, ViewDefinition, ViewId};
 use pliantdb_query::SHARD_BY_VIEW;
 
-use super::Applier;
+use super::{Applier, replay_rules};
 use crate::declared::record;
 use crate::error::StorageError;
 use crate::layout::catalog::{DatabaseEntry, DatabaseMetadata, StoredDatabase, ViewRecord, ViewState};
@@ -29,7 +27,7 @@ impl<S: OrderedStore> Applier<'_, S> {
             id: self.catalog_mut().next_id(),
             slots,
         };
-        let segments = if self.version >= SEGMENTS_VERSION {
+        let segments = if replay_rules::starts_packed(self.version) {
             SegmentMap::packed(entry.into())
         } else {
             SegmentMap::new(entry.into(), Vec::new(), Vec::new())?

@@ -5,12 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use pliantdb_core::{
-    Body, KeyAction, KeyOutcome, KeyStatus, Rejection, SEGMENTS_VERSION, Timestamp, ViewDefinition,
-};
+use pliantdb_core::{Body, KeyAction, KeyOutcome, KeyStatus, Rejection, Timestamp, ViewDefinition};
 use pliantdb_query::RESERVED_PREFIX;
 
-use super::Applier;
+use super::{Applier, replay_rules};
 use crate::declared::record::{self, NAME};
 use crate::error::StorageError;
 use crate::layout::catalog::{DatabaseEntry, StoredDatabase};
@@ -156,7 +154,9 @@ impl<S: OrderedStore> Applier<'_, S> {
         new: &ViewDefinition,
         time: Timestamp,
     ) -> Result<(), StorageError> {
-        let Some(pointer) = pointer_in(new.name.as_str()).filter(|_| self.version >= SEGMENTS_VERSION) else {
+        let Some(pointer) =
+            pointer_in(new.name.as_str()).filter(|_| replay_rules::copies_schema_records(self.version))
+        else {
             return Ok(());
         };
         // An intent applies as of its commit, and cannot be rejected any more.

@@ -2,10 +2,10 @@
 
 use pliantdb_core::{
     Expiry, KeyAction, KeyCondition, KeyName, KeyOutcome, KeyStatus, NamespaceName, Number, Rejection,
-    SEGMENTS_VERSION, Timestamp,
+    Timestamp,
 };
 
-use super::{Applier, schema_records};
+use super::{Applier, replay_rules, schema_records};
 use crate::error::StorageError;
 use crate::layout::catalog::StoredDatabase;
 use crate::layout::keys;
@@ -23,7 +23,9 @@ impl<S: OrderedStore> Applier<'_, S> {
     ) -> Result<KeyOutcome, StorageError> {
         let key = keys::value(database, namespace, name);
         self.scope.extent(database.entry).check(&key)?;
-        if let Some(pointer) = schema_records::pointer_of(&key).filter(|_| self.version >= SEGMENTS_VERSION) {
+        if let Some(pointer) =
+            schema_records::pointer_of(&key).filter(|_| replay_rules::copies_schema_records(self.version))
+        {
             return self.change_schema_record(database, pointer, action);
         }
         let stored = self.pending.get(&key, records::decode_value)?;

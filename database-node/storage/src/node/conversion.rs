@@ -18,8 +18,8 @@ use std::io;
 use std::sync::Arc;
 
 use pliantdb_core::access::Accounts;
-use pliantdb_core::{DatabaseName, GroupId, SEGMENTS_VERSION, Timestamp};
-use pliantdb_query::{CORRECTED_SCHEMA_VERSION, EXTENDED_SCHEMA_VERSION, SHARD_BY_VERSION, SHARD_BY_VIEW};
+use pliantdb_core::{DatabaseName, GroupId, Timestamp};
+use pliantdb_query::CORRECTED_SCHEMA_VERSION;
 
 use super::{NodeDirectory, Opened, with_encryption};
 use crate::declared::record;
@@ -28,7 +28,6 @@ use crate::embedded::storage::StateStore;
 use crate::encryption::SecretKey;
 use crate::error::StorageError;
 use crate::layout::catalog::{Catalog, DatabaseEntry, SharedCatalog};
-use crate::layout::segment::Segment;
 use crate::layout::{keys, records, reserved};
 use crate::machine::StateMachine;
 use crate::recovery::protocol::Policy;
@@ -128,34 +127,10 @@ impl DirectoryConversion {
         &self.contents
     }
 
-    /// A database whose schema has `shardBy`, if the apply version `version` lacks that.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn unsupported_database(&self, version: u16) -> Option<&DatabaseName> {
-        let (name, _) = self.catalog.databases().find(|(_, state)| {
-            state
-                .makeup
-                .views
-                .iter()
-                .any(|view| view.definition.name.as_str() == SHARD_BY_VIEW)
-        })?;
-        (version < SHARD_BY_VERSION).then_some(name)
-    }
-
-    /// A database with packed segments, if the apply version `version` lacks those.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn packed_database(&self, version: u16) -> Option<&DatabaseName> {
-        let (name, _) = self.catalog.all_stored().find(|(_, state)| {
-            !state.segments.filling().is_empty() || state.segments.iter().any(Segment::is_packed)
-        })?;
-        (version < SEGMENTS_VERSION).then_some(name)
-    }
-
     /// A database whose schema needs a higher apply version than `version`. An unreadable schema counts as one.
     #[doc(hidden)]
     #[must_use]
-    pub fn extended_database(&self, version: u16) -> Option<&DatabaseName> {
+    pub fn corrected_database(&self, version: u16) -> Option<&DatabaseName> {
         if version >= CORRECTED_SCHEMA_VERSION {
             return None;
         }
@@ -167,10 +142,7 @@ impl DirectoryConversion {
             );
             schema
                 .ok()
-                .is_none_or(|schema| {
-                    schema.corrected_part().is_some()
-                        || (version < EXTENDED_SCHEMA_VERSION && schema.is_extended())
-                })
+                .is_none_or(|schema| schema.corrected_part().is_some())
                 .then_some(name)
         })
     }

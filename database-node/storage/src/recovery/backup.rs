@@ -16,7 +16,7 @@ use crate::backup::{
 /// grows with each database.
 ///
 /// # Errors
-/// [`super::protocol::CallError::Unsupported`] if the nodes can only write format 1. After any error no backup is recorded,
+/// [`super::protocol::CallError::Unsupported`] for a standalone node, which writes format 1. After any error no backup is recorded,
 /// but the next one reuses the uploaded blocks.
 pub fn backup(
     client: Client<'_>,

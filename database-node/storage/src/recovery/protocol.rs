@@ -12,9 +12,6 @@ use serde::{Deserialize, Serialize};
 use super::SegmentLayout;
 use crate::layout::catalog::{DatabaseEntry, DatabaseId};
 
-/// The apply version that every node must support.
-pub const RECOVERY_VERSION: u16 = 10;
-
 pub trait Request: Serialize + DeserializeOwned {
     const NAME: &'static str;
     type Response: Serialize + DeserializeOwned;
@@ -53,7 +50,7 @@ pub enum CallError {
     /// Status 410: the export, the database or the archived writes no longer exist.
     #[error("{0}")]
     Gone(String),
-    /// Status 404 or 501: a standalone node, or a cluster below [`RECOVERY_VERSION`].
+    /// Status 404 or 501: a standalone node, or a node that lacks the request.
     #[error("{0}")]
     Unsupported(String),
     /// Any other status.
@@ -277,7 +274,7 @@ pub struct BeginRestore {
     /// Identifies the sequence of blocks: their source, database and time.
     pub fingerprint: u64,
     pub slots: SlotCount,
-    /// A shard gets whole segments. Packed ones need apply version 11.
+    /// A shard gets whole segments.
     pub layout: SegmentLayout,
     /// The source's shard count. The cluster uses what its mode and nodes allow.
     pub shards: u16,

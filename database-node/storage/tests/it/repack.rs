@@ -8,7 +8,6 @@ use std::sync::Arc;
 use pliantdb_core::SEGMENTS_VERSION;
 use pliantdb_storage::machine::StateMachine;
 use pliantdb_storage::memory::MemoryPlan;
-use pliantdb_storage::node::{NodeDirectory, NodeOptions, Opened};
 use pliantdb_storage::store::RocksStore;
 use pliantdb_storage::{
     AsyncDatabase, Body, Command, Database, Error, Listing, Operation, Options, Precondition, Request,
@@ -179,22 +178,6 @@ async fn a_new_database_needs_no_repack() {
     let database = AsyncDatabase::open::<()>(directory.path()).await.unwrap();
     let report = database.repack().await.unwrap();
     assert_eq!((report.segments_before, report.bytes), (1, 0));
-}
-
-#[test]
-fn packed_segments_cannot_bootstrap_a_cluster_of_an_earlier_version() {
-    let directory = tempfile::tempdir().unwrap();
-    drop(Storage::open(directory.path()).unwrap());
-    let options = NodeOptions {
-        encryption: None,
-        memory: MemoryPlan::for_limit(0),
-        may_grow: true,
-    };
-    let Ok(Opened::Growing(conversion)) = NodeDirectory::open(directory.path(), options) else {
-        panic!("the directory is standalone")
-    };
-    assert!(conversion.packed_database(SEGMENTS_VERSION - 1).is_some());
-    assert!(conversion.packed_database(SEGMENTS_VERSION).is_none());
 }
 
 #[test]

@@ -30,8 +30,8 @@ pub trait TransactionHost {
     /// The group of the home shard.
     fn home(&self) -> GroupId;
 
-    /// Waits until the transaction may use [`OnLock::Queue`]. It holds no lock meanwhile. Returns `false` if a node does not
-    /// support that, or if it has become late.
+    /// Waits until the transaction may use [`OnLock::Queue`]. It holds no lock meanwhile. Returns `false` if it has
+    /// become late.
     async fn admit_to_queues(&self) -> bool;
 
     /// Whether the time for retries is over.

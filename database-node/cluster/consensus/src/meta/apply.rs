@@ -26,6 +26,7 @@ impl Meta {
     /// # Errors
     /// [`MetaRejection`], which is the same on every node.
     pub fn apply(&mut self, command: &MetaCommand, index: u64) -> Outcome {
+        self.check_version(command)?;
         let (mode, failover) = (self.mode, self.failover);
         let plan_inputs = self.plan_inputs();
         let outcome = match command {
@@ -48,10 +49,7 @@ impl Meta {
             MetaCommand::SetDraining { node, is_draining } => self.set_draining(*node, *is_draining),
             MetaCommand::RemoveNode { node, is_lost } => self.remove_node(*node, *is_lost),
             MetaCommand::CreateDatabase { name, slots } => self.create_database(name, Layout::single(*slots)),
-            MetaCommand::CreateShardedDatabase { name, layout } => self
-                .require_sharding()
-                .and_then(|()| self.require_version_for(*layout))
-                .and_then(|()| self.create_database(name, *layout)),
+            MetaCommand::CreateShardedDatabase { name, layout } => self.create_database(name, *layout),
             MetaCommand::DeleteDatabase { name } => self.delete_database(name),
             MetaCommand::SetAttributes { node, attributes } => {
                 self.node(*node)?.attributes.clone_from(attributes);

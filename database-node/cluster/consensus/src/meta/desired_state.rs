@@ -173,7 +173,7 @@ impl Meta {
         required: Option<NodeId>,
         load: &mut BTreeMap<NodeId, usize>,
     ) -> BTreeSet<NodeId> {
-        let mut chosen = if self.supports_rebalancing() {
+        let mut chosen = if self.has_rebalancing() {
             self.select_voters(record, count, required, load)
         } else {
             self.select_by_count(record, count, required, load)

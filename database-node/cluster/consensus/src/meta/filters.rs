@@ -43,10 +43,8 @@ impl Rule {
 impl Meta {
     /// Gives a restored database its filter. No node is eligible until the meta leader has evaluated it.
     pub(crate) fn inherit_filter(&mut self, database: &DatabaseName, filter: &str) {
-        if self.supports_rebalancing() {
-            let policy = self.rebalancing.policies.entry(database.clone()).or_default();
-            (policy.rule.filter, policy.eligible) = (Some(filter.to_owned()), Some(BTreeSet::new()));
-        }
+        let policy = self.rebalancing.policies.entry(database.clone()).or_default();
+        (policy.rule.filter, policy.eligible) = (Some(filter.to_owned()), Some(BTreeSet::new()));
     }
 
     /// The form in which a database's policy is proposed.

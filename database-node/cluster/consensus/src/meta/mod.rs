@@ -14,6 +14,7 @@ mod filters;
 mod placement;
 mod rebalancing;
 mod recovery;
+mod replay_rules;
 mod resharding;
 mod shards;
 #[cfg(test)]
@@ -33,16 +34,16 @@ pub use command::{Consent, Force, MetaCommand, MetaOutcome, MetaRejection};
 pub use placement::{MACHINE, Policy, Rule, ZONE};
 pub use rebalancing::{
     KERNEL, MANAGED, Move, MoveEnd, MoveLimits, MoveRates, Permit, Plan, PlanEnd, PlannedNode,
-    REBALANCING_VERSION, RebalanceCommand, Rebalancing, RunningMove, Step, StepKind,
+    RebalanceCommand, Rebalancing, RunningMove, Step, StepKind,
 };
 pub(crate) use rebalancing::{MOVES_PER_NODE, TRANSFERS_PER_BURST, repack_rates, transfer_cooldown};
 use recovery::Recovery;
 pub use recovery::{NewRestore, Restore, RestoreCommand, RestorePhase};
 pub use resharding::{
-    DEFAULT_SHARD_SIZE, MAX_SHARDS_VERSION, MIN_SHARD_SIZE, ReshardCommand, Resharding, StepShard, Transfer,
-    TransferPhase, min_width, width,
+    DEFAULT_SHARD_SIZE, MIN_SHARD_SIZE, ReshardCommand, Resharding, StepShard, Transfer, TransferPhase,
+    min_width, width,
 };
-pub use shards::{InvalidLayout, Layout, MAX_SHARDED_SLOTS, MAX_SHARDS, SHARDING_VERSION, ShardMap};
+pub use shards::{InvalidLayout, Layout, MAX_SHARDED_SLOTS, MAX_SHARDS, ShardMap};
 pub use upgrade_gate::UpgradePending;
 
 use crate::group::config::Members;
@@ -141,15 +142,6 @@ pub struct NodeRecord {
     pub state: NodeState,
     /// The highest command version that it can apply.
     pub apply_version: u16,
-}
-
-impl NodeRecord {
-    /// The [`crate::wire::MESSAGE_LEVEL`] that the node has announced.
-    #[must_use]
-    pub fn message_level(&self) -> u16 {
-        let level = self.attributes.get(crate::wire::MESSAGE_LEVEL_ATTRIBUTE);
-        level.and_then(|level| level.parse().ok()).unwrap_or(1)
-    }
 }
 
 /// Whether a node should host replicas.

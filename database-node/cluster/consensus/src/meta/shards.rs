@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use pliantdb_core::admin::display;
-use pliantdb_core::{DatabaseName, GroupId, SEGMENTS_VERSION, SlotCount, Subslot};
+use pliantdb_core::{DatabaseName, GroupId, SlotCount, Subslot};
 use pliantdb_storage::group::Shard;
 use pliantdb_storage::{DatabaseEntry, DatabaseId};
 use serde::{Deserialize, Serialize};
@@ -12,8 +12,6 @@ use serde::{Deserialize, Serialize};
 use super::{GroupRecord, Meta, MetaOutcome, MetaRejection, Mode};
 use crate::ids::NodeId;
 
-/// The apply version that introduces databases with several shards.
-pub const SHARDING_VERSION: u16 = 3;
 /// A read across shards calls every one of them.
 pub const MAX_SHARDS: u16 = 256;
 /// The limit before apply version 11.
@@ -238,55 +236,11 @@ impl Meta {
             .map(|shard| &shard.database)
     }
 
-    /// Refuses while a node that cannot apply the commands of shards may be in the cluster.
-    ///
-    /// # Errors
-    /// [`MetaRejection::Invalid`], which names the nodes to upgrade.
-    pub fn require_sharding(&self) -> Result<(), MetaRejection> {
-        self.require_version("shards and slots need", SHARDING_VERSION)
-    }
-
-    /// Checks that every node supports an apply version. `subject` starts the message, as in "maxShards needs".
-    ///
-    /// # Errors
-    /// [`MetaRejection::Invalid`].
-    pub fn require_version(&self, subject: &str, version: u16) -> Result<(), MetaRejection> {
-        if self.apply_version >= version {
-            return Ok(());
-        }
-        let behind = self.nodes.values().filter(|node| node.apply_version < version);
-        let behind: Vec<&str> = behind.map(|node| node.name.as_str()).collect();
-        Err(MetaRejection::Invalid(format!(
-            "{subject} apply version {version}, but these nodes announce an older one: {}. Upgrade them, \
-             and unset PLIANT_MAX_APPLY_VERSION",
-            behind.join(", ")
-        )))
-    }
-
     /// Checks that the cluster can create a database with this layout now.
     ///
     /// # Errors
     /// [`MetaRejection::Invalid`].
     pub fn check_layout(&self, layout: Layout) -> Result<(), MetaRejection> {
-        if layout != Layout::default() {
-            self.require_sharding()?;
-        }
-        self.require_version_for(layout)?;
-        self.require_quorum_for(layout)
-    }
-
-    pub(crate) fn require_version_for(&self, layout: Layout) -> Result<(), MetaRejection> {
-        let (shards, slots, most) = (layout.shards, layout.slots.get(), self.most_shards(layout.slots));
-        if shards <= most {
-            return Ok(());
-        }
-        self.require_version(
-            &format!("shards is {shards}. With {slots} slots, more than {most} need"),
-            SEGMENTS_VERSION,
-        )
-    }
-
-    fn require_quorum_for(&self, layout: Layout) -> Result<(), MetaRejection> {
         if layout.shards > 1 && (self.mode != Mode::Quorum || self.switch.is_some()) {
             return Err(MetaRejection::Invalid(format!(
                 "shards is {}, but only quorum mode supports more than one; finish a switch to quorum mode first, or create \
@@ -306,7 +260,7 @@ impl Meta {
         if self.database(name).is_some() || self.is_restoring(name) {
             return Err(MetaRejection::DatabaseExists(name.clone()));
         }
-        self.require_quorum_for(layout)?;
+        self.check_layout(layout)?;
         let policy = self.policy(name);
         if self.is_planner_active() && policy.eligible.is_some() {
             self.check_policy(policy)?;

@@ -11,11 +11,11 @@ use serde::{Deserialize, Serialize};
 use super::Node;
 use crate::group::config::GroupConfig;
 use crate::ids::EntryId;
-use crate::meta::{MAX_SHARDS_VERSION, Meta, Resharding, SHARDING_VERSION};
+use crate::meta::{Meta, Resharding};
 
 /// The meta group's state at a log position.
 ///
-/// Under apply version 1 it is encoded as its three fields, so that the previous release can read it. From version 2,
+/// Under apply version 1 it is encoded as its three fields. From version 2,
 /// the state of rebalancing follows, from version 3 that of resharding, from version 7 each `maxShards`, from
 /// version 8 the suspended moves, from version 10 the restores, from version 11 the groups that started packed, and
 /// from version 12 whether the mode is the default.
@@ -33,18 +33,17 @@ impl Checkpoint {
     /// of other leaders (version 4, from apply version 6). Version 5 adds `maxShards`, version 6 suspended moves,
     /// version 7 restores, version 8 segments, and version 9 the default mode.
     pub(crate) fn record_version(&self) -> u8 {
-        self.states() + u8::from(self.meta.apply_version() >= super::PROMISES_VERSION)
+        self.states() + u8::from(self.meta.has_promises())
     }
 
     /// How many parts of the meta state it encodes.
     fn states(&self) -> u8 {
-        let supports_sharding = self.meta.apply_version() >= SHARDING_VERSION;
-        1 + u8::from(self.meta.supports_rebalancing())
-            + u8::from(supports_sharding)
-            + u8::from(self.meta.apply_version() >= MAX_SHARDS_VERSION)
-            + u8::from(self.meta.is_paced())
-            + u8::from(self.meta.supports_recovery())
-            + u8::from(self.meta.supports_segments())
+        1 + u8::from(self.meta.has_rebalancing())
+            + u8::from(self.meta.has_sharding())
+            + u8::from(self.meta.has_max_shards())
+            + u8::from(self.meta.has_suspended_moves())
+            + u8::from(self.meta.has_recovery())
+            + u8::from(self.meta.has_segments())
             + u8::from(self.meta.supports_default_mode())
     }
 }
@@ -60,27 +59,26 @@ impl<L: OrderedStore> Node<L> {
 
 impl Serialize for Checkpoint {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let is_extended = self.meta.supports_rebalancing();
         let mut fields = serializer.serialize_tuple(2 + usize::from(self.states()))?;
         fields.serialize_element(&self.at)?;
         fields.serialize_element(&self.config)?;
         fields.serialize_element(&self.meta)?;
-        if is_extended {
+        if self.meta.has_rebalancing() {
             fields.serialize_element(self.meta.rebalancing())?;
         }
-        if self.meta.apply_version() >= SHARDING_VERSION {
+        if self.meta.has_sharding() {
             fields.serialize_element(self.meta.resharding())?;
         }
-        if self.meta.apply_version() >= MAX_SHARDS_VERSION {
+        if self.meta.has_max_shards() {
             fields.serialize_element(&self.meta.resharding().maximums)?;
         }
-        if self.meta.is_paced() {
+        if self.meta.has_suspended_moves() {
             fields.serialize_element(&self.meta.rebalancing().suspended)?;
         }
-        if self.meta.supports_recovery() {
+        if self.meta.has_recovery() {
             fields.serialize_element(self.meta.recovery())?;
         }
-        if self.meta.supports_segments() {
+        if self.meta.has_segments() {
             fields.serialize_element(&self.meta.resharding().initially_packed)?;
         }
         if self.meta.supports_default_mode() {
@@ -110,23 +108,23 @@ impl<'de> Visitor<'de> for CheckpointVisitor {
         let at = fields.next_element()?.ok_or_else(|| missing("at"))?;
         let config = fields.next_element()?.ok_or_else(|| missing("config"))?;
         let mut meta: Meta = fields.next_element()?.ok_or_else(|| missing("meta"))?;
-        if meta.supports_rebalancing() {
+        if meta.has_rebalancing() {
             meta.restore_rebalancing(fields.next_element()?.ok_or_else(|| missing("rebalancing"))?);
         }
-        if meta.apply_version() >= SHARDING_VERSION {
+        if meta.has_sharding() {
             let mut resharding: Resharding = fields.next_element()?.ok_or_else(|| missing("resharding"))?;
-            if meta.apply_version() >= MAX_SHARDS_VERSION {
+            if meta.has_max_shards() {
                 resharding.maximums = fields.next_element()?.ok_or_else(|| missing("maximums"))?;
             }
             meta.restore_resharding(resharding);
         }
-        if meta.is_paced() {
+        if meta.has_suspended_moves() {
             meta.restore_suspended(fields.next_element()?.ok_or_else(|| missing("suspended"))?);
         }
-        if meta.supports_recovery() {
+        if meta.has_recovery() {
             meta.set_recovery(fields.next_element()?.ok_or_else(|| missing("recovery"))?);
         }
-        if meta.supports_segments() {
+        if meta.has_segments() {
             meta.restore_initially_packed(
                 fields
                     .next_element()?

@@ -13,10 +13,7 @@ use crate::applier::Task;
 use crate::group::payload::Payload;
 use crate::group::{Group, Halt};
 use crate::ids::EntryId;
-use crate::meta::{
-    MAX_SHARDS_VERSION, META, Meta, MetaCommand, MetaOutcome, MetaRejection, Mode, ReshardCommand,
-    RestoreCommand, TransferPhase,
-};
+use crate::meta::{META, Meta, MetaCommand, MetaOutcome, MetaRejection, Mode, ReshardCommand, TransferPhase};
 use crate::seeded_bugs::{SeededBug, has};
 use crate::timing::{Instant, Now};
 
@@ -641,44 +638,13 @@ impl<L: OrderedStore> Node<L> {
             return self.refuse(token, AWAITS_UPGRADE);
         }
         let obstacle = match command {
-            MetaCommand::Rebalance(_) => self
-                .meta()
-                .and_then(|meta| Some(meta.require_rebalancing().err()?.to_string())),
             MetaCommand::EnterDefaultMode | MetaCommand::OverrideDefaultMode => self
                 .meta()
                 .filter(|meta| !meta.supports_default_mode())
                 .map(|_| "the default mode needs apply version 12".to_owned()),
-            MetaCommand::Reshard(ReshardCommand::SetLimits { .. }) => self.meta().and_then(|meta| {
-                Some(
-                    meta.require_version("maxShards needs", MAX_SHARDS_VERSION)
-                        .err()?
-                        .to_string(),
-                )
-            }),
-            // An older node would apply a layout that it cannot represent.
-            MetaCommand::CreateShardedDatabase { layout, .. } => self.meta().and_then(|meta| {
-                let checked = meta
-                    .require_sharding()
-                    .and_then(|()| meta.require_version_for(layout));
-                Some(checked.err()?.to_string())
-            }),
-            MetaCommand::Reshard(ReshardCommand::Split { ref database, at })
-                if self.meta().is_some_and(Meta::supports_segments) =>
-            {
+            MetaCommand::Reshard(ReshardCommand::Split { ref database, at }) => {
                 self.split_obstacle(now, database, at)
             }
-            MetaCommand::Reshard(ReshardCommand::Split { at, .. }) if !at.is_whole() => self
-                .meta()
-                .and_then(|meta| Some(meta.require_segments().err()?.to_string())),
-            MetaCommand::Restore(RestoreCommand::BeginAt { .. }) => self
-                .meta()
-                .and_then(|meta| Some(meta.require_segments().err()?.to_string())),
-            MetaCommand::Reshard(_) => self
-                .meta()
-                .and_then(|meta| Some(meta.require_sharding().err()?.to_string())),
-            MetaCommand::Restore(_) => self
-                .meta()
-                .and_then(|meta| Some(meta.require_recovery().err()?.to_string())),
             MetaCommand::SetDraining {
                 node,
                 is_draining: true,

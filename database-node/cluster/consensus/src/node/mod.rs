@@ -69,7 +69,6 @@ pub use lease_state::LeaseState;
 pub use lifecycle::bootstrap::BootstrapNode;
 use lifecycle::join::JoinState;
 use lifecycle::shutdown::ShutdownState;
-pub use promises::PROMISES_VERSION;
 use promises::Promises;
 pub use proposal::MAX_COMMAND;
 use quiescence::QuiescenceState;
@@ -717,32 +716,8 @@ impl<L: OrderedStore> Node<L> {
         self.id().map(Peer::Node).or_else(joiner)
     }
 
-    /// Queues a message, unless the peer is too old to decode it. Such a peer would close the connection and lose
-    /// earlier messages.
     fn send_to(&mut self, to: Peer, message: Message) {
-        let required_level = message.required_level();
-        if required_level > 1 && self.message_level_of(to) < required_level {
-            return;
-        }
         self.outgoing.entry(to).or_default().push(message);
-    }
-
-    /// The message level that a peer is known to support.
-    fn message_level_of(&self, peer: Peer) -> u16 {
-        let record = match peer {
-            Peer::Node(node) => self.meta().and_then(|meta| meta.nodes().get(&node)),
-            Peer::Joiner(_) => None,
-        };
-        let level = record.map_or(1, NodeRecord::message_level);
-        // Each apply version came with the messages of a level.
-        level.max(match self.meta().map_or(1, Meta::apply_version) {
-            0 | 1 => 1,
-            2 => 3,
-            3..=5 => 5,
-            6 | 7 => 6,
-            8..=10 => 7,
-            _ => 8,
-        })
     }
 
     fn run(&mut self, task: Task) {

@@ -16,10 +16,7 @@ use crate::seeded_bugs::{SeededBug, has};
 use crate::timing::{Instant, Now};
 use crate::wire::{Message, Peer, Promised};
 
-/// The apply version from which all leaders respect the reservation, and all nodes serve short reads across shards.
-pub const PROMISES_VERSION: u16 = 6;
-
-/// Part of that version: leaders must agree on it.
+/// All leaders must agree on it, so a change needs a new apply version.
 const RESERVATION: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
@@ -58,7 +55,7 @@ impl Promises {
 impl<L: OrderedStore> Node<L> {
     /// Promises at least `wanted`, if the log has reserved it. The promise holds once the leader's last entry has committed.
     pub(super) fn promise(&mut self, now: Now, id: GroupId, wanted: Timestamp) -> Option<Timestamp> {
-        let is_reserving = self.write_version() >= PROMISES_VERSION && self.handovers.is_partial(id);
+        let is_reserving = self.handovers.is_partial(id);
         let tenure = self.promises.tenures.get_mut(&id)?;
         let ceiling = if is_reserving {
             reserved_after(tenure.proposed)
@@ -84,10 +81,7 @@ impl<L: OrderedStore> Node<L> {
         if self.promises.tenures.contains_key(&id) {
             return;
         }
-        // The local meta state may not show yet that the cluster's version has risen.
-        let may_have_promised = self.announced_version().max(self.write_version()) >= PROMISES_VERSION
-            && self.handovers.is_partial(id)
-            && !has(SeededBug::SuccessorIgnoresPromises);
+        let may_have_promised = self.handovers.is_partial(id) && !has(SeededBug::SuccessorIgnoresPromises);
         let promised = Promised {
             incarnation: group.incarnation(),
             term: group.term(),

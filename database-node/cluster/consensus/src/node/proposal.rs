@@ -1,12 +1,10 @@
 //! Turns a write to a shard into a log entry.
 
-use pliantdb_core::{Clock, Command, Operation, SEGMENTS_VERSION, Timestamp};
-use pliantdb_storage::recovery::protocol::RECOVERY_VERSION;
+use pliantdb_core::{Clock, Command, Operation, Timestamp};
 use pliantdb_storage::shard::{RecoveryOperation, ShardCommand, ShardOperation};
 
 use super::FreeSpaceLevel;
 use crate::group::payload::Payload;
-use crate::meta::SHARDING_VERSION;
 
 /// The maximum size of a command, which is replicated in one piece: the largest write (64 MiB) plus overhead.
 pub const MAX_COMMAND: usize = 72 << 20;
@@ -63,15 +61,6 @@ impl Proposal {
                 };
                 checked(postcard::to_stdvec(&command)).map(Payload::Command)
             }
-            Self::Shard(_) if version < SHARDING_VERSION => {
-                Err(format!("shards need apply version {SHARDING_VERSION}"))
-            }
-            Self::Shard(ShardOperation::Recovery(_)) if version < RECOVERY_VERSION => Err(format!(
-                "restores and the archive need apply version {RECOVERY_VERSION}"
-            )),
-            Self::Shard(operation) if version < SEGMENTS_VERSION && changes_segments(&operation) => {
-                Err(format!("segments need apply version {SEGMENTS_VERSION}"))
-            }
             Self::Shard(operation) => {
                 let command = ShardCommand {
                     version,
@@ -81,13 +70,5 @@ impl Proposal {
                 checked(postcard::to_stdvec(&command)).map(Payload::ShardCommand)
             }
         }
-    }
-}
-
-fn changes_segments(operation: &ShardOperation) -> bool {
-    match operation {
-        ShardOperation::Repack(_) => true,
-        ShardOperation::Recovery(operation) => operation.creates_segments(),
-        _ => false,
     }
 }

@@ -214,12 +214,9 @@ impl<L: OrderedStore> Node<L> {
         ((rate * (1.0 - self.throttle.yielded)) as u64).max(1)
     }
 
-    /// This node's share of the bandwidth; `None` before apply version 2, when nothing is throttled.
+    /// This node's share of the bandwidth; `None` until the node has the meta state.
     pub(super) fn fetch_rate(&self) -> Option<u64> {
-        let rebalancing = self
-            .meta()
-            .filter(|meta| meta.supports_rebalancing())?
-            .rebalancing();
+        let rebalancing = self.meta()?.rebalancing();
         let elsewhere = rebalancing
             .copies()
             .filter(|change| change.to != self.id())
@@ -253,9 +250,7 @@ impl<L: OrderedStore> Node<L> {
 
     /// Whether the node may fetch a group's snapshot now. This holds without a meta leader, too.
     pub(super) fn may_fetch(&mut self, now: Now, id: GroupId) -> bool {
-        let meta = self
-            .shared_meta()
-            .filter(|meta| id != META && meta.supports_rebalancing());
+        let meta = self.shared_meta().filter(|_| id != META);
         let (Some(meta), Some(node)) = (meta, self.id()) else {
             return true;
         };

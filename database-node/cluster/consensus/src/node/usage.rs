@@ -86,8 +86,8 @@ impl<L: OrderedStore> Node<L> {
         };
         match self.expected_move_rate() {
             Some(rate) if self.id() == Some(leader) => self.handle_move_rate(leader, rate),
-            Some(rate) if self.is_paced() => self.send_to(Peer::Node(leader), Message::MoveRate(rate)),
-            _ => {}
+            Some(rate) => self.send_to(Peer::Node(leader), Message::MoveRate(rate)),
+            None => {}
         }
         if self.id() == Some(leader) {
             self.handle_usage_report(leader, report);

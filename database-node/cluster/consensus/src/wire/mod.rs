@@ -23,13 +23,8 @@ use raft::RaftMessage;
 /// The version of the wire format.
 pub const WIRE_VERSION: u8 = 1;
 
-/// The message level that this release supports. It increases when message types are added, here or to the
-/// requests between servers.
-pub const MESSAGE_LEVEL: u16 = 8;
-
-/// The node attribute that announces a node's [`MESSAGE_LEVEL`]. The driver sets it at startup, and updates the meta
-/// state when it changes. A node without it has level 1.
-pub const MESSAGE_LEVEL_ATTRIBUTE: &str = "understands";
+/// A node attribute and its value. Nodes of 0.1.2 forward writes in batches only to nodes that have it.
+pub const MESSAGE_LEVEL: (&str, &str) = ("understands", "8");
 
 /// The sender or receiver of an envelope.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -52,8 +47,8 @@ pub struct Envelope {
     pub messages: Vec<Message>,
 }
 
-/// A message between nodes. Add new variants at the end: their order is the encoding. They may be sent only to nodes
-/// that support them ([`Message::required_level`]), because older nodes would close the connection.
+/// A message between nodes. Add new variants at the end: their order is the encoding. Send a new one only once the
+/// apply version shows that every node has it, because an older node would close the connection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message {
     /// A Raft message between two replicas.
@@ -169,32 +164,6 @@ pub struct SlotReport {
     pub has_slots: bool,
     /// Whether that would still be so after a crash.
     pub is_durable: bool,
-}
-
-impl Message {
-    /// The [`MESSAGE_LEVEL`] that the receiver must support.
-    #[must_use]
-    pub fn required_level(&self) -> u16 {
-        match self {
-            Self::Raft(_)
-            | Self::Fetch(_)
-            | Self::Chunk(_)
-            | Self::Report(_)
-            | Self::ReportAck(_)
-            | Self::Reconfigure { .. }
-            | Self::Join(_)
-            | Self::Joined { .. }
-            | Self::Quiesce(_)
-            | Self::NodeHeartbeat(_)
-            | Self::Wake { .. } => 1,
-            Self::ShuttingDown | Self::AwaitsPromotion { .. } => 2,
-            Self::FetchUpTo { .. } | Self::Usage(_) => 3,
-            Self::Slots(_) => 5,
-            Self::Promised(..) => 6,
-            Self::FetchAhead { .. } | Self::MoveRate(_) => 7,
-            Self::Segments(_) | Self::RepackAck(_) => 8,
-        }
-    }
 }
 
 /// Tells a follower that the group is idle, and that the leader stops sending Raft heartbeats.

@@ -55,7 +55,7 @@ pub(crate) async fn maintain_log(
             .borrow()
             .meta
             .as_ref()
-            .is_some_and(|meta| meta.supports_segments())
+            .is_some_and(|meta| meta.is_upgraded())
         {
             log.inner().enable_value_files();
         }

@@ -10,13 +10,12 @@ use pliantdb_cluster::Settings;
 use pliantdb_cluster::log::{Identity, read_identity};
 use pliantdb_cluster::meta::{JOIN_REFUSED, KERNEL};
 use pliantdb_cluster::node::{BootstrapNode, Event};
-use pliantdb_cluster::wire::{MESSAGE_LEVEL, MESSAGE_LEVEL_ATTRIBUTE};
+use pliantdb_cluster::wire::MESSAGE_LEVEL;
 use pliantdb_cluster_driver::{Driver, Handle, Options as DriverOptions};
 use pliantdb_cluster_transport::{Hooks, Network, Options as NetworkOptions, TransportEvent};
 use pliantdb_core::sync::Mutex;
 use pliantdb_core::{DatabaseName, SlotCount};
 use pliantdb_storage::node::{NodeDirectory, Opened};
-use pliantdb_storage::recovery::protocol::RECOVERY_VERSION;
 use pliantdb_storage::store::{Durability, OrderedStore};
 use pliantdb_storage::{FeedHistory, StateStore, StorageError};
 use tokio::sync::{Notify, watch};
@@ -95,7 +94,7 @@ impl PendingMember {
         let network = Network::bind_named(&name, listen, credentials.clone(), NetworkOptions::default())?;
         let address = advertise.unwrap_or_else(|| network.local_address().to_string());
         attributes.insert(ADDRESS.to_owned(), address);
-        attributes.insert(MESSAGE_LEVEL_ATTRIBUTE.to_owned(), MESSAGE_LEVEL.to_string());
+        attributes.insert(MESSAGE_LEVEL.0.to_owned(), MESSAGE_LEVEL.1.to_owned());
         attributes.extend(kernel_id().map(|id| (KERNEL.to_owned(), id)));
         let settings = Settings {
             name,
@@ -229,23 +228,10 @@ fn prepare_directory(
         (Opened::Node(directory), _) => return Ok((directory, identity)),
         (Opened::Growing(growth), Some(mut bootstrap)) => {
             bootstrap.cluster = FeedHistory::continuing_cluster_id(path, bootstrap.cluster)?;
-            if let Some(database) = growth.unsupported_database(bootstrap.apply_version) {
-                let message = format!(
-                    "database {database} uses shardBy, which apply version {} lacks; unset PLIANT_MAX_APPLY_VERSION",
-                    bootstrap.apply_version
-                );
-                return Err(pliantdb_cluster::meta::MetaRejection::Invalid(message).into());
-            }
-            if let Some(database) = growth.extended_database(bootstrap.apply_version) {
+            if let Some(database) = growth.corrected_database(bootstrap.apply_version) {
                 let message = format!(
                     "the schema of database {database} needs a higher apply version than {}; unset PLIANT_MAX_APPLY_VERSION",
                     bootstrap.apply_version
-                );
-                return Err(pliantdb_cluster::meta::MetaRejection::Invalid(message).into());
-            }
-            if let Some(database) = growth.packed_database(bootstrap.apply_version) {
-                let message = format!(
-                    "database {database} has packed segments, which need apply version 11; unset PLIANT_MAX_APPLY_VERSION"
                 );
                 return Err(pliantdb_cluster::meta::MetaRejection::Invalid(message).into());
             }
@@ -255,12 +241,6 @@ fn prepare_directory(
                 .into_iter()
                 .map(|(name, _)| name)
                 .collect();
-            if !reserved.is_empty() && bootstrap.apply_version < RECOVERY_VERSION {
-                let message = format!(
-                    "the directory is the seed of a restore, which needs apply version {RECOVERY_VERSION}; unset PLIANT_MAX_APPLY_VERSION"
-                );
-                return Err(pliantdb_cluster::meta::MetaRejection::Invalid(message).into());
-            }
             let databases = growth.contents().databases.len();
             tracing::info!(
                 databases,

@@ -60,7 +60,7 @@ impl Receipt {
 }
 
 impl Call {
-    /// Deduplicates a call that writes. Nodes before [`crate::EXTENDED_SCHEMA_VERSION`] ignore the id.
+    /// Deduplicates a call that writes.
     #[must_use]
     pub fn with_request_id(mut self, id: RequestId) -> Self {
         let mut parameters = Doc::new("", self.parameters()).fields;

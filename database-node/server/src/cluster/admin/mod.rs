@@ -22,7 +22,7 @@ use pliantdb_cluster::Timing;
 use pliantdb_cluster::applier::StateObserver;
 use pliantdb_cluster::meta::{ALLOWS_UNENCRYPTED, AUTHENTICATES, KERNEL, MANAGED};
 use pliantdb_cluster::node::Limits;
-use pliantdb_cluster::wire::MESSAGE_LEVEL_ATTRIBUTE;
+use pliantdb_cluster::wire::MESSAGE_LEVEL;
 use pliantdb_cluster_driver::Failure;
 use pliantdb_cluster_member::{
     ADDRESS, Certificates, Member, Options, PendingMember, Services, StartError, Startup,
@@ -69,7 +69,7 @@ const INTERNAL_ATTRIBUTES: [&str; 12] = [
     MANAGED,
     QUIC,
     SCHEMAS,
-    MESSAGE_LEVEL_ATTRIBUTE,
+    MESSAGE_LEVEL.0,
     VERSION,
 ];
 

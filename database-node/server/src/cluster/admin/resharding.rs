@@ -1,6 +1,6 @@
 //! The limits on the number of shards.
 
-use pliantdb_cluster::meta::{MAX_SHARDS, MAX_SHARDS_VERSION, MetaCommand, ReshardCommand};
+use pliantdb_cluster::meta::{MAX_SHARDS, MetaCommand, ReshardCommand};
 use pliantdb_core::DatabaseName;
 use pliantdb_core::admin::shards::ShardLimits;
 
@@ -8,13 +8,7 @@ use super::changes::{AdminResult, invalid};
 use super::{AdminError, Cluster};
 
 impl Cluster {
-    pub(super) fn require_sharding(&self) -> AdminResult {
-        let checked = self.meta()?.require_sharding();
-        checked.map_err(|refusal| AdminError::Refused(refusal.to_string()))
-    }
-
     pub(super) async fn reshard(&self, command: ReshardCommand) -> AdminResult<u64> {
-        self.require_sharding()?;
         self.change_and_apply(MetaCommand::Reshard(command)).await
     }
 
@@ -39,10 +33,6 @@ impl Cluster {
             let hint = format!("maxShards is {maximum}; choose 1 to {MAX_SHARDS}");
             return Err(invalid("maxShards", &maximum.to_string(), hint));
         }
-        let supported = self
-            .meta()?
-            .require_version("maxShards needs", MAX_SHARDS_VERSION);
-        supported.map_err(|refusal| AdminError::Refused(refusal.to_string()))?;
         let database = database.clone();
         self.reshard(ReshardCommand::SetLimits {
             database,
@@ -66,19 +56,11 @@ impl Cluster {
             let hint = format!("{field} is {shards}; choose 1 to {most} for database {database}");
             return Err(invalid(field, &shards.to_string(), hint));
         }
-        if shards > 1 {
-            self.require_sharding()
-        } else {
-            Ok(())
-        }
+        Ok(())
     }
 
     pub(crate) async fn set_minimum_shards(&self, database: &DatabaseName, shards: u16) -> AdminResult {
         self.check_minimum_shards(database, "minimum", shards)?;
-        // Before apply version 3, the minimum is always one.
-        if shards == 1 && self.require_sharding().is_err() {
-            return Ok(());
-        }
         let database = database.clone();
         self.reshard(ReshardCommand::SetMinimum { database, shards })
             .await

@@ -6,7 +6,7 @@ use std::time::Duration;
 use pliantdb_cluster::Meta;
 use pliantdb_cluster::meta::{MetaRejection, ReshardCommand, Transfer, width};
 use pliantdb_core::admin::boundaries::{Boundary, SplitProgress, SplitStatus};
-use pliantdb_core::{DatabaseName, SEGMENTS_VERSION, SlotCount, Subslot};
+use pliantdb_core::{DatabaseName, SlotCount, Subslot};
 use tokio::time::{Instant, timeout_at};
 
 use super::changes::{AdminResult, invalid};
@@ -30,7 +30,7 @@ fn slot_count(meta: &Meta, database: &DatabaseName) -> AdminResult<SlotCount> {
 
 fn parse_boundary(meta: &Meta, database: &DatabaseName, at: Boundary) -> AdminResult<Subslot> {
     let slots = slot_count(meta, database)?;
-    let subslot = at.subslot(slots).ok_or_else(|| {
+    at.subslot(slots).ok_or_else(|| {
         let (step, end) = (slots.subslot(1), slots.get());
         let hint =
             format!("at is {at}; choose a multiple of {step} between 0 and {end} for database {database}");
@@ -39,12 +39,7 @@ fn parse_boundary(meta: &Meta, database: &DatabaseName, at: Boundary) -> AdminRe
             Some(_) => AdminError::Refused(hint),
             None => invalid("at", &at.to_string(), hint),
         }
-    })?;
-    if !subslot.is_whole() {
-        let supported = meta.require_version("a split within a slot needs", SEGMENTS_VERSION);
-        supported.map_err(|refusal| AdminError::Refused(refusal.to_string()))?;
-    }
-    Ok(subslot)
+    })
 }
 
 /// The middle of the first widest shard. If it has none, the meta group refuses the split and names the limit.
@@ -99,7 +94,6 @@ impl Cluster {
         database: &DatabaseName,
         at: Boundary,
     ) -> AdminResult<StartedSplit> {
-        self.require_sharding()?;
         let at = parse_boundary(&*self.meta()?, database, at)?;
         let progress = self.member.rebalance_progress().await;
         let progress = progress.map_err(|error| AdminError::Unavailable(error.to_string()))?;

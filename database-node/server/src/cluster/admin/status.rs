@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::SignedDuration;
-use pliantdb_cluster::wire::MESSAGE_LEVEL_ATTRIBUTE;
+use pliantdb_cluster::wire::MESSAGE_LEVEL;
 use pliantdb_cluster::{Mode, NodeId, meta};
 use pliantdb_cluster_member::{ADDRESS, DatabaseStatus, Status};
 use pliantdb_core::admin;
@@ -50,7 +50,7 @@ pub(super) fn to_admin_status(status: Status, disk_full: bool) -> admin::Cluster
     };
     let nodes = status.nodes.into_iter().map(|mut node| {
         node.attributes.remove(ADDRESS);
-        node.attributes.remove(MESSAGE_LEVEL_ATTRIBUTE);
+        node.attributes.remove(MESSAGE_LEVEL.0);
         node.attributes.remove(SCHEMAS);
         node.attributes.remove(meta::MANAGED);
         node.attributes.remove(meta::KERNEL);

@@ -82,7 +82,6 @@ impl ClusterNode {
                 _ => Error::Invalid(error.to_string()),
             })?;
         let name = name.clone();
-        // Older nodes can apply only the first command.
         let command = if layout == Layout::default() {
             MetaCommand::CreateDatabase {
                 name,

@@ -144,9 +144,7 @@ impl Proposer for RoutedProposer {
 
     fn shard_starts(&self) -> Option<Vec<Subslot>> {
         let catalog = self.link.get()?.catalog().ok()?;
-        let map = catalog
-            .map_of(self.group)
-            .filter(|_| catalog.meta.supports_segments())?;
+        let map = catalog.map_of(self.group)?;
         Some(map.ranges().into_iter().map(|(slots, _)| slots.start).collect())
     }
 

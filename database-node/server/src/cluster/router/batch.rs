@@ -16,8 +16,6 @@ use tokio::time::timeout;
 
 use super::{Group, Router, rpc};
 
-/// The message level that added [`rpc::ForwardBatch`].
-const MESSAGE_LEVEL: u16 = 4;
 const MAX_WRITES: usize = 128;
 /// The largest request in a batch.
 const MAX_REQUEST_BYTES: usize = 16 << 10;
@@ -59,12 +57,8 @@ pub(super) struct QueuedWrite {
     response: oneshot::Sender<Result<Bytes, Failure>>,
 }
 
-pub(super) fn accepts(router: &Router, node: NodeId, request: &[u8]) -> bool {
-    let level = router
-        .catalog()
-        .ok()
-        .and_then(|catalog| Some(catalog.meta.nodes().get(&node)?.message_level()));
-    request.len() <= MAX_REQUEST_BYTES && level >= Some(MESSAGE_LEVEL)
+pub(super) fn accepts(request: &[u8]) -> bool {
+    request.len() <= MAX_REQUEST_BYTES
 }
 
 /// The response to a write that involves other shards. It may wait for a transaction whose prepare is in the same batch, and a

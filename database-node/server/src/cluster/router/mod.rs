@@ -31,7 +31,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use pliantdb_cluster::NodeId;
 use pliantdb_cluster::meta::ShardMap;
-use pliantdb_cluster::node::{Freshness, LogPosition, PROMISES_VERSION};
+use pliantdb_cluster::node::{Freshness, LogPosition};
 use pliantdb_cluster::routing::{Access, Attempt, Failure, LeaderCache, RETRY_TIMEOUT, Route};
 use pliantdb_cluster_driver::Handle;
 use pliantdb_core::access::Accounts;
@@ -138,12 +138,6 @@ impl Router {
 
     pub(crate) fn catalog(&self) -> Result<Arc<Catalog>, Error> {
         self.catalog.current()
-    }
-
-    /// Whether all nodes serve short reads across shards, and queue for locks.
-    fn has_promises(&self) -> bool {
-        self.catalog()
-            .is_ok_and(|catalog| catalog.meta.apply_version() >= PROMISES_VERSION)
     }
 
     /// This node's replica of a group, which may not exist.

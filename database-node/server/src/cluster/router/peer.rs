@@ -61,11 +61,7 @@ impl Peer<'_> {
         })?;
         let node = self.attempt.target;
         // A batch leaves blocked writes and large responses to a retry, which is sent alone.
-        if is_batchable
-            && self.attempt.is_first
-            && self.attempt.is_repeatable
-            && batch::accepts(self.router, node, &request)
-        {
+        if is_batchable && self.attempt.is_first && self.attempt.is_repeatable && batch::accepts(&request) {
             let response = self
                 .while_leader(batch::forward(
                     self.router,

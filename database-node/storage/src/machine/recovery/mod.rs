@@ -79,11 +79,6 @@ pub enum RecoveryOperation {
 }
 
 impl RecoveryOperation {
-    #[must_use]
-    pub fn creates_segments(&self) -> bool {
-        matches!(self, Self::CreateSegments { .. })
-    }
-
     /// Whether later snapshots must not be earlier than its entry.
     pub(super) fn counts_as_write(&self) -> bool {
         matches!(self, Self::StartArchive { .. } | Self::FinishRestore { .. })

@@ -18,10 +18,8 @@ use crate::layout::catalog::StoredDatabase;
 use crate::layout::keys::{self, Space};
 use crate::layout::segment::Segment;
 use crate::layout::segment_map::SegmentMap;
+use crate::machine::replay_rules;
 use crate::store::{Snapshot, StoreError};
-
-/// Before this apply version, any two locks of a key conflict.
-pub const SHARED_LOCKS_VERSION: u16 = 6;
 
 /// What a change does to a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -298,16 +296,20 @@ impl Locks {
     }
 
     fn blocks(&self, wanted: &LockSet, version: u16) -> bool {
-        self.others(wanted).any(|lock| lock.is_exclusive) || self.contended(wanted, version).is_some()
+        self.others(wanted).any(|lock| lock.is_exclusive) || self.contended_at(wanted, version).is_some()
     }
 
     /// The hash of the first key whose lock another transaction holds in a conflicting mode. The lock of a schema change does
     /// not count: its holder waits for all other transactions, so they must not wait for it.
     #[must_use]
-    pub fn contended(&self, wanted: &LockSet, version: u16) -> Option<u64> {
+    pub fn contended(&self, wanted: &LockSet) -> Option<u64> {
+        self.contended_at(wanted, pliantdb_core::APPLY_VERSION)
+    }
+
+    fn contended_at(&self, wanted: &LockSet, version: u16) -> Option<u64> {
         let conflicts = |(key, mode): &&(u64, Mode)| {
             let mut held = self.others(wanted).flat_map(|lock| lock.modes(*key));
-            held.any(|held| version < SHARED_LOCKS_VERSION || !held.admits(*mode))
+            held.any(|held| !replay_rules::shares_locks(version) || !held.admits(*mode))
         };
         let range = |lock: &Arc<Lock>| {
             let (held, wanted) = (&lock.ranges, &wanted.ranges);

@@ -39,7 +39,7 @@ mod votes;
 pub(crate) use export::loaded_blocks;
 pub use export::{ArchiveRead, BlockPage};
 pub(crate) use intent::Intent;
-pub use locks::{LockSet, Locks, SHARED_LOCKS_VERSION};
+pub use locks::{LockSet, Locks};
 pub use merge::{Merged, merge, share};
 
 pub use crate::declared::INLINE_BYTES;

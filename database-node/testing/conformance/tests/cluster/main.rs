@@ -98,7 +98,6 @@ fn http_client(nodes: &Nodes, shards: u16) -> Client {
     if shards == 1 {
         return client;
     }
-    nodes.wait_for_sharding();
     client.with_shards(shards)
 }
 

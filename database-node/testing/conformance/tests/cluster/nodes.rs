@@ -126,14 +126,6 @@ impl Nodes {
         assert!(result.is_ok(), "the cluster did not settle: {result:?}");
     }
 
-    /// Waits until every node knows that the cluster's apply version allows shards.
-    pub fn wait_for_sharding(&self) {
-        let check = |running: &Running| running.member.meta().unwrap().require_sharding();
-        let read = || self.running.iter().try_for_each(check);
-        let result = poll(SETTLE_TIMEOUT, POLL_INTERVAL, read, Result::is_ok);
-        assert!(result.is_ok(), "sharding is unavailable: {result:?}");
-    }
-
     /// The first node's copy of the meta state.
     pub fn meta(&self) -> Arc<Meta> {
         self.running[0].member.meta().unwrap()

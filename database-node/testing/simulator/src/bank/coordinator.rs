@@ -11,8 +11,8 @@ use pliantdb_cluster::routing::{Access, Failure};
 use pliantdb_core::{GroupId, Operation, Outcome, Rejection, RequestId, Subslot, ViewId};
 use pliantdb_storage::DatabaseState;
 use pliantdb_storage::shard::{
-    Decision, Plan, SHARED_LOCKS_VERSION, ShardOperation, ShardOutcome, StoredKeys, TransactionId,
-    needs_coordination, operation_slot, unique_lookups,
+    Decision, Plan, ShardOperation, ShardOutcome, StoredKeys, TransactionId, needs_coordination,
+    operation_slot, unique_lookups,
 };
 
 use super::executor::{Context, join_all};
@@ -106,14 +106,7 @@ impl Context {
     ) -> Result<ShardOutcome, Failure> {
         if let Some(wanted) = operation.locks().filter(|_| on_lock == OnLock::Queue) {
             let monitor = self.replica(group, |state| Arc::clone(state.monitor()))?;
-            let is_free = || {
-                monitor
-                    .status()
-                    .locks
-                    .contended(&wanted, SHARED_LOCKS_VERSION)
-                    .is_none()
-                    .then_some(())
-            };
+            let is_free = || monitor.status().locks.contended(&wanted).is_none().then_some(());
             self.wait(SECOND, 10 * MS, is_free).await;
         }
         Ok(self.append(group, operation).await?.1)
@@ -205,9 +198,7 @@ impl TransactionHost for Host<'_> {
     }
 
     async fn admit_to_queues(&self) -> bool {
-        self.node
-            .local(|process| Some(process.node.meta()?.apply_version()))
-            .is_ok_and(|version| version >= SHARED_LOCKS_VERSION)
+        self.node.local(|process| process.node.meta().map(drop)).is_ok()
     }
 
     fn is_late(&self) -> bool {
@@ -232,11 +223,10 @@ impl TransactionHost for Host<'_> {
         let (node, process) = (self.node, self.node.process_id());
         let wall_ms = node.world(|world| world.hosts[process.0].clock.now(world.now()).wall_ms);
         let log_ms = node.replica(self.home, |state| state.position().timestamp.millis())?;
-        // A coordinator may learn of the upgrade only after its shard has been repacked.
+        // A coordinator of 0.1.2 may learn of the upgrade only after its shard has been repacked.
         let is_outdated = node.random(0..10) == 0
             && node.replica(self.home, |state| state.shard().range().contains(&home.floor()))?;
-        let is_exact =
-            !is_outdated && node.local(|process| Some(process.node.meta()?.supports_segments()))?;
+        let is_exact = !is_outdated && node.local(|process| Some(process.node.meta()?.is_upgraded()))?;
         let transaction = TransactionId {
             home: if is_exact { home } else { home.floor() },
             id: RequestId::new(log_ms.max(wall_ms), node.random(0..u64::MAX).into()),

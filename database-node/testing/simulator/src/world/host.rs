@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use pliantdb_cluster::applier::Task;
 use pliantdb_cluster::node::{Freshness, LeaseState, Limits, NodeRequest, NodeResponse};
-use pliantdb_cluster::wire::{MESSAGE_LEVEL, MESSAGE_LEVEL_ATTRIBUTE};
 use pliantdb_cluster::{Applier, Node, NodeId, Now, Output, Settings, Timing};
 use pliantdb_core::{GroupId, Order};
 use pliantdb_storage::store::{
@@ -164,7 +163,7 @@ impl Host {
         self.started = now;
         let settings = Settings {
             name: self.name(),
-            attributes: BTreeMap::from([(MESSAGE_LEVEL_ATTRIBUTE.to_owned(), MESSAGE_LEVEL.to_string())]),
+            attributes: BTreeMap::new(),
             apply_version: pliantdb_core::APPLY_VERSION,
             seed,
             timing,

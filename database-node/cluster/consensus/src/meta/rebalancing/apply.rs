@@ -34,28 +34,7 @@ fn invalid<T>(message: String) -> Applied<T> {
 }
 
 impl Meta {
-    /// Refuses while a node that cannot decode [`RebalanceCommand`] may be in the cluster.
-    ///
-    /// # Errors
-    /// [`MetaRejection::Invalid`], which names the nodes to upgrade.
-    pub fn require_rebalancing(&self) -> Applied {
-        if self.supports_rebalancing() {
-            return Ok(());
-        }
-        let behind = self
-            .nodes
-            .values()
-            .filter(|node| node.apply_version < super::REBALANCING_VERSION);
-        let behind: Vec<&str> = behind.map(|node| node.name.as_str()).collect();
-        invalid(format!(
-            "rebalancing and placement need apply version 2, but these nodes announce version 1: {}. Upgrade them, and \
-             unset PLIANT_MAX_APPLY_VERSION",
-            behind.join(", ")
-        ))
-    }
-
     pub(in crate::meta) fn apply_rebalance(&mut self, command: &RebalanceCommand, index: u64) -> Applied {
-        self.require_rebalancing()?;
         match command {
             RebalanceCommand::Configure {
                 approval,
@@ -380,7 +359,7 @@ impl Meta {
             (StepKind::AddReplica, None, Some(to)) => can_receive(to) && record.voters.len() < desired,
             (StepKind::RemoveReplica, Some(from), None) => votes(from) && record.voters.len() > desired,
             (StepKind::TransferLeader, Some(_), Some(to)) => votes(to) && is_active(to),
-            (StepKind::Repack, None, None) => self.supports_segments() && !self.is_restoring_group(record),
+            (StepKind::Repack, None, None) => self.has_segments() && !self.is_restoring_group(record),
             _ => false,
         }
     }
@@ -414,7 +393,7 @@ impl Meta {
         let Some(running) = self.rebalancing.moves.remove(&group) else {
             return;
         };
-        if end == MoveEnd::Suspended && running.is_copying() && self.is_paced() {
+        if end == MoveEnd::Suspended && running.is_copying() && self.has_suspended_moves() {
             self.rebalancing.suspended.insert(group, running.clone());
         }
         // The source deletes its replica once the group has settled. There is no way back from there, even if the group

@@ -24,7 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use pliantdb_core::admin::rebalance::{
-    AUTOMATIC_BANDWIDTH, AUTOMATIC_MOVES, Approval, MoveKind, MoveReason, MoveState, PACING_VERSION,
+    AUTOMATIC_BANDWIDTH, AUTOMATIC_MOVES, Approval, MoveKind, MoveReason, MoveState,
 };
 use pliantdb_core::{DatabaseName, GroupId};
 use serde::{Deserialize, Serialize};
@@ -35,9 +35,6 @@ pub(crate) use estimate::{MOVES_PER_NODE, TRANSFERS_PER_BURST, repack_rates, tra
 
 use super::{Meta, Mode, Policy};
 use crate::ids::NodeId;
-
-/// The apply version that introduces rebalancing.
-pub const REBALANCING_VERSION: u16 = 2;
 
 /// The attribute of nodes that an operator manages. Their plans need a permit by default.
 pub const MANAGED: &str = "pliantdb.dev/managed";
@@ -77,7 +74,7 @@ impl Rebalancing {
     /// An upgraded cluster keeps its limits, because its owner may have chosen them.
     pub(super) fn of_new_cluster(apply_version: u16) -> Self {
         let mut new = Self::default();
-        if apply_version >= PACING_VERSION {
+        if apply_version >= super::replay_rules::PACING_VERSION {
             (new.limits.bandwidth, new.limits.max_concurrent_moves) = (AUTOMATIC_BANDWIDTH, AUTOMATIC_MOVES);
         }
         new
@@ -297,18 +294,6 @@ impl Meta {
         self.rebalancing = rebalancing;
     }
 
-    /// Whether every node can apply rebalancing commands.
-    #[must_use]
-    pub fn supports_rebalancing(&self) -> bool {
-        self.apply_version >= REBALANCING_VERSION
-    }
-
-    /// Whether every node pipelines and ingests snapshots, and can suspend a move.
-    #[must_use]
-    pub fn is_paced(&self) -> bool {
-        self.apply_version >= PACING_VERSION
-    }
-
     /// The node that has only a learner of a group so far, for a running or suspended move.
     #[must_use]
     pub fn copy_target(&self, group: GroupId) -> Option<NodeId> {
@@ -336,7 +321,7 @@ impl Meta {
     /// Whether the voters of existing databases change only by moves.
     #[must_use]
     pub fn is_planner_active(&self) -> bool {
-        self.supports_rebalancing() && self.mode == Mode::Quorum && self.switch.is_none()
+        self.has_rebalancing() && self.mode == Mode::Quorum && self.switch.is_none()
     }
 
     /// Whether plans need a permit. A managed cluster must not balance before its operator has said when.

@@ -15,7 +15,6 @@ type Applied = Result<(), MetaRejection>;
 
 impl Meta {
     pub(in crate::meta) fn apply_restore(&mut self, command: &RestoreCommand) -> Applied {
-        self.require_recovery()?;
         match command {
             RestoreCommand::Reserve { name, policy } => {
                 self.check_restore_name(name)?;
@@ -36,7 +35,6 @@ impl Meta {
                 boundaries,
                 is_packed,
             } => {
-                self.require_packed_restore()?;
                 self.begin_restore(restore, voters, boundaries, *is_packed)?;
             }
             RestoreCommand::Publish {
@@ -217,7 +215,7 @@ impl Meta {
     /// Records that a group continues, from the current epoch, with a log that ends at `fork`.
     pub(in crate::meta) fn record_failover(&mut self, group: GroupId, fork: EntryId) {
         let shard = self.groups.get(&group).and_then(|record| record.shard.as_ref());
-        let Some(shard) = shard.filter(|_| self.supports_recovery()) else {
+        let Some(shard) = shard.filter(|_| self.has_recovery()) else {
             return;
         };
         self.recovery.failovers.insert(shard.database.clone(), self.epoch);

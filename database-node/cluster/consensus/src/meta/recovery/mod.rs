@@ -15,13 +15,12 @@ mod placement;
 use std::collections::{BTreeMap, BTreeSet};
 
 use pliantdb_core::access::Accounts;
-use pliantdb_core::{DatabaseName, GroupId, SEGMENTS_VERSION, SlotCount, Subslot};
-use pliantdb_storage::recovery::protocol::RECOVERY_VERSION;
+use pliantdb_core::{DatabaseName, GroupId, SlotCount, Subslot};
 use pliantdb_storage::{DatabaseId, FeedHistory};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::{GroupRecord, Meta, MetaRejection, Policy};
+use super::{GroupRecord, Meta, Policy};
 use crate::ids::{EntryId, Epoch, Incarnation, NodeId};
 
 /// The apply version from which every node accepts feed cursors that name a history.
@@ -112,30 +111,6 @@ impl Meta {
 
     pub(crate) fn set_recovery(&mut self, recovery: Recovery) {
         self.recovery = recovery;
-    }
-
-    #[must_use]
-    pub fn supports_recovery(&self) -> bool {
-        self.apply_version >= RECOVERY_VERSION
-    }
-
-    /// Refuses while a node that cannot apply the commands of restores and the archive may be in the cluster.
-    ///
-    /// # Errors
-    /// [`MetaRejection::Invalid`], which names the nodes to upgrade.
-    pub fn require_recovery(&self) -> Result<(), MetaRejection> {
-        self.require_version(
-            "the archive, and backups and restores by shard, need",
-            RECOVERY_VERSION,
-        )
-    }
-
-    /// Refuses while a node that cannot read packed segments may be in the cluster.
-    ///
-    /// # Errors
-    /// [`MetaRejection::Invalid`], which names the nodes to upgrade.
-    pub fn require_packed_restore(&self) -> Result<(), MetaRejection> {
-        self.require_version("a backup with packed segments needs", SEGMENTS_VERSION)
     }
 
     /// The restore that has reserved or created a database.

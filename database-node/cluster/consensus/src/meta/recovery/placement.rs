@@ -8,7 +8,7 @@ use pliantdb_storage::recovery::SegmentLayout;
 
 use super::{NewRestore, RestoreCommand, RestorePhase};
 use crate::ids::NodeId;
-use crate::meta::{Meta, MetaRejection, Mode, min_width, width};
+use crate::meta::{MAX_SHARDS, Meta, MetaRejection, Mode, min_width, width};
 
 /// Free space is compared in this many steps per multiple, so that similar disks count as equal.
 const WEIGHT_STEPS: f64 = 4.0;
@@ -56,21 +56,11 @@ impl Meta {
         shards: u16,
         free: &BTreeMap<NodeId, u64>,
     ) -> Result<RestoreCommand, MetaRejection> {
-        if layout.is_packed {
-            self.require_packed_restore()?;
-        }
-        let begin = |boundaries, voters| {
-            let restore = Box::new(restore.clone());
-            if self.supports_segments() {
-                RestoreCommand::BeginAt {
-                    restore,
-                    voters,
-                    boundaries,
-                    is_packed: layout.is_packed,
-                }
-            } else {
-                RestoreCommand::Begin { restore, voters }
-            }
+        let begin = |boundaries, voters| RestoreCommand::BeginAt {
+            restore: Box::new(restore.clone()),
+            voters,
+            boundaries,
+            is_packed: layout.is_packed,
         };
         self.refuse_during_switch()?;
         let NewRestore { name, policy, .. } = restore;
@@ -111,8 +101,7 @@ impl Meta {
             )));
         }
         let starts = possible_starts(layout, restore.slots);
-        let most = self
-            .most_shards(restore.slots)
+        let most = MAX_SHARDS
             .min(u16::try_from(starts.len()).unwrap_or(u16::MAX))
             .min(restore.maximum_shards.unwrap_or(u16::MAX))
             .max(1);

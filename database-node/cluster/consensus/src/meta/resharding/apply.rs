@@ -18,7 +18,6 @@ fn invalid<T>(message: String) -> Applied<T> {
 
 impl Meta {
     pub(in crate::meta) fn apply_reshard(&mut self, command: &ReshardCommand, index: u64) -> Applied {
-        self.require_sharding()?;
         match command {
             ReshardCommand::SetShardSize(bytes) if *bytes < MIN_SHARD_SIZE => {
                 return invalid(format!("shardSize is {bytes} bytes; choose at least 64Ki"));
@@ -155,13 +154,8 @@ impl Meta {
             ));
         }
         if self.group_count(database) >= most {
-            let fix = if self.supports_segments() {
-                "put further data into another database"
-            } else {
-                "upgrade all nodes to raise it"
-            };
             return invalid(format!(
-                "database {database} has reached its limit of {most} shards; {fix}"
+                "database {database} has reached its limit of {most} shards; put further data into another database"
             ));
         }
         let group = self.shard_to_split(database, at)?;

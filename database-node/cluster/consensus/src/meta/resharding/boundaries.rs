@@ -2,13 +2,10 @@
 
 use std::ops::Range;
 
-use pliantdb_core::{DatabaseName, GroupId, SEGMENTS_VERSION, SlotCount, Subslot};
+use pliantdb_core::{DatabaseName, GroupId, SlotCount, Subslot};
 use pliantdb_storage::shard::SegmentStatus;
 
-use crate::meta::shards::MAX_WHOLE_SHARDS;
-use crate::meta::{
-    MAX_SHARDED_SLOTS, MAX_SHARDS, Meta, MetaRejection, Plan, StepKind, Transfer, TransferPhase,
-};
+use crate::meta::{Meta, MetaRejection, Plan, StepKind, Transfer, TransferPhase};
 
 /// Shards divide the timestamps of each millisecond by width, so a smaller part of a database would let a clock run ahead.
 const MAX_PARTS: u16 = 512;
@@ -48,26 +45,6 @@ impl Transfer {
 }
 
 impl Meta {
-    /// Whether every node supports fractional boundaries and repacks.
-    #[must_use]
-    pub fn supports_segments(&self) -> bool {
-        self.apply_version >= SEGMENTS_VERSION
-    }
-
-    pub(crate) fn require_segments(&self) -> Result<(), MetaRejection> {
-        self.require_version("packed segments and splits within a slot need", SEGMENTS_VERSION)
-    }
-
-    /// The most shards that a database with these slots can have.
-    #[must_use]
-    pub fn most_shards(&self, slots: SlotCount) -> u16 {
-        match slots.get() {
-            _ if self.supports_segments() => MAX_SHARDS,
-            count if count > MAX_SHARDED_SLOTS => 1,
-            count => count.min(MAX_WHOLE_SHARDS),
-        }
-    }
-
     /// Where a planned split divides a shard; `None` if it is too narrow.
     ///
     /// Several whole slots are divided between two of them, so a plan keeps its meaning across the upgrade to version 11.
@@ -80,7 +57,7 @@ impl Meta {
         } else {
             middle
         };
-        ((at.is_whole() || self.supports_segments()) && leaves_wide_parts(range, at, slots)).then_some(at)
+        ((at.is_whole() || self.has_segments()) && leaves_wide_parts(range, at, slots)).then_some(at)
     }
 
     /// The group whose shard a manual split divides.
@@ -91,14 +68,7 @@ impl Meta {
     ) -> Result<GroupId, MetaRejection> {
         let unknown = || MetaRejection::UnknownDatabase(database.clone());
         let slots = self.layout(database).ok_or_else(unknown)?.slots();
-        if !at.is_whole() {
-            self.require_segments()?;
-        }
-        let (first, last) = if self.supports_segments() {
-            (slots.subslot(1), slots.subslot(slots.subslot_count() - 1))
-        } else {
-            (Subslot::from_code(1), Subslot::from_code(slots.get() - 1))
-        };
+        let (first, last) = (slots.subslot(1), slots.subslot(slots.subslot_count() - 1));
         let mut ranges = self
             .shards_of(database)
             .map(|(group, _, shard)| (group, shard.range()));
@@ -167,9 +137,9 @@ impl Meta {
             .chain(donors)
     }
 
-    /// Gives each shard of a new database one packed segment, if every node supports that.
+    /// Gives each shard of a new database one packed segment.
     pub(in crate::meta) fn start_packed(&mut self, database: &DatabaseName) {
-        if self.supports_segments() {
+        if self.has_segments() {
             let groups: Vec<GroupId> = self.shards_of(database).map(|(group, ..)| group).collect();
             self.resharding.initially_packed.extend(groups);
         }

@@ -31,8 +31,6 @@ use crate::ids::{Epoch, NodeId};
 
 pub const DEFAULT_SHARD_SIZE: u64 = 1 << 30;
 pub const MIN_SHARD_SIZE: u64 = 64 << 10;
-/// The apply version that added `maxShards`.
-pub const MAX_SHARDS_VERSION: u16 = 7;
 
 /// Its field order is the storage format.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -300,7 +300,7 @@ proptest! {
     fn invariants_hold_with_sharded_databases(actions in proptest::collection::vec(action(), 1..60)) {
         use Action::{Join, SettleAll, Sharded, Switch};
         let quorum = [Join, Join, Switch(None), SettleAll, Sharded(3)];
-        run(SHARDING_VERSION, &[&quorum[..], &actions].concat());
+        run(crate::meta::replay_rules::SHARDING_VERSION, &[&quorum[..], &actions].concat());
     }
 }
 

@@ -3,9 +3,9 @@
 use pliantdb_core::DatabaseName;
 use pliantdb_core::access::{ApiKey, KeyHash, KeyOwner, User};
 use pliantdb_storage::recovery::SegmentLayout;
-use pliantdb_storage::recovery::protocol::RECOVERY_VERSION;
 
 use super::*;
+use crate::meta::replay_rules::RECOVERY_VERSION;
 
 const MIB: u64 = 1 << 20;
 
@@ -14,7 +14,7 @@ fn copy() -> DatabaseName {
 }
 
 fn upgraded(cluster: Cluster) -> Cluster {
-    upgraded_to(cluster, RECOVERY_VERSION)
+    upgraded_to(cluster, pliantdb_core::SEGMENTS_VERSION)
 }
 
 fn upgraded_to(mut cluster: Cluster, apply_version: u16) -> Cluster {
@@ -119,6 +119,22 @@ fn older_cluster_refuses_restores_and_keeps_no_state_for_them() {
         cluster.meta.recovery,
         Recovery::default(),
         "its checkpoint would drop that state"
+    );
+}
+
+#[test]
+fn restore_of_version_10_replays_with_whole_slots_and_original_segments() {
+    let mut cluster = upgraded_to(Cluster::in_quorum(3), RECOVERY_VERSION);
+    cluster.apply(MetaCommand::Restore(RestoreCommand::Begin {
+        restore: Box::new(new_restore(1)),
+        voters: vec![nodes(&[1, 2, 3]); 3],
+    }));
+    let ranges = Vec::from_iter(cluster.meta.shards_of(&copy()).map(|(.., shard)| shard.range()));
+    assert_eq!(format!("{ranges:?}"), "[0..5, 5..10, 10..16]");
+    assert!(
+        !groups(&cluster)
+            .into_iter()
+            .any(|group| cluster.meta.is_initially_packed(group))
     );
 }
 
@@ -263,7 +279,7 @@ fn shares(cluster: &Cluster, restore: &NewRestore, shards: u16, mebibytes: &[u64
     let placed = cluster
         .meta
         .place_restore(restore, &original(), shards, &free(mebibytes));
-    let Ok(RestoreCommand::Begin { voters, .. }) = placed else {
+    let Ok(RestoreCommand::BeginAt { voters, .. }) = placed else {
         panic!("{placed:?}")
     };
     let count = |number| {
@@ -329,19 +345,13 @@ fn packed_backup_needs_version_11_and_is_divided_only_between_its_segments() {
             .meta
             .place_restore(&new_restore(1), &layout, shards, &free(&[mebibytes; 6]))
     };
-    let mut old = upgraded(Cluster::in_quorum(6));
-    assert!(
-        place(&old, 1, 1000)
-            .unwrap_err()
-            .to_string()
-            .contains("apply version 11")
-    );
+    let mut old = upgraded_to(Cluster::in_quorum(6), RECOVERY_VERSION);
     for (shards, mebibytes, expected) in [
         (1, 1000, "[0..16]"),
         (1, 90, "[0..7.5, 7.5..16]"),
         (9, 1000, "[0..0.25, 0.25..0.5, 0.5..7.5, 7.5..16]"),
     ] {
-        let mut cluster = upgraded_to(Cluster::in_quorum(6), pliantdb_core::SEGMENTS_VERSION);
+        let mut cluster = upgraded(Cluster::in_quorum(6));
         assert!(
             place(&cluster, shards, 84)
                 .unwrap_err()
@@ -364,10 +374,7 @@ fn packed_backup_needs_version_11_and_is_divided_only_between_its_segments() {
 #[test]
 fn original_slots_are_never_divided_and_no_shard_is_too_narrow() {
     for (count, expected) in [(16_u16, 16), (4096, 256)] {
-        let (mut cluster, slots) = (
-            upgraded_to(Cluster::in_quorum(3), pliantdb_core::SEGMENTS_VERSION),
-            count.try_into().unwrap(),
-        );
+        let (mut cluster, slots) = (upgraded(Cluster::in_quorum(3)), count.try_into().unwrap());
         let restore = NewRestore {
             slots,
             ..new_restore(1)

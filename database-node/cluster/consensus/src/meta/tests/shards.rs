@@ -3,6 +3,7 @@
 use pliantdb_core::{DatabaseName, SEGMENTS_VERSION, Subslot};
 
 use super::*;
+use crate::meta::replay_rules::SHARDING_VERSION;
 
 fn orders() -> DatabaseName {
     "orders".parse().unwrap()
@@ -104,7 +105,6 @@ fn creation_waits_for_the_last_node_to_upgrade() {
     upgrade(&mut cluster, [1, 3]);
     let refusal = cluster.refused(sharded("orders", 2)).to_string();
     assert!(refusal.contains("an older one: node-2."), "{refusal}");
-    assert_eq!(cluster.meta.check_layout(Layout::default()), Ok(()));
     upgrade(&mut cluster, [2]);
     cluster.apply(sharded("orders", 2));
 }
@@ -220,10 +220,7 @@ fn enable_segments(cluster: &mut Cluster) {
 fn more_shards_than_slots_need_version_11_and_start_packed() {
     let mut cluster = with_orders(3, 1);
     let refusal = cluster.refused(sharded("wide", 100)).to_string();
-    assert!(
-        refusal.contains("more than 64 need apply version 11"),
-        "{refusal}"
-    );
+    assert!(refusal.contains("needs apply version 11"), "{refusal}");
     enable_segments(&mut cluster);
     cluster.apply(sharded("wide", 100));
     let (_, map) = cluster.meta.shard_maps().pop().unwrap();

@@ -51,7 +51,7 @@ impl BootstrapNode {
 
     /// Bootstraps a cluster from a standalone storage. Each database becomes a group with the same id. Its log starts
     /// after the existing data, as after a snapshot, so joining nodes fetch a snapshot. `filters` are the placement filters
-    /// of a restored backup, and `reserved` the databases of a seed, which need apply version 10.
+    /// of a restored backup, and `reserved` the databases of a seed.
     ///
     /// # Errors
     /// [`StoreError`].

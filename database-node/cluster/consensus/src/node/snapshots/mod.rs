@@ -1,7 +1,7 @@
 //! Snapshot transfer. The leader offers a snapshot to a replica that is too far behind, which fetches it chunk by
 //! chunk.
 //!
-//! This is the receiver; `offers` is the sender. From apply version 8 chunks are compressed and pipelined: `window` and
+//! This is the receiver; `offers` is the sender. Chunks are compressed and pipelined: `window` and
 //! `stream` hold the two ends of that pipeline.
 
 mod offers;
@@ -23,7 +23,7 @@ use crate::applier::Task;
 use crate::group::{Group, Halt};
 use crate::ids::{EntryId, NodeId};
 use crate::log;
-use crate::meta::{META, Meta};
+use crate::meta::META;
 use crate::timing::{Instant, Now};
 use crate::wire::raft::{Body, RaftMessage};
 use crate::wire::{Fetch, FetchedChunk, Message, Peer};
@@ -106,10 +106,6 @@ impl Snapshots {
 }
 
 impl<L: OrderedStore> Node<L> {
-    pub(super) fn is_paced(&self) -> bool {
-        self.meta().is_some_and(Meta::is_paced)
-    }
-
     pub(super) fn forget_snapshots(&mut self, id: GroupId) {
         self.snapshots.fetching.remove(&id);
         self.withdraw(id);
@@ -193,8 +189,7 @@ impl<L: OrderedStore> Node<L> {
         if self.may_fetch(now, id) {
             return Some(Phase::Fetching);
         }
-        let meta = self.meta().filter(|meta| meta.is_paced())?;
-        (meta.copy_target(id) == self.id()).then_some(Phase::Suspended)
+        (self.meta()?.copy_target(id) == self.id()).then_some(Phase::Suspended)
     }
 
     /// Requests as many chunks as the windows and the throttle allow, first for the transfers that have waited longest.
@@ -202,9 +197,9 @@ impl<L: OrderedStore> Node<L> {
         if self.snapshots.fetching.is_empty() {
             return;
         }
-        let (standard, is_paced) = (self.settings.limits.chunk_bytes, self.is_paced());
+        let standard = self.settings.limits.chunk_bytes;
         let pipelined = (MAX_CHUNKS / self.snapshots.incoming().count().max(1)).max(1);
-        let limit = |id| if is_paced && id != META { pipelined } else { 1 };
+        let limit = |id| if id == META { 1 } else { pipelined };
         let open = self.snapshots.fetching.iter().filter(|(id, fetching)| {
             fetching.phase == Phase::Fetching && fetching.window.can_grow(limit(**id))
         });
@@ -217,9 +212,8 @@ impl<L: OrderedStore> Node<L> {
                 continue;
             };
             let (rate, before) = (rate.filter(|_| id != META), fetching.window.requested());
-            // Small enough for a smooth rate. Without pipelining, each chunk costs a round trip.
-            let largest = if is_paced { standard } else { 4 * standard };
-            let bytes = rate.map_or(standard, |rate| (rate / 10).clamp(1, largest as u64) as usize);
+            // Small enough for a smooth rate.
+            let bytes = rate.map_or(standard, |rate| (rate / 10).clamp(1, standard as u64) as usize);
             while fetching.window.can_grow(limit(id))
                 && rate.is_none_or(|rate| self.throttle.incoming.reserve(now.monotonic, rate, bytes))
             {
@@ -236,8 +230,6 @@ impl<L: OrderedStore> Node<L> {
 
     /// Requests the chunks of the window, or only keeps the snapshot available.
     fn send_fetch(&mut self, now: Now, id: GroupId, is_keepalive: bool) {
-        let is_throttled = id != META && self.meta().is_some_and(Meta::supports_rebalancing);
-        let is_paced = self.is_paced();
         let Some(fetching) = self.snapshots.fetching.get_mut(&id) else {
             return;
         };
@@ -251,14 +243,12 @@ impl<L: OrderedStore> Node<L> {
             after: window.after.clone(),
         };
         let (bytes, chunks) = (window.chunk_bytes() as u32, window.requested() as u32);
-        let message = if !is_throttled {
+        let message = if id == META {
             Message::Fetch(fetch)
         } else if is_keepalive {
             Message::FetchUpTo { fetch, bytes: 0 }
-        } else if is_paced {
-            Message::FetchAhead { fetch, bytes, chunks }
         } else {
-            Message::FetchUpTo { fetch, bytes }
+            Message::FetchAhead { fetch, bytes, chunks }
         };
         let to = Peer::Node(fetching.from);
         self.send_to(to, message);

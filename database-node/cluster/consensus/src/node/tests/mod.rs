@@ -69,8 +69,6 @@ struct Cluster {
     blocked_group: Option<(usize, GroupId)>,
     /// The messages delivered since this was last cleared.
     delivered: Vec<Message>,
-    /// The hosts that received a message above level 1.
-    got_newer_message: BTreeSet<usize>,
     /// The versions of the commands applied since this was last cleared.
     versions: Vec<u16>,
     responses: BTreeMap<u64, NodeResponse>,
@@ -103,7 +101,6 @@ impl Cluster {
             blocked_links: BTreeSet::new(),
             blocked_group: None,
             delivered: Vec::new(),
-            got_newer_message: BTreeSet::new(),
             versions: Vec::new(),
             responses: BTreeMap::new(),
             lease_states: BTreeMap::new(),
@@ -151,10 +148,7 @@ impl Cluster {
         self.starts += 1;
         let settings = Settings {
             name: format!("machine-{host}"),
-            attributes: BTreeMap::from([(
-                crate::wire::MESSAGE_LEVEL_ATTRIBUTE.to_owned(),
-                crate::wire::MESSAGE_LEVEL.to_string(),
-            )]),
+            attributes: BTreeMap::new(),
             apply_version: self.hosts[host].apply_version,
             seed: self.starts,
             timing: Timing::default(),
@@ -282,13 +276,6 @@ impl Cluster {
         while let Some((from, to, mut envelope)) = self.sent.pop_front() {
             envelope.messages.retain(|message| !matches!(message, Message::Raft(raft) if self.blocked_group == Some((to, raft.group))));
             if !self.blocked_links.contains(&(from, to)) && self.hosts[to].process.is_some() {
-                if envelope
-                    .messages
-                    .iter()
-                    .any(|message| message.required_level() > 1)
-                {
-                    self.got_newer_message.insert(to);
-                }
                 self.delivered.extend(envelope.messages.clone());
                 self.step(to, Input::Receive(envelope));
             }

@@ -344,7 +344,6 @@ fn upgraded_database_is_repacked_by_a_plan() {
     let mut cluster = Cluster::quiescent_at(SEGMENTS_VERSION - 1, 3, 1, true);
     cluster.configure(Approval::Manual, 600);
     cluster.fill(GROUP);
-    assert!(cluster.refusal_of_split().contains("apply version 11"));
     for host in 0..3 {
         upgrade(&mut cluster, host, SEGMENTS_VERSION);
     }

@@ -146,25 +146,6 @@ fn node_with_older_apply_version_cannot_join() {
 }
 
 #[test]
-fn newer_messages_are_sent_only_to_nodes_that_support_them() {
-    let mut cluster = Cluster::quiescent_at(1, 3, 1, true);
-    let host = cluster.leader(GROUP).unwrap();
-    let old = (host + 1) % 3;
-    // A node of an earlier release has no message level attribute.
-    cluster.change(MetaCommand::SetAttributes {
-        node: node(old),
-        attributes: BTreeMap::new(),
-    });
-    cluster.advance(10);
-    cluster.got_newer_message.clear();
-    let timeout = Duration::from_secs(10);
-    let token = cluster.submit(host, NodeRequest::TransferLeadership { timeout });
-    cluster.until(60, |cluster| cluster.responses.contains_key(&token));
-    cluster.advance(10);
-    assert_eq!(cluster.got_newer_message, BTreeSet::from([(host + 2) % 3]));
-}
-
-#[test]
 fn stored_checkpoint_version_follows_the_apply_version() {
     let mut cluster = Cluster::quiescent_at(2, 1, 1, false);
     for version in [2, 3] {
@@ -183,7 +164,7 @@ fn stored_checkpoint_version_follows_the_apply_version() {
 #[test]
 fn checkpoint_keeps_max_shards() {
     let mut cluster = Cluster::quiescent_at(2, 1, 1, false);
-    upgrade(&mut cluster, 0, crate::meta::MAX_SHARDS_VERSION);
+    upgrade(&mut cluster, 0, 7);
     let mut checkpoint = cluster.node(0).meta.clone().unwrap();
     let mut resharding = checkpoint.meta.resharding().clone();
     resharding.maximums.insert("shop".parse().unwrap(), 3);

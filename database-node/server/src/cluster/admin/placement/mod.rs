@@ -78,9 +78,6 @@ impl Cluster {
 
     async fn set_rule(&self, database: &DatabaseName, rule: Rule) -> AdminResult {
         let meta = self.meta()?;
-        if !meta.supports_rebalancing() && rule == Rule::default() {
-            return Ok(());
-        }
         let command = RebalanceCommand::SetPolicy {
             database: database.clone(),
             policy: self.checked_policy(&meta, database, rule).await?,
@@ -170,9 +167,6 @@ impl Cluster {
 
     /// Evaluates all rules now, so that the next command takes nodes into account that have just joined.
     pub(super) async fn refresh_now(&self, meta: &Arc<Meta>) -> AdminResult {
-        if !meta.supports_rebalancing() {
-            return Ok(());
-        }
         self.refresh(meta, &self.rule_inputs(meta).rules).await
     }
 
@@ -240,8 +234,7 @@ fn explain(meta: &Meta, database: &DatabaseName, evaluation: &Evaluation) -> Exp
     let checked = if policy.rule == Rule::default() {
         meta.check_policy(policy)
     } else {
-        meta.require_rebalancing()
-            .and_then(|()| meta.check_policy(&meta.storable(database, policy.clone())))
+        meta.check_policy(&meta.storable(database, policy.clone()))
     };
     let refusal = checked.err().map(|refusal| {
         let reasons = nodes.iter().map(|node| {
@@ -270,8 +263,7 @@ fn explain(meta: &Meta, database: &DatabaseName, evaluation: &Evaluation) -> Exp
         database: database.clone(),
         shards: layout.map(Layout::shards),
         slots: layout.map(|layout| layout.slots().get()),
-        minimum_shards: (layout.is_some() && meta.require_sharding().is_ok())
-            .then(|| meta.minimum_shards(database)),
+        minimum_shards: layout.map(|_| meta.minimum_shards(database)),
         placement: Placement {
             replication_factor: rule.replication_factor,
             filter: rule.filter,

@@ -8,7 +8,7 @@ use pliantdb_core::DatabaseName;
 use pliantdb_core::admin::placement::Placement;
 
 use super::rule::can_spread_by;
-use super::{AdminError, AdminResult, Cluster, to_rule};
+use super::{AdminResult, Cluster, to_rule};
 
 impl Cluster {
     /// The names of the unfinished restores, as far as this node knows.
@@ -20,8 +20,6 @@ impl Cluster {
     /// Keeps a name for a restore, which then obeys this rule instead of that of its backup.
     pub(crate) async fn reserve_restore(&self, name: &DatabaseName, placement: Placement) -> AdminResult {
         let meta = self.meta()?;
-        meta.require_recovery()
-            .map_err(|refusal| AdminError::Refused(refusal.to_string()))?;
         let policy = self.checked_policy(&meta, name, to_rule(placement)).await?;
         let command = RestoreCommand::Reserve {
             name: name.clone(),
@@ -34,9 +32,6 @@ impl Cluster {
 
     /// Deletes an unfinished restore or a reservation, if the name has one.
     pub(crate) async fn cancel_restore(&self, name: &DatabaseName) -> AdminResult {
-        if !self.meta()?.supports_recovery() {
-            return Ok(());
-        }
         let command = RestoreCommand::Cancel { name: name.clone() };
         self.change_and_apply(MetaCommand::Restore(command))
             .await

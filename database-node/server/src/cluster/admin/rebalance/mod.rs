@@ -17,11 +17,6 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Cluster {
     pub(crate) async fn rebalance_status(&self) -> AdminResult<admin::RebalanceStatus> {
-        let meta = self.meta()?;
-        if !meta.supports_rebalancing() {
-            // The meta leader may be a node that does not know the request.
-            return Ok(status::status(&meta, &status::unavailable(&meta)));
-        }
         let progress = self.member.rebalance_progress().await;
         let progress = progress.map_err(|error| AdminError::Unavailable(error.to_string()))?;
         self.wait_until_applied(progress.applied).await;
@@ -40,12 +35,11 @@ impl Cluster {
         patch: admin::SettingsPatch,
     ) -> AdminResult<admin::Settings> {
         // The shard size is a separate command, so it is checked before anything changes.
-        if let Some(bytes) = patch.shard_size {
-            if bytes < MIN_SHARD_SIZE {
-                let hint = format!("shardSize is {bytes} bytes; choose at least {MIN_SHARD_SIZE} (64Ki)");
-                return Err(invalid("shardSize", &bytes.to_string(), hint));
-            }
-            self.require_sharding()?;
+        if let Some(bytes) = patch.shard_size
+            && bytes < MIN_SHARD_SIZE
+        {
+            let hint = format!("shardSize is {bytes} bytes; choose at least {MIN_SHARD_SIZE} (64Ki)");
+            return Err(invalid("shardSize", &bytes.to_string(), hint));
         }
         let command = RebalanceCommand::Configure {
             approval: patch.approval,
@@ -74,9 +68,6 @@ impl Cluster {
 
     /// Makes a change, and waits until this node has applied it.
     pub(super) async fn change_rebalancing(&self, command: RebalanceCommand) -> AdminResult {
-        let meta = self.meta()?;
-        meta.require_rebalancing()
-            .map_err(|refusal| AdminError::Refused(refusal.to_string()))?;
         self.change_and_apply(MetaCommand::Rebalance(command))
             .await
             .map(drop)

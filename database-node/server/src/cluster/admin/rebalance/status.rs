@@ -1,38 +1,15 @@
 //! Builds the rebalancing status from the meta group's state and the meta leader's observations. Pure.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use jiff::Timestamp;
-use pliantdb_cluster::meta::{Move, MoveRates, Permit, Plan, PlanEnd, RunningMove, width};
+use pliantdb_cluster::meta::{Move, Permit, Plan, PlanEnd, RunningMove, width};
 use pliantdb_cluster::node::RebalanceProgress;
 use pliantdb_cluster::{META, Meta, NodeId};
 use pliantdb_core::admin::display;
-use pliantdb_core::admin::rebalance::{self as admin, MoveKind, MoveReason, MoveState, Phase, PlannerState};
+use pliantdb_core::admin::rebalance::{self as admin, MoveKind, MoveReason, MoveState, Phase};
 use pliantdb_core::{DatabaseName, Subslot};
-
-/// The observations of a cluster that still writes apply version 1.
-pub(super) fn unavailable(meta: &Meta) -> RebalanceProgress {
-    RebalanceProgress {
-        applied: 0,
-        now_ms: 0,
-        state: PlannerState::Unavailable,
-        message: meta
-            .require_rebalancing()
-            .err()
-            .map(|refusal| refusal.to_string())
-            .unwrap_or_default(),
-        sizes: BTreeMap::new(),
-        free_bytes: BTreeMap::new(),
-        copied: BTreeMap::new(),
-        bytes_per_second: 0,
-        required: Vec::new(),
-        blocked: Vec::new(),
-        obstacles: BTreeMap::new(),
-        rates: MoveRates::default(),
-        slowdown: None,
-    }
-}
 
 pub(super) fn settings(meta: &Meta) -> admin::Settings {
     let limits = meta.rebalancing().limits;
@@ -41,7 +18,7 @@ pub(super) fn settings(meta: &Meta) -> admin::Settings {
         bandwidth: limits.bandwidth,
         max_concurrent_moves: limits.max_concurrent_moves,
         repair_delay_seconds: limits.repair_delay.as_secs(),
-        shard_size: meta.require_sharding().is_ok().then(|| meta.shard_size()),
+        shard_size: Some(meta.shard_size()),
     }
 }
 

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use futures::future::{join_all, try_join_all};
-use pliantdb_cluster::meta::{MetaCommand, NewRestore, RestoreCommand, Rule, ShardMap};
+use pliantdb_cluster::meta::{MAX_SHARDS, MetaCommand, NewRestore, RestoreCommand, Rule, ShardMap};
 use pliantdb_cluster::routing::Failure;
 use pliantdb_cluster::{EntryId, Meta};
 use pliantdb_core::admin::display;
@@ -75,7 +75,6 @@ impl ClusterNode {
             .filter(|_| has_begun(&catalog.meta))
             .ok_or_else(cancelled)?;
         if layout.is_packed && catalog.meta.is_restoring(name) {
-            catalog.meta.require_packed_restore()?;
             let create = |slots: Range<Subslot>| {
                 let starts = layout
                     .starts()
@@ -114,10 +113,7 @@ impl ClusterNode {
             prefer: settings.prefer,
             spread_by: settings.spread_by,
         };
-        let minimum_shards = settings
-            .minimum_shards
-            .unwrap_or(1)
-            .clamp(1, meta.most_shards(request.slots));
+        let minimum_shards = settings.minimum_shards.unwrap_or(1).clamp(1, MAX_SHARDS);
         let restore = NewRestore {
             name: name.clone(),
             fingerprint: request.fingerprint,
@@ -182,7 +178,7 @@ impl ClusterNode {
             return Ok(());
         };
         let (all, group) = (map.entry.slots.subslots(), map.group_of(slot));
-        if !all.contains(&slot) || !(slot.is_whole() || catalog.meta.supports_segments()) {
+        if !all.contains(&slot) {
             let reason =
                 format!("slot is {slot}; choose the start of a segment of database {name}, within {all:?}");
             return Err(CallError::Refused(reason).into());

@@ -99,11 +99,11 @@ rpcs! {
     /// Seals a shard's part of a snapshot at `at`, holds it for at least `lifetime`, and reads from it.
     18, ShardRead: ReadShardSnapshot { number: u64, at: Timestamp, read: Option<ShardRead>, lifetime: Duration } -> [13] Option<ShardResponse>;
     19, Control: ReleaseShardSnapshot { number: u64 } -> [2] bool;
-    /// Calls the task queue's broker. Sent only from apply version 5 on.
+    /// Calls the task queue's broker.
     20, Bulk: Queue { request: QueueRequest } -> [14] QueueResponse;
     /// Like [`Queue`], for a request that waits for a task.
     21, LongPoll: AwaitTask { request: QueueRequest } -> [14] QueueResponse;
-    /// Opens a shard's part of an export. This and the following are sent only from apply version 10 on.
+    /// Opens a shard's part of an export.
     22, Bulk: OpenExportPart { group: GroupId, slots: Range<Subslot>, key: Option<WrappedKey> } -> [15] OpenedPart;
     23, Bulk: SealExportPart { number: u64, at: Timestamp } -> [16] DatabaseMetadata;
     /// Reads the block after a cursor. Returns `None` if the part no longer exists.

@@ -152,9 +152,7 @@ impl TransactionHost for Coordinator<'_> {
 
     async fn admit_to_queues(&self) -> bool {
         let router = self.replica.router;
-        if router.has_promises()
-            && let Ok(Ok(permit)) = timeout_at(self.deadline, router.coordinating.queuing.acquire()).await
-        {
+        if let Ok(Ok(permit)) = timeout_at(self.deadline, router.coordinating.queuing.acquire()).await {
             return self.admission.set(permit).is_ok();
         }
         false
@@ -174,9 +172,6 @@ impl TransactionHost for Coordinator<'_> {
     }
 
     fn begin(&self, home: Subslot) -> Result<TransactionId, Failure> {
-        // Without segments, the plan's shards had whole slots, so the start of the slot is in the same shard.
-        let is_exact = self.replica.router.catalog()?.meta.supports_segments();
-        let home = if is_exact { home } else { home.floor() };
         let id = RequestId::new(self.replica.database()?.blocking().now_ms(), rand::random());
         let transaction = TransactionId { home, id };
         self.replica

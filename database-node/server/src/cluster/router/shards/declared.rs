@@ -7,8 +7,8 @@ use pliantdb_cluster::meta::ShardMap;
 use pliantdb_cluster::routing::Failure;
 use pliantdb_core::sync::RwLock;
 use pliantdb_core::{Body, CollectionName, Consistency, DocumentId, Error, GroupId, Response};
+use pliantdb_query::Schema;
 use pliantdb_query::admin::Stored;
-use pliantdb_query::{SHARD_BY_VERSION, Schema};
 use pliantdb_storage::DatabaseEntry;
 use pliantdb_storage::shard::Partitioner;
 use tokio::task::spawn_blocking;
@@ -21,7 +21,7 @@ use crate::execution::work::{DeclaredWork, RequestOptions, Work};
 
 pub(super) struct Declared {
     pub(super) schema: Arc<Schema>,
-    /// `None` until every node can look up the owners of their keys.
+    /// `None` if the schema was taken from a local replica, and serves only for routing.
     pub(super) unique_views: Option<UniqueViews>,
 }
 
@@ -116,9 +116,6 @@ impl Router {
         consistency: Consistency,
     ) -> BoxFuture<'r, Result<bool, Failure>> {
         Box::pin(async move {
-            if self.catalog()?.meta.apply_version() < SHARD_BY_VERSION {
-                return Ok(false);
-            }
             let current = self.fetch_declared(first, consistency).await?;
             Ok(current.map(|declared| declared.schema.generation()) != used.schema().map(Schema::generation))
         })
@@ -141,7 +138,7 @@ impl Router {
 
     fn cached_declared(&self, first: GroupId) -> Option<Arc<Declared>> {
         let current = self.groups.get(first).declared.current.read().clone();
-        current.filter(|declared| declared.unique_views.is_some() == self.has_promises())
+        current.filter(|declared| declared.unique_views.is_some())
     }
 
     pub(super) async fn fetch_declared(
@@ -159,15 +156,11 @@ impl Router {
         let Some(stored) = stored.read::<Option<Stored>>().map_err(Error::invalid)? else {
             return Ok(None);
         };
-        let mut unique_views = None;
-        if self.has_promises() {
-            let ShardOutput::UniqueViews(views) =
-                Box::pin(self.call_shard((None, first), ShardWork::UniqueViews, consistency)).await?
-            else {
-                return Err(unexpected());
-            };
-            unique_views = Some(views);
-        }
+        let ShardOutput::UniqueViews(unique_views) =
+            Box::pin(self.call_shard((None, first), ShardWork::UniqueViews, consistency)).await?
+        else {
+            return Err(unexpected());
+        };
         let _compiling = group.declared.compiling.lock().await;
         if let Some(declared) = self
             .cached_declared(first)
@@ -180,7 +173,7 @@ impl Router {
             .map_err(|_| Error::Closed)??;
         let declared = Arc::new(Declared {
             schema: Arc::new(schema),
-            unique_views,
+            unique_views: Some(unique_views),
         });
         *group.declared.current.write() = Some(Arc::clone(&declared));
         Ok(Some(declared))

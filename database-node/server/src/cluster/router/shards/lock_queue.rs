@@ -5,7 +5,7 @@ use std::time::Duration;
 use pliantdb_cluster::node::Refusal;
 use pliantdb_cluster::routing::Failure;
 use pliantdb_core::{Consistency, Operation};
-use pliantdb_storage::shard::{LockSet, SHARED_LOCKS_VERSION, Status};
+use pliantdb_storage::shard::{LockSet, Status};
 use tokio::time::{Instant, timeout_at};
 
 use super::work::shard_of;
@@ -18,10 +18,7 @@ const QUEUE_TIMEOUT: Duration = Duration::from_secs(3);
 impl Replica<'_> {
     pub(in crate::cluster::router) fn is_contended(self, operation: &Operation) -> bool {
         let locks = self.group.locks();
-        locks.transactions().next().is_some()
-            && locks
-                .contended(&LockSet::of_operation(operation), SHARED_LOCKS_VERSION)
-                .is_some()
+        locks.transactions().next().is_some() && locks.contended(&LockSet::of_operation(operation)).is_some()
     }
 
     /// Calls `propose` once no transaction holds the `wanted` locks, or after the timeout. Calls it again if `is_locked`
@@ -35,12 +32,7 @@ impl Replica<'_> {
         self.confirm_leadership(Consistency::default()).await?;
         let (database, deadline) = (self.database()?, Instant::now() + QUEUE_TIMEOUT);
         let monitor = shard_of(database.blocking())?.monitor();
-        let contended = |status: &Status| {
-            status
-                .locks
-                .contended(&wanted, SHARED_LOCKS_VERSION)
-                .filter(|_| !status.is_closed)
-        };
+        let contended = |status: &Status| status.locks.contended(&wanted).filter(|_| !status.is_closed);
         let mut turn = None;
         loop {
             let waiting = async {

@@ -57,7 +57,7 @@ impl Router {
         computation: Computation<T>,
     ) -> Result<(T, Option<Position>), Failure> {
         let declared = self.declared(first, call.generation(), consistency).await?;
-        let is_short = self.has_promises() && !declared.schema.may_scan(call);
+        let is_short = !declared.schema.may_scan(call);
         for _ in 0..if is_short { OBSERVING_ATTEMPTS } else { 0 } {
             let mut session = Session::observing(self, first, consistency)?;
             let result = session.compute(&declared, call, &computation).await;

@@ -248,7 +248,7 @@ impl Router {
         mut request: Request,
         consistency: Consistency,
     ) -> Result<(Response, Option<Position>), Failure> {
-        if matches!(request, Request::Get { .. } | Request::List { .. }) && self.has_promises() {
+        if matches!(request, Request::Get { .. } | Request::List { .. }) {
             let mut session = Session::observing(self, first, consistency)?;
             let response = session.request(request.clone()).await;
             if let Some(served) = session.finish(response).await? {

@@ -28,7 +28,7 @@ impl Router {
     ) -> BoxFuture<'r, Result<Option<Subslot>, Failure>> {
         Box::pin(async move {
             let map = self.shard_map(first)?;
-            if !map.is_sharded() || !self.has_promises() {
+            if !map.is_sharded() {
                 return Ok(None);
             }
             let declared = self
@@ -137,9 +137,7 @@ impl CallTarget for Home {
                 shard,
             ) = (self, shard_of(self.database.blocking())?);
             if !shard.is_whole() {
-                return Ok(router
-                    .plan_calls(*first, calls, router.has_promises().then(|| shard.slots()))
-                    .await?);
+                return Ok(router.plan_calls(*first, calls, Some(shard.slots())).await?);
             }
             // The leadership may have moved while the calls waited.
             router

@@ -143,11 +143,7 @@ impl View<'_> {
                 target.is_installing || is_catching_up
             });
             if !is_finishing {
-                return Some(if self.meta.is_paced() {
-                    MoveEnd::Suspended
-                } else {
-                    MoveEnd::Paused
-                });
+                return Some(MoveEnd::Suspended);
             }
         }
         (self.time_since_contact(to) >= TARGET_TIMEOUT || self.idle_for(running) >= STALL_TIMEOUT)
@@ -287,7 +283,7 @@ impl View<'_> {
         let limits = &self.meta.rebalancing().limits;
         let mut steps = self.meta.rebalancing().plan.iter().flat_map(|plan| &plan.steps);
         let step = steps.find(|step| step.change.group == change.group && step.state == MoveState::Pending);
-        let can_resume = self.meta.is_paced() && step.is_none_or(|step| step.failures < MAX_LOST_COPIES);
+        let can_resume = step.is_none_or(|step| step.failures < MAX_LOST_COPIES);
         // Otherwise the close wastes the whole transfer. So the move must fit, with a margin of 10 %.
         let bytes = if can_resume { 0 } else { in_flight + change.bytes };
         let moves = [(Move { bytes, ..*change }, &record.shard.as_ref()?.database)];

@@ -35,10 +35,7 @@ use view::View;
 
 use super::{Supervisor, UNREACHABLE_AFTER};
 use crate::ids::NodeId;
-use crate::meta::{
-    Meta, MetaCommand, Move, MoveRates, RebalanceCommand, ReshardCommand, SHARDING_VERSION, Transfer,
-    TransferPhase, width,
-};
+use crate::meta::{Meta, MetaCommand, Move, MoveRates, ReshardCommand, Transfer, TransferPhase, width};
 use crate::node::Node;
 use crate::timing::{Instant, Now};
 use crate::wire::{SegmentReport, UsageReport};
@@ -224,19 +221,9 @@ impl Rebalancer {
         let this = &mut supervisor.rebalancer;
         (this.blocked_placement, this.is_balanced) = (blocked, moves.is_empty());
         (!moves.is_empty() || meta.rebalancing().plan.is_some()).then(|| {
-            let (as_of, now_ms) = (meta.epoch(), now.wall_ms);
-            if meta.apply_version() >= SHARDING_VERSION {
-                return MetaCommand::Reshard(ReshardCommand::Propose {
-                    as_of,
-                    now_ms,
-                    moves,
-                    nodes,
-                });
-            }
-            let moves = moves.into_iter().map(|(change, _)| change).collect();
-            MetaCommand::Rebalance(RebalanceCommand::Propose {
-                as_of,
-                now_ms,
+            MetaCommand::Reshard(ReshardCommand::Propose {
+                as_of: meta.epoch(),
+                now_ms: now.wall_ms,
                 moves,
                 nodes,
             })

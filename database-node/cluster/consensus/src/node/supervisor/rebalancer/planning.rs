@@ -18,9 +18,7 @@ use crate::meta::{GroupRecord, Move, NodeState, PlanEnd, PlannedNode, Policy, St
 const MAX_PLAN_MOVES: usize = 1_000;
 /// Growth below this does not make a plan stale, whatever share of the data it is.
 const MIN_DRIFT_BYTES: u64 = 64 << 20;
-/// How long compaction is given to reclaim the space of removed replicas.
-const COMPACTION_DELAY: Duration = Duration::from_secs(600);
-/// Applies instead from apply version 8, when nodes drop the files of a removed replica.
+/// How long nodes are given to drop the files of removed replicas.
 const RECLAMATION_DELAY: Duration = Duration::from_secs(5);
 /// The most databases that a refused drain names.
 const MAX_NAMED: usize = 10;
@@ -278,7 +276,7 @@ impl View<'_> {
             return Some("Waiting for the space of moved replicas to be reclaimed".to_owned());
         }
         let is_unmeasured = |(group, _): &(GroupId, _)| {
-            let lacks_segments = self.meta.supports_segments() && self.segments(*group).is_none();
+            let lacks_segments = self.segments(*group).is_none();
             (self.size(*group).is_none() || lacks_segments || rebalancer.estimated.contains(group))
                 && self.leader(*group).is_some()
         };
@@ -293,12 +291,7 @@ impl View<'_> {
     /// planner would take that disk for a smaller one.
     fn awaits_compaction(self) -> bool {
         let last_move = self.supervisor.rebalancer.last_move;
-        let delay = if self.meta.is_paced() {
-            RECLAMATION_DELAY
-        } else {
-            COMPACTION_DELAY
-        };
-        let is_recent = last_move.is_some_and(|at| self.now.monotonic.since(at) < delay);
+        let is_recent = last_move.is_some_and(|at| self.now.monotonic.since(at) < RECLAMATION_DELAY);
         let Some((plan, PlanEnd::Completed)) = self.meta.rebalancing().history.last().filter(|_| is_recent)
         else {
             return false;

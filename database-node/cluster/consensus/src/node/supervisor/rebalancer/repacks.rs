@@ -172,9 +172,6 @@ impl Supervisor {
         transfer: &Transfer,
         now: Now,
     ) -> DonorState {
-        if !meta.supports_segments() {
-            return DonorState::Ready(0);
-        }
         let (view, donor) = (
             View {
                 meta,

@@ -14,7 +14,7 @@ use super::LOAD_AVERAGE;
 use super::planning::Model;
 use super::repacks::fits;
 use super::view::View;
-use crate::meta::{Move, SHARDING_VERSION, StepKind, StepShard};
+use crate::meta::{MAX_SHARDS, Move, StepKind, StepShard};
 
 /// How long a meta leader observes the load before it merges shards.
 const MIN_LOAD_SAMPLE: Duration = Duration::from_secs(10);
@@ -98,13 +98,7 @@ impl View<'_> {
                     range.start.index(slots)..range.end.index(slots),
                 ))
             });
-            let max_shards = if self.meta.apply_version() >= SHARDING_VERSION {
-                self.meta
-                    .most_shards(slots)
-                    .min(self.meta.maximum_shards(&name).unwrap_or(u16::MAX))
-            } else {
-                1
-            };
+            let max_shards = MAX_SHARDS.min(self.meta.maximum_shards(&name).unwrap_or(u16::MAX));
             let database = Database {
                 shards: shards.collect::<Option<_>>()?,
                 min_shards: self.meta.minimum_shards(&name).into(),
@@ -179,7 +173,7 @@ impl View<'_> {
             let (group, whole, segments, obstacle) =
                 shards.get(shards.partition_point(|(_, whole, ..)| whole.end <= indexes.start))?;
             // A shard that cannot repack can still be split at the boundaries that it has.
-            if !self.meta.supports_segments() || (*segments)?.boundaries.contains(&at) {
+            if (*segments)?.boundaries.contains(&at) {
                 return Some(at.index(grid.slots));
             }
             if obstacle.is_some() {
@@ -238,14 +232,9 @@ impl View<'_> {
             .meta
             .maximum_shards(&grid.name)
             .is_some_and(|maximum| count >= maximum.into());
-        (bytes > size && is_final && !is_chosen && self.meta.apply_version() >= SHARDING_VERSION).then(|| {
-            let upgrade = if self.meta.supports_segments() {
-                ""
-            } else {
-                ", or upgrade all nodes"
-            };
+        (bytes > size && is_final && !is_chosen).then(|| {
             let problem = format!(
-                "has {}, which exceeds shardSize ({}), but cannot be split further; raise shardSize{upgrade}",
+                "has {}, which exceeds shardSize ({}), but cannot be split further; raise shardSize",
                 display::bytes(bytes),
                 display::bytes(size)
             );
