@@ -20,7 +20,6 @@ pub fn summary(report: &BackupReport) -> BackupSummary {
 
 pub(crate) fn backup_error(error: BackupError) -> Error {
     match error {
-        BackupError::NotHere { .. } => Error::Unavailable(error.to_string()),
         // Their own messages quote the data directory, or a URL that may contain credentials.
         BackupError::Running { .. } => backup_in_progress(),
         BackupError::InvalidTarget { location, reason } => Error::Invalid(format!(

@@ -16,7 +16,7 @@ use pliantdb_cluster_transport::{Credentials, JoinToken, Network, Pool, RequestE
 use pliantdb_core::sync::Mutex;
 use pliantdb_core::{Command, GroupId};
 use pliantdb_storage::group::estimate_size;
-use pliantdb_storage::node::{CopySource, NodeDirectory};
+use pliantdb_storage::node::NodeDirectory;
 use pliantdb_storage::store::{Batch, Durability, OrderedStore as _, StoreError};
 use pliantdb_storage::{StateStore, StorageError};
 use tokio::sync::watch;
@@ -203,13 +203,6 @@ impl Member {
     /// [`ChangeError`].
     pub async fn unsafe_recover(&self, consent: Consent) -> Result<MetaOutcome, ChangeError> {
         self.client.unsafe_recover(consent).await
-    }
-
-    /// Returns the source for copying databases into a backup; `None` once stopped.
-    #[must_use]
-    pub fn copy_source(&self) -> Option<CopySource> {
-        let directory = self.directory.lock();
-        directory.as_ref().map(NodeDirectory::copy_source)
     }
 
     /// Estimates the logical size of the local replica of a group.

@@ -421,14 +421,16 @@ impl Databases {
             .await
     }
 
-    /// Prepares a backup of all databases, and passes it to `consume` on a blocking thread.
+    /// Prepares a backup of a standalone storage, and passes it to `consume` on a blocking thread.
     pub(crate) async fn with_backup<T: Send + 'static>(
         &self,
         consume: impl FnOnce(&PreparedBackup<'_>) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
         match self {
             Self::Standalone(standalone) => standalone.with_backup(consume).await,
-            Self::Clustered(cluster, _) => cluster.with_backup(consume).await,
+            Self::Clustered(..) => Err(Error::invalid(
+                "a cluster has no backup of format 1 to download; run `backup --pull` with pliant-node 0.1.2 or later",
+            )),
             Self::Remote(_) => Err(Error::invalid(
                 "a server or worker keeps no data; pull the backup from a storage node",
             )),

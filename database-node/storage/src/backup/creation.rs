@@ -5,20 +5,15 @@ use std::io::Read;
 use std::path::Path;
 use std::thread;
 
-use pliantdb_core::GroupId;
-
 use super::checksum::Hasher;
 use super::manifest::{BackupFile, BackupInfo};
-use super::node_copy::{CopySource, ImportError, Inventory, StateCopy};
 use super::{BackupError, BackupReport, BackupTarget, origin, upload_concurrently};
 use crate::directory::{DataDirectory, raise_format};
 use crate::embedded::storage::Storage;
 use crate::encryption;
 use crate::error::StorageError;
-use crate::layout::catalog::DatabaseEntry;
 use crate::recovery::parallel;
 use crate::resources::time_slice;
-use crate::sharding::replica::{Chunk, Position};
 
 /// More would only wait for the disk.
 const MAX_HASH_THREADS: usize = 4;
@@ -55,114 +50,6 @@ pub fn prepare(storage: &Storage) -> Result<PreparedBackup<'_>, BackupError> {
         raise_format(&checkpoint.path())?;
     }
     PreparedBackup::new(checkpoint)
-}
-
-/// Like [`backup`], for the node's databases listed in `inventory`. The result has the format of a standalone backup.
-/// It excludes log entries that the node has not applied yet.
-///
-/// # Errors
-/// As [`backup`], and [`BackupError::NotHere`].
-pub fn backup_node(
-    node: &CopySource,
-    inventory: &Inventory,
-    target: &BackupTarget,
-) -> Result<BackupReport, BackupError> {
-    NodeBackup::begin(node)?.finish(inventory, target)
-}
-
-/// A backup of a cluster in progress: a checkpoint of one node's replicas, plus databases imported from other nodes.
-/// Dropping it removes its files from the node's data directory.
-pub struct NodeBackup<'a> {
-    // First, so that the store is closed before its files are removed.
-    state: StateCopy,
-    checkpoint: Checkpoint<'a>,
-}
-
-impl<'a> NodeBackup<'a> {
-    /// Takes the checkpoint.
-    ///
-    /// # Errors
-    /// [`BackupError::Running`] and [`BackupError::Storage`].
-    pub fn begin(node: &'a CopySource) -> Result<Self, BackupError> {
-        let checkpoint = Checkpoint::create(node.directory())?;
-        let state = StateCopy::create(node, checkpoint.path().join("node"))?;
-        Ok(Self { state, checkpoint })
-    }
-
-    /// Records the id of the cluster as the backup's [origin](BackupInfo::origin). Call it at most once.
-    ///
-    /// # Errors
-    /// [`StorageError`], if the data directory cannot be written.
-    pub fn set_origin(&self, cluster: u128) -> Result<(), StorageError> {
-        origin::record(&self.checkpoint.path(), cluster)
-    }
-
-    /// The log position of a group in the backup, or `None` if the backup has no complete replica of the group.
-    ///
-    /// # Errors
-    /// [`StorageError::Store`].
-    pub fn position(&self, group: GroupId) -> Result<Option<Position>, StorageError> {
-        self.state.position(group)
-    }
-
-    /// Imports a database from a snapshot of another replica, and replaces any version that the backup has. `fetch` returns
-    /// the chunk after a cursor, as [`crate::group::GroupSnapshot::chunk`] does. One chunk is in memory at a time. Values are
-    /// encrypted with this node's keys.
-    ///
-    /// # Errors
-    /// [`ImportError`]. The backup then lacks the database, and the import can be retried with another snapshot.
-    pub fn import<E>(
-        &mut self,
-        group: GroupId,
-        database: DatabaseEntry,
-        mut fetch: impl FnMut(&[u8]) -> Result<Chunk, E>,
-    ) -> Result<(), ImportError<E>> {
-        self.state.import(&[group], database, |_, after| fetch(after))
-    }
-
-    /// Like [`NodeBackup::import`], for the shards of a database in slot order. They must be snapshots at one timestamp. The
-    /// backup stores them as a single shard, which belongs to the first group.
-    ///
-    /// # Errors
-    /// As [`NodeBackup::import`].
-    pub fn import_shards<E>(
-        &mut self,
-        groups: &[GroupId],
-        database: DatabaseEntry,
-        fetch: impl FnMut(GroupId, &[u8]) -> Result<Chunk, E>,
-    ) -> Result<(), ImportError<E>> {
-        self.state.import(groups, database, fetch)
-    }
-
-    /// Records the databases' placement filters, for a cluster that is bootstrapped from the backup.
-    ///
-    /// # Errors
-    /// [`StorageError::Store`].
-    pub fn set_placement_filters(
-        &mut self,
-        filters: &[(crate::DatabaseId, String)],
-    ) -> Result<(), StorageError> {
-        self.state.set_placement_filters(filters)
-    }
-
-    /// Sends the databases and accounts of `inventory` to `target`.
-    ///
-    /// # Errors
-    /// As [`backup_node`]. Nothing is sent if a database is missing.
-    pub fn finish(self, inventory: &Inventory, target: &BackupTarget) -> Result<BackupReport, BackupError> {
-        self.prepare(inventory)?.upload(target)
-    }
-
-    /// Like [`NodeBackup::finish`], but leaves the upload to the caller.
-    ///
-    /// # Errors
-    /// [`BackupError::NotHere`] and [`BackupError::Storage`].
-    pub fn prepare(self, inventory: &Inventory) -> Result<PreparedBackup<'a>, BackupError> {
-        if self.state.finish(inventory, &self.checkpoint.state())? {
-            raise_format(&self.checkpoint.path())?;
-        }
-        PreparedBackup::new(self.checkpoint)
-    }
 }
 
 /// A complete backup that is still in the data directory. Dropping it removes its files.

@@ -18,7 +18,6 @@ mod creation;
 mod local_file;
 mod lock;
 mod manifest;
-pub(crate) mod node_copy;
 mod origin;
 mod prune;
 mod restore;
@@ -30,7 +29,7 @@ mod upload;
 use std::path::PathBuf;
 
 pub(crate) use creation::new_id;
-pub use creation::{NodeBackup, PreparedBackup, backup, backup_node, prepare};
+pub use creation::{PreparedBackup, backup, prepare};
 #[doc(hidden)]
 pub use lock::Lock;
 pub(crate) use manifest::{BLOCKS_FORMAT, is_id};
@@ -42,8 +41,6 @@ pub use restore::{restore, verify};
 pub(crate) use reuse::Reuse;
 pub use target::BackupTarget;
 pub use upload::{BackupReport, upload, upload_concurrently};
-
-use pliantdb_core::DatabaseName;
 
 use crate::error::StorageError;
 
@@ -80,15 +77,6 @@ pub enum BackupError {
     Running {
         /// The data directory.
         path: PathBuf,
-    },
-    /// The node has no complete replica of a database.
-    #[error(
-        "this node currently has no complete replica of the database {database:?}; retry, or run the backup \
-         on another node"
-    )]
-    NotHere {
-        /// The database.
-        database: DatabaseName,
     },
     /// The backup does not exist, or was never completed.
     #[error("there is no backup {id:?} in {location}; it holds {}", list(.available))]

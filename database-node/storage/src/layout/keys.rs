@@ -63,7 +63,6 @@ use pliantdb_core::{
 
 use crate::layout::catalog::{DatabaseEntry, DatabaseId, DatabaseState, StoredDatabase};
 use crate::layout::segment::Segment;
-use crate::layout::segment_map::SegmentMap;
 use crate::sharding::partitioner::Partitioner;
 use crate::store::KeyRange;
 
@@ -559,20 +558,9 @@ pub(crate) fn is_queried(key: &[u8]) -> bool {
     is_in(key, &[Space::Documents, Space::Entries, Space::Owners])
 }
 
-/// Whether a key in a segment holds an intent or a decision.
-pub(crate) fn is_transaction_record(key: &[u8]) -> bool {
-    is_in(key, &[Space::Intents, Space::Decisions])
-}
-
 /// Whether a key in a segment is replicated, and is not a record of the archive or of a restore.
 pub(crate) fn is_shard_data(key: &[u8]) -> bool {
     is_replicated(key) && !is_in(key, &[Space::Archived, Space::ArchiveHeader, Space::Restore])
-}
-
-/// The ranges of a database's records of the archive and of a restore.
-pub(crate) fn recovery_ranges(segments: &SegmentMap) -> impl Iterator<Item = KeyRange> {
-    let all = segments.active().iter().chain(segments.filling());
-    all.map(|segment| spaces(segments.database(), *segment, (Space::Archived, Space::Restore)))
 }
 
 /// Whether a key in a segment is in its [`backed_up_ranges`].

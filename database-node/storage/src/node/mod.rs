@@ -3,8 +3,6 @@
 //! A node has two stores: one for its groups' Raft logs, which is synced, and one for its shards' state, which has no
 //! WAL ([`crate::group`]). The state has the same path and keys as in a standalone storage, so a standalone directory
 //! is converted in place, without copying ([`DirectoryConversion`]).
-//!
-//! `backup::node_copy` does the reverse, on a copy of a node's databases.
 
 mod conversion;
 
@@ -14,7 +12,6 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 
-pub use crate::backup::node_copy::{CopySource, ImportError, Inventory};
 pub use conversion::{BootstrapData, ConversionStep, DirectoryConversion, StandaloneContents};
 
 use crate::directory::{DataDirectory, DirectoryKind, Format};
@@ -53,12 +50,11 @@ pub struct NodeDirectory {
     /// The stores also hold this, so that the lock outlives them.
     directory: Arc<Locked>,
     closed: Receiver<Infallible>,
-    key: Option<SecretKey>,
 }
 
 /// A locked directory, and a channel that disconnects when it is closed.
-pub(crate) struct Locked {
-    pub(crate) directory: DataDirectory,
+struct Locked {
+    directory: DataDirectory,
     // Declared last, so that the channel disconnects only after the lock is released.
     _open: Sender<Infallible>,
 }
@@ -127,7 +123,6 @@ impl NodeDirectory {
         state.hold(Arc::clone(&directory) as _);
         Ok(Self {
             closed,
-            key: key.cloned(),
             log: Arc::new(with_encryption(log, key)?),
             state: Arc::new(with_encryption(state, key)?),
             memory,
@@ -139,16 +134,6 @@ impl NodeDirectory {
     #[must_use]
     pub fn disk_space(&self, reserve: Option<u64>) -> DiskSpace {
         DiskSpace::for_node(self.directory.directory.path().to_owned(), reserve, self.memory)
-    }
-
-    /// Returns a handle for copying its databases.
-    #[must_use]
-    pub fn copy_source(&self) -> CopySource {
-        CopySource {
-            state: Arc::clone(&self.state),
-            key: self.key.clone(),
-            directory: Arc::clone(&self.directory),
-        }
     }
 
     /// Waits up to `timeout` for all users of the stores to release them. Returns whether the directory can be opened

@@ -1,6 +1,6 @@
 //! Converting a standalone data directory into the bootstrap node of a cluster.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,14 +11,13 @@ use pliantdb_cluster_member::{Member, StartError, Startup};
 use pliantdb_core::access::{Accounts, AccountsChange, ApiKey, KeyHash, KeyOwner, UserChange, administrator};
 use pliantdb_core::protocol::Secret;
 use pliantdb_core::{
-    ChangesPage, Collection, Connection, Emit, FeedCursor, FeedStart, GroupId, Map, Operation, Reduce,
-    Request, RequestId, Response, Schema, StorageConnection, Timestamp, View,
+    ChangesPage, Collection, Connection, Emit, FeedCursor, FeedStart, Map, Operation, Reduce, Request,
+    RequestId, Response, Schema, StorageConnection, Timestamp, View,
 };
-use pliantdb_storage::backup::{BackupTarget, backup_node, restore};
 use pliantdb_storage::check::check;
 use pliantdb_storage::encryption::KeyVault;
 use pliantdb_storage::memory::MemoryPlan;
-use pliantdb_storage::node::{ConversionStep, Inventory, NodeDirectory, NodeOptions, Opened};
+use pliantdb_storage::node::{ConversionStep, NodeDirectory, NodeOptions, Opened};
 use pliantdb_storage::{Database, Options, Storage, StorageError};
 use serde::{Deserialize, Serialize};
 
@@ -306,102 +305,6 @@ async fn assert_has_all_data(fixture: &Fixture, member: &Member, databases: &Dat
     }
 }
 
-/// Asserts that a node's backup restores as a standalone storage with all of the node's data.
-async fn assert_backup_restores(
-    fixture: &Fixture,
-    member: &Member,
-    shop: &Database,
-    backups: &Path,
-    encryption: Option<Arc<dyn KeyVault>>,
-) {
-    let (_, meta) = member.joined().await.unwrap();
-    let groups = meta.groups().iter();
-    let databases = groups.filter_map(|(group, record)| {
-        let shard = record.shard.as_ref()?;
-        Some((*group, shard.database.clone(), shard.entry))
-    });
-    let mut inventory = Inventory {
-        databases: databases.collect(),
-        last_database: u32::try_from(meta.last_group()).unwrap(),
-        accounts: meta.accounts().clone(),
-    };
-    let (source, backups, shop) = (member.copy_source().unwrap(), backups.to_owned(), shop.clone());
-    let cursors: Vec<_> = fixture
-        .contents
-        .iter()
-        .map(|(name, cursor, _)| (*name, *cursor))
-        .collect();
-    let (accounts, increment_id, increment_response) = (
-        fixture.accounts.clone(),
-        fixture.increment_id,
-        fixture.increment_response.clone(),
-    );
-    let all = move || {
-        shop.learn_schema::<Shapes>().unwrap();
-        let contents = read_contents(&shop, cursors[1].1);
-        let target = BackupTarget::open(backups.join("to").to_str().unwrap(), []).unwrap();
-        let report = backup_node(&source, &inventory, &target).unwrap();
-        let mut files = report.backup.files.iter();
-        let is_storage_file = |path: &str| path.starts_with("state/") || !path.contains('/');
-        assert!(files.all(|file| is_storage_file(&file.path)), "{report:?}");
-        assert!(!source_path(&backups).join("backup").exists());
-
-        let restored = backups.join("restored");
-        restore(&target, None, &restored).unwrap();
-        let report = check(&restored, encryption.as_deref()).unwrap();
-        assert!(report.is_sound(), "{report:?}");
-        let storage = open(&restored, encryption.clone()).unwrap();
-        let names: Vec<_> = storage.names().iter().map(ToString::to_string).collect();
-        assert_eq!(names, ["default", "fifth", "shop", "third"]);
-        assert_eq!(*storage.accounts().current().1, accounts);
-        let restored_shop = StorageConnection::database::<Shapes>(&storage, "shop").unwrap();
-        assert_eq!(read_contents(&restored_shop, cursors[1].1), contents);
-        // The restored storage continues from the cluster's state.
-        assert_eq!(
-            restored_shop.execute_once(increment_id, increment()),
-            Ok(increment_response)
-        );
-        restored_shop
-            .collection::<Shape>()
-            .insert_as(&200, shape(200))
-            .unwrap();
-        let changes = restored_shop
-            .changes(FeedStart::Oldest, 1000, Duration::ZERO)
-            .unwrap();
-        let last_two = changes.transactions.iter().rev().take(2);
-        assert!(
-            last_two
-                .map(|transaction| transaction.timestamp)
-                .is_sorted_by(|a, b| a > b)
-        );
-        let sixth = StorageConnection::create_database::<Shapes>(&storage, "sixth").unwrap();
-        assert_eq!(sixth.number(), 6);
-        drop((restored_shop, sixth, storage));
-
-        // A backup omits databases outside the inventory, and fails if one in the inventory is not local.
-        inventory
-            .databases
-            .retain(|(_, name, _)| name.as_str() != "third");
-        backup_node(&source, &inventory, &target).unwrap();
-        let smaller = backups.join("smaller");
-        restore(&target, None, &smaller).unwrap();
-        assert!(check(&smaller, encryption.as_deref()).unwrap().is_sound());
-        assert_eq!(open(&smaller, encryption.clone()).unwrap().names().len(), 3);
-        let entry = inventory.databases[0].2;
-        inventory
-            .databases
-            .push((GroupId::new(77), "elsewhere".parse().unwrap(), entry));
-        let refused = backup_node(&source, &inventory, &target).unwrap_err();
-        assert!(refused.to_string().contains("\"elsewhere\""), "{refused}");
-        assert_eq!(target.backups().unwrap().len(), 2);
-    };
-    tokio::task::spawn_blocking(all).await.unwrap();
-}
-
-fn source_path(backups: &Path) -> PathBuf {
-    backups.parent().unwrap().join("first")
-}
-
 fn assert_not_standalone(path: &Path, encryption: Option<Arc<dyn KeyVault>>) {
     for refused in [
         open(path, encryption.clone()).err(),
@@ -475,17 +378,6 @@ async fn standalone_storage_becomes_a_cluster_that_others_join() {
         });
         writes.await.unwrap();
         assert_eq!(create_database(&first, "fifth").await.get(), 5);
-        let shop = databases.get("shop").unwrap();
-        wait_until_readable(&first).await;
-        assert_backup_restores(
-            &fixture,
-            &first,
-            &shop,
-            &testbed.directory("backups"),
-            encryption.clone(),
-        )
-        .await;
-        drop(shop);
         for member in [second, first] {
             member.stop().await.unwrap();
         }

@@ -67,7 +67,6 @@ fn run(cluster: &Weak<ClusterNode>, retention: Duration) {
         round += 1;
         cluster.router.snapshots.remove_expired();
         cluster.router.shard_snapshots.remove_expired();
-        cluster.backup_snapshots.remove_expired();
         cluster.exports.remove_expired();
         cluster.member().set_exporting(!cluster.exports.is_empty());
         let is_running = || !cluster.stop.is_cancelled();

@@ -8,13 +8,11 @@
 //! - `pubsub`: delivers messages to subscribers on every node; `sessions`: shares logins between nodes
 //! - `feed`: keeps change feed cursors within one history
 //! - `maintenance`: background work on views and expiry
-//! - `recovery`: backups, the archive and restores; `backup`, `backup_source`: backups for older nodes and clients
+//! - `recovery`: backups, the archive and restores
 //! - `readiness`: tracks whether the local replicas have caught up since startup
 //! - `shard_leaders`: the shard map for clients; `queue`: the route to the task queue's broker
 
 mod accounts;
-mod backup;
-mod backup_source;
 mod feed;
 mod maintenance;
 mod metadata;
@@ -40,9 +38,8 @@ use pliantdb_core::sync::Mutex;
 use pliantdb_core::{
     CollectionName, Consistency, DatabaseName, DocumentId, Error, GroupId, Position, Request, Response,
 };
-use pliantdb_storage::group::GroupSnapshot;
 use pliantdb_storage::store::StoreError;
-use pliantdb_storage::{Found, StateStore, Stats, StorageError};
+use pliantdb_storage::{Found, Stats, StorageError};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -75,7 +72,6 @@ pub(crate) struct ClusterNode {
     sync_lock: Mutex<()>,
     subscribers: Subscribers,
     undelivered: Undelivered,
-    backup_snapshots: SnapshotRegistry<Arc<GroupSnapshot<StateStore>>>,
     exports: SnapshotRegistry<Arc<ExportPart>>,
     /// Held while the node writes a backup itself, to bound the memory for blocks.
     backup_lock: tokio::sync::Mutex<()>,
@@ -119,7 +115,6 @@ impl ClusterNode {
             sync_lock: Mutex::default(),
             subscribers: Subscribers::default(),
             undelivered: Undelivered::default(),
-            backup_snapshots: SnapshotRegistry::new(),
             exports: SnapshotRegistry::new(),
             backup_lock: tokio::sync::Mutex::default(),
             archive_reads: Semaphore::new(MAX_ARCHIVE_READS),
@@ -330,7 +325,6 @@ impl ClusterNode {
         self.router.groups.close();
         self.router.snapshots.close();
         self.router.shard_snapshots.close();
-        self.backup_snapshots.close();
         self.exports.close();
         if let Err(failure) = self.cluster.stop().await {
             tracing::error!(%failure, "The node had already failed before the shutdown");

@@ -71,9 +71,6 @@ impl ClusterNode {
                 part.map_err(|error| Failure::Retryable(error.to_string()))?.read(router, at, read).await?
             },
             ReleaseShardSnapshot { number } => router.shard_snapshots.remove(number).is_some(),
-            OpenBackupSnapshot { group } => self.open_backup_snapshot(group).await?,
-            ReadBackupChunk { number, after } => self.read_backup_chunk(number, after).await?,
-            CloseBackupSnapshot { number } => self.backup_snapshots.remove(number).is_some(),
             Queue { request } => self.serve_queue(request).await?,
             AwaitTask { request } => self.serve_queue(request).await?,
             LastMetaIndex {} => self.last_meta_index().await,

@@ -2,8 +2,8 @@
 
 use super::loads;
 use super::reader::Reader;
-use crate::backup::node_copy::put_storage_records;
 use crate::embedded::storage::StateStore;
+use crate::layout::catalog::DatabaseId;
 use crate::layout::records::{self, Applied};
 use crate::layout::segment::{Descriptor, Segment};
 use crate::layout::{keys, reserved};
@@ -39,7 +39,15 @@ pub(super) fn fill(
         applied.timestamp = applied.timestamp.max(database.until);
         last = last.max(source.entry.id.get());
     }
-    put_storage_records(&mut batch, last, &accounts, &applied)?;
+    if let Some(last) = DatabaseId::new(last) {
+        batch.put(keys::LAST_DATABASE, records::encode_last_database(last)?);
+    }
+    for account in accounts.all() {
+        if let Some(record) = crate::engine::accounts::encode(&accounts, &account)? {
+            batch.put(keys::account(&account), record);
+        }
+    }
+    batch.put(keys::APPLIED, records::encode_applied(&applied)?);
     store.write(&batch, Durability::Synced)?;
     Ok(())
 }

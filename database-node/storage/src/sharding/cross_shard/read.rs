@@ -15,7 +15,6 @@ use crate::layout::{keys, records};
 use crate::reads::point_in_time::PointInTime;
 use crate::reads::{feed, reading};
 use crate::sharding::partitioner::Partitioner;
-use crate::sharding::replica::Chunk;
 use crate::store::Snapshot;
 
 /// Nodes exchange these, so add variants only at the end.
@@ -29,11 +28,8 @@ pub enum ShardRead {
         query: Query,
         groups: Vec<(Vec<u8>, Vec<Vec<u8>>)>,
     },
-    /// The chunk after a cursor, for a backup.
-    Chunk {
-        after: Vec<u8>,
-        limit: usize,
-    },
+    /// Keeps the position of a removed variant.
+    Retired,
     Declared(pliantdb_query::Read),
     /// The documents that have these keys of a unique index. Sent only from apply version 6 on.
     Owners {
@@ -60,7 +56,8 @@ pub enum ShardResponse {
     /// Commit timestamps and changes, each with its number in the transaction.
     Changes(Vec<(Timestamp, Vec<(u32, ChangedDocument)>)>),
     Collections(Vec<CollectionName>),
-    Chunk(Chunk),
+    /// Keeps the position of a removed variant.
+    Retired,
     /// The requested documents exceed the size limit.
     TooLarge,
     Declared(pliantdb_query::Partial),
@@ -137,7 +134,7 @@ impl PointInTime {
             ShardRead::Block { slot, after } => {
                 ShardResponse::Block(read_block(snapshot, &self.state.segments, slot, &after)?)
             }
-            ShardRead::Chunk { .. } | ShardRead::Metadata => return Err(Error::unexpected_response()),
+            ShardRead::Retired | ShardRead::Metadata => return Err(Error::unexpected_response()),
         })
     }
 

@@ -18,7 +18,6 @@ use crate::machine::Scope;
 use crate::reads::feed;
 use crate::reads::point_in_time::{CapturedState, PointInTime};
 use crate::recovery::SegmentLayout;
-use crate::sharding::replica;
 use crate::store::{OrderedStore, Overlaid, Overlay};
 
 /// What the shards of a snapshot must agree on. [`Bounds::max`] combines them.
@@ -139,7 +138,7 @@ impl<S: OrderedStore> ShardSnapshot<S> {
     /// # Errors
     /// [`Error::ReadOnlySnapshot`] for a write, and any read error.
     pub fn read(&self, read: ShardRead, max_bytes: usize) -> Result<ShardResponse, Error> {
-        let (at, overlay) = self
+        let (_, overlay) = self
             .sealed
             .get()
             .ok_or_else(|| Error::invalid("the snapshot is not sealed"))?;
@@ -147,15 +146,12 @@ impl<S: OrderedStore> ShardSnapshot<S> {
             base: &self.base,
             overlay,
         };
-        match (read, self.scope) {
-            (ShardRead::Chunk { after, limit }, Scope::Shard { group, .. }) => Ok(ShardResponse::Chunk(
-                replica::backup_chunk(&self.base, snapshot, group, *at, &after, limit)?,
-            )),
-            (ShardRead::Metadata, scope) => {
-                let metadata = scope.metadata_at(snapshot, self.point.state.entry);
+        match read {
+            ShardRead::Metadata => {
+                let metadata = self.scope.metadata_at(snapshot, self.point.state.entry);
                 Ok(ShardResponse::Metadata(metadata.map_err(StorageError::from)?))
             }
-            (read, _) => self
+            read => self
                 .point
                 .read_shard(snapshot, read, max_bytes, &Limit::blocking()),
         }

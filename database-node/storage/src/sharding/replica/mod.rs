@@ -17,14 +17,12 @@
 //! - `receiver`, `staging`, `installation`: receiving a snapshot
 //! - `recovery`: clean-up after a restart
 //! - `size`: the bytes that a snapshot would transfer
-//! - `reader`: validates and decodes a snapshot's chunks for a backup
 
 mod apply;
 mod chunk;
 mod database;
 mod installation;
 pub(super) mod local_data;
-mod reader;
 mod receiver;
 pub(super) mod records;
 mod recovery;
@@ -52,12 +50,10 @@ pub(crate) use chunk::decode as decode_chunk;
 #[cfg(feature = "mistakes")]
 pub use installation::install_unmarked;
 pub use installation::{Installation, install, is_installing};
-pub(crate) use reader::ChunkReader;
 #[cfg(test)]
 pub(crate) use records::decode_all as decode_records;
 pub use size::SizeScan;
 pub use snapshot::GroupSnapshot;
-pub(crate) use snapshot::backup_chunk;
 pub use staging::{Staged, discard_staged, stage, staged};
 pub use state::GroupState;
 #[doc(hidden)]
@@ -169,24 +165,6 @@ pub(crate) fn put_head(
         position: position.clone(),
     };
     Ok(head.write(group, batch)?)
-}
-
-/// Returns the shards of all groups that have any record in the snapshot.
-pub(crate) fn shards_at(snapshot: &impl Snapshot) -> Result<Vec<Shard>, StoreError> {
-    let mut shards = Vec::new();
-    for group in records::groups(snapshot)? {
-        shards.extend(records::shards(snapshot, group)?);
-    }
-    Ok(shards)
-}
-
-/// Returns a group's metadata, or `None` if the snapshot has no complete replica of the group.
-pub(crate) fn head_at(
-    snapshot: &impl Snapshot,
-    group: GroupId,
-) -> Result<Option<(Shard, DatabaseMetadata, Position)>, StoreError> {
-    let head = records::Head::read(snapshot, group)?;
-    Ok(head.map(|head| (head.shard, head.metadata, head.position)))
 }
 
 /// The timestamp of the group's last applied command in the snapshot.

@@ -2,14 +2,13 @@
 
 use std::sync::Arc;
 
-use pliantdb_core::{GroupId, Timestamp};
+use pliantdb_core::GroupId;
 
 use super::chunk::{self, Chunk, Header};
 use super::records::Head;
 use super::{Position, Shard};
 use crate::error::StorageError;
 use crate::layout::keys;
-use crate::layout::segment_map::SegmentMap;
 use crate::store::{Cursor, Holds, KeyRange, OrderedStore, Snapshot};
 
 /// An immutable copy of a shard, read in chunks. While it exists, its store stays open and keeps overwritten and
@@ -67,33 +66,8 @@ impl<S: OrderedStore> GroupSnapshot<S> {
     /// # Errors
     /// [`StorageError::InvalidChunk`] if `after` is not a valid cursor, and [`StorageError::Store`].
     pub fn chunk(&self, after: &[u8], limit: usize) -> Result<Chunk, StorageError> {
-        read_chunk(
-            &self.snapshot,
-            self.group,
-            &self.head,
-            after,
-            limit,
-            keys::is_replicated,
-        )
+        read_chunk(&self.snapshot, self.group, &self.head, after, limit)
     }
-}
-
-/// A chunk of a shard's `data` as of `at`, without the records of transactions. `base` has the group's own records.
-pub(crate) fn backup_chunk(
-    base: &impl Snapshot,
-    data: &impl Snapshot,
-    group: GroupId,
-    at: Timestamp,
-    after: &[u8],
-    limit: usize,
-) -> Result<Chunk, StorageError> {
-    let mut head = Head::read(base, group)?.ok_or(StorageError::Closed)?;
-    head.position.timestamp = head.position.timestamp.max(at);
-    // `data` has the latest writes only in the active segments, so the outputs of a repack would be incomplete.
-    let segments = SegmentMap::read(base, head.shard.extent()?)?;
-    read_chunk(data, group, &head, after, limit, |key| {
-        keys::is_shard_data(key) && !keys::is_transaction_record(key) && segments.containing(key).is_some()
-    })
 }
 
 fn read_chunk(
@@ -102,7 +76,6 @@ fn read_chunk(
     head: &Head,
     after: &[u8],
     limit: usize,
-    includes: impl Fn(&[u8]) -> bool,
 ) -> Result<Chunk, StorageError> {
     let (extent, successor) = (head.shard.extent()?, [after, &[0]].concat());
     let is_within =
@@ -125,7 +98,7 @@ fn read_chunk(
     'ranges: for range in rest.filter(|range| !range.is_empty()) {
         let mut cursor = snapshot.scan_bulk(range)?;
         while let Some((key, value)) = cursor.entry() {
-            if includes(key) {
+            if keys::is_replicated(key) {
                 if size >= limit && last.is_some() {
                     next = last;
                     break 'ranges;

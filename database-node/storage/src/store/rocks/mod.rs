@@ -212,18 +212,6 @@ impl RocksStore {
         Ok(store)
     }
 
-    /// Opens a [`RocksStore::checkpoint`] of a state store as a store with a WAL. Its table files stay unchanged, and
-    /// writes go to new files.
-    ///
-    /// # Errors
-    /// As [`RocksStore::open`].
-    pub(crate) fn open_checkpoint(path: &Path, memory: MemoryPlan) -> Result<Self, StoreError> {
-        Self::open_with(path, memory, Kind::Database, |options| {
-            open(options);
-            options.set_disable_auto_compactions(true);
-        })
-    }
-
     fn open_with(
         path: &Path,
         memory: MemoryPlan,

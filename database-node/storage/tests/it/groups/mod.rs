@@ -1,6 +1,5 @@
 //! The shards of consensus groups.
 
-mod backup;
 mod database;
 mod ingestion;
 mod interrupted;

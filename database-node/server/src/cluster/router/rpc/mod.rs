@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use pliantdb_cluster::node::LogPosition;
 use pliantdb_cluster::routing::Failure;
-use pliantdb_cluster::wire::ChunkData;
 use pliantdb_cluster_transport::Pool;
 use pliantdb_core::{
     Error, GroupId, Message, Operation, Outcome, Position, Rejection, Request, Subslot, Timestamp,
@@ -89,11 +88,7 @@ rpcs! {
     12, Control: MessagesLost { group: GroupId, messages: u64 } -> [2] u64;
     /// Like [`ReadIndex`], confirmed by a majority.
     13, Control: QuorumReadIndex { group: GroupId } -> [1] LogPosition;
-    /// Opens an up-to-date snapshot of the node's replica for a backup, and returns its number.
-    14, Bulk: OpenBackupSnapshot { group: GroupId } -> [10] u64;
-    /// Reads the chunk after a cursor, which is empty for the first.
-    15, Bulk: ReadBackupChunk { number: u64, after: Vec<u8> } -> [11] ChunkData;
-    16, Control: CloseBackupSnapshot { number: u64 } -> [2] bool;
+    // Ids 14 to 16 and tags 10 and 11 are retired, and must not be reused.
     /// Executes several encoded [`Forward`] requests, and returns their encoded responses.
     17, Bulk: ForwardBatch { requests: Vec<ByteBuf> } -> [12] Vec<ByteBuf>;
     /// Seals a shard's part of a snapshot at `at`, holds it for at least `lifetime`, and reads from it.

@@ -71,12 +71,6 @@ fn requests() -> Vec<Vec<u8>> {
         forward(Work::Snapshot),
         encoded(MessagesLost { group, messages: 300 }),
         encoded(QuorumReadIndex { group }),
-        encoded(OpenBackupSnapshot { group }),
-        encoded(ReadBackupChunk {
-            number,
-            after: vec![1, 2],
-        }),
-        encoded(CloseBackupSnapshot { number }),
         forward(Work::Collections),
         forward(Work::Patch(Patch {
             collection: "users".parse().unwrap(),
@@ -138,11 +132,6 @@ fn responses() -> Vec<Vec<u8>> {
         output(Output::Schema(Some(offer()))),
         output(Output::Snapshot(node, 300)),
         failed(Failure::Rejected(Error::Busy)),
-        response::<OpenBackupSnapshot>(Ok(300)),
-        response::<ReadBackupChunk>(Ok(ChunkData {
-            bytes: vec![3, 4, 5],
-            next: Some(vec![1, 2]),
-        })),
         output(Output::Collections(vec!["users".parse().unwrap()])),
         response::<ForwardBatch>(Ok(vec![output(Output::Defined).into()])),
         response::<ReadShardSnapshot>(Ok(None)),

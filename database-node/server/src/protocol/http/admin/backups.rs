@@ -1,4 +1,5 @@
-//! `/admin/v1/backups`: downloading a backup. It exposes all data, so it requires the permission to administer.
+//! `/admin/v1/backups`: downloading a standalone node's backup. It exposes all data, so it requires the permission to
+//! administer.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;

@@ -1,18 +1,11 @@
 //! Exports, the archive and restores with packed segments.
 
 use pliantdb_core::APPLY_VERSION;
-use pliantdb_core::access::Accounts;
-use pliantdb_storage::backup::{BackupTarget, NodeBackup, restore};
-use pliantdb_storage::check::check;
 use pliantdb_storage::group::{GroupState, recover};
-use pliantdb_storage::node::Inventory;
 use pliantdb_storage::recovery::block;
-use pliantdb_storage::shard::{
-    RecoveryOperation, RepackOperation, ShardOperation, ShardOutcome, ShardRead, ShardResponse,
-};
+use pliantdb_storage::shard::{RecoveryOperation, RepackOperation, ShardOperation, ShardOutcome};
 use pliantdb_storage::store::{Change, MemoryStore, OrderedStore};
 
-use super::super::backup::open_node;
 use super::super::{GROUP, replicated};
 use super::{Base, Node, all_slots, ids, subslot};
 
@@ -45,78 +38,6 @@ fn an_export_from_any_step_of_a_repack_outlasts_the_reuse_of_its_segment() {
         let mut restored = Base::read(&parts, at).restore(&[], at);
         restored.repack(&[0, 256].map(subslot));
         assert_eq!(restored.records(), expected);
-    }
-}
-
-#[test]
-fn a_node_without_packed_segments_backs_up_repacking_shards_in_format_1() {
-    let (mut node, root) = (Node::in_memory(1), tempfile::tempdir().unwrap());
-    let whole = node.shards[0].shard().clone();
-    node.start_archive(u64::MAX);
-    node.fill(numbers(60), 100);
-    node.split(subslot(128));
-    node.repack(&[0, 50, 128].map(subslot));
-    node.split(subslot(50));
-    for _ in 0..3 {
-        assert!(node.advance_repack(0, &[0, 7, 50].map(subslot), 300));
-        assert!(node.advance_repack(2, &[128, 256].map(subslot), 300));
-    }
-    let (parts, at) = (node.open_snapshots(), node.now());
-    for (shard, part) in parts.iter().enumerate() {
-        node.propose(shard, ShardOperation::Advance { to: at });
-        assert!(part.seal(at));
-    }
-
-    let directory = open_node(&root.path().join("node"), None);
-    let (source, groups) = (
-        directory.copy_source(),
-        Vec::from_iter(node.shards.iter().map(GroupState::group)),
-    );
-    let mut backup = NodeBackup::begin(&source).unwrap();
-    let imported = backup.import_shards(&groups, whole.entry, |group, after| {
-        let part = &parts[groups.iter().position(|other| *other == group).unwrap()];
-        match part.read(
-            ShardRead::Chunk {
-                after: after.to_vec(),
-                limit: 500,
-            },
-            0,
-        ) {
-            Ok(ShardResponse::Chunk(chunk)) => Ok(chunk),
-            other => Err(format!("{other:?}")),
-        }
-    });
-    imported.unwrap();
-    let inventory = Inventory {
-        databases: vec![(GROUP, whole.database.clone(), whole.entry)],
-        last_database: 1,
-        accounts: Accounts::default(),
-    };
-    let target = BackupTarget::open(root.path().join("backups").to_str().unwrap(), []).unwrap();
-    backup.finish(&inventory, &target).unwrap();
-
-    let path = root.path().join("restored");
-    restore(&target, None, &path).unwrap();
-    assert_eq!(
-        std::fs::read_to_string(path.join("FORMAT")).unwrap(),
-        "pliantdb 2\n"
-    );
-    for segments in [6, 1] {
-        let report = check(&path, None).unwrap();
-        assert!(
-            report.is_sound() && report.databases.iter().any(|database| database.documents == 60),
-            "{report:?}"
-        );
-        let storage = crate::encryption::open(&path, None).unwrap();
-        assert_eq!(
-            storage
-                .get(&whole.database)
-                .unwrap()
-                .repack()
-                .unwrap()
-                .segments_before,
-            segments
-        );
     }
 }
 
