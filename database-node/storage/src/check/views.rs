@@ -7,12 +7,12 @@ use crate::error::StorageError;
 use crate::layout::catalog::{StoredDatabase, ViewRecord, ViewState};
 use crate::layout::inspect;
 use crate::layout::keys::{self, Space};
-use crate::layout::records::{self, LazyView, corrupt};
+use crate::layout::records::{self, corrupt};
 use crate::layout::segment::Segment;
 use crate::layout::segment_map::SegmentMap;
 use crate::machine::views::numbered;
 use crate::store::{Cursor, KeyRange, Snapshot, StoreError};
-use crate::views::location::{self, EntryLocation};
+use crate::views::location::EntryLocation;
 
 /// Checks the views of all databases. Previous view versions are skipped, because they are not maintained.
 pub(super) fn check(snapshot: &impl Snapshot, report: &mut CheckReport) -> Result<(), StorageError> {
@@ -28,10 +28,7 @@ pub(super) fn check(snapshot: &impl Snapshot, report: &mut CheckReport) -> Resul
             if matches!(record.state, ViewState::Failed(_)) {
                 continue;
             }
-            let location = match location::position(snapshot, &state.segments, record.id)? {
-                Some(LazyView::InSlots) => EntryLocation::WithDocuments,
-                _ => record.definition.policy.into(),
-            };
+            let location = record.definition.policy.into();
             let mut checker = ViewChecker {
                 snapshot,
                 report,

@@ -205,32 +205,24 @@ pub(crate) fn decode_last_database(value: &[u8]) -> Result<DatabaseId, StoreErro
     decode("last database", value)
 }
 
-/// A lazy view's position in the change log.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum LazyView {
-    /// The view is current up to this timestamp. Its entries are in the local slot.
-    Local(Timestamp),
-    /// A version 1 record. The view's entries are in their documents' slots and are no longer maintained.
-    InSlots,
-}
-
 /// Encodes a lazy view's position: version (2), timestamp.
 pub(crate) fn encode_lazy_view(up_to: Timestamp) -> Result<Vec<u8>, StoreError> {
     encode_version(LAZY_VIEW_VERSION, "lazy view", &up_to)
 }
 
-pub(crate) fn decode_lazy_view(value: &[u8]) -> Result<LazyView, StoreError> {
+/// Decodes the timestamp up to which a lazy view is current. `None` for an obsolete record, whose view must be built again.
+pub(crate) fn decode_lazy_view(value: &[u8]) -> Result<Option<Timestamp>, StoreError> {
     const KIND: &str = "lazy view";
     match value.split_first() {
         Some((&LAZY_VIEW_VERSION, up_to)) => postcard::from_bytes(up_to)
-            .map(LazyView::Local)
+            .map(Some)
             .map_err(|error| corrupt(KIND, error)),
         Some((found, _)) if *found > LAZY_VIEW_VERSION => Err(StoreError::NewerRecord {
             kind: KIND,
             found: *found,
             supported: LAZY_VIEW_VERSION,
         }),
-        _ => decode::<Timestamp>(KIND, value).map(|_| LazyView::InSlots),
+        _ => decode::<Timestamp>(KIND, value).map(|_| None),
     }
 }
 
@@ -376,11 +368,11 @@ mod tests {
     }
 
     #[test]
-    fn lazy_view_version_determines_entry_location() {
+    fn only_the_current_lazy_view_record_has_a_position() {
         let up_to = Timestamp::from_bits(300);
         assert_eq!(encode_lazy_view(up_to).unwrap(), b"\x02\xac\x02");
-        assert_eq!(decode_lazy_view(b"\x02\xac\x02"), Ok(LazyView::Local(up_to)));
-        assert_eq!(decode_lazy_view(b"\x01\xac\x02"), Ok(LazyView::InSlots));
+        assert_eq!(decode_lazy_view(b"\x02\xac\x02"), Ok(Some(up_to)));
+        assert_eq!(decode_lazy_view(b"\x01\xac\x02"), Ok(None));
         for garbage in [&b""[..], b"\0", b"\x01", b"\x02\xff"] {
             let decoded = decode_lazy_view(garbage);
             assert!(matches!(decoded, Err(StoreError::Corrupt(_))), "{garbage:?}");

@@ -16,7 +16,7 @@ use super::{EntryLocation, ResolvedView, ViewRuntime, location, store_result};
 use crate::engine::{Engine, MAX_WRITE_BYTES};
 use crate::error::StorageError;
 use crate::layout::catalog::{StoredDatabase, ViewState};
-use crate::layout::records::{LazyView, corrupt};
+use crate::layout::records::corrupt;
 use crate::layout::segment::Segment;
 use crate::layout::{keys, records};
 use crate::machine::{Pending, views};
@@ -127,12 +127,8 @@ impl<S: OrderedStore> Engine<S> {
         // The entries get no stale markers, so no partials may be computed from them before all are written.
         let guards = (runtime.partials.lock(), runtime.output_partials.lock());
         let map = &view.state.segments;
-        // Entries in the documents' segments keep serving stale queries until this build is done.
-        let is_in_slots = matches!(store_result(self.lazy_position(view))?, Some(LazyView::InSlots));
         let mut pending = Pending::new(self.store.as_ref());
-        if !is_in_slots {
-            location::position_keys(map, view.id).for_each(|key| pending.delete_unread(key));
-        }
+        location::position_keys(map, view.id).for_each(|key| pending.delete_unread(key));
         for range in EntryLocation::Local.ranges(map, view.id) {
             if map.filling().is_empty() {
                 store_result(self.delete_range_if_present(&mut pending, range))?;
@@ -173,11 +169,6 @@ impl<S: OrderedStore> Engine<S> {
         }
         drop(snapshot);
         view.put_position(&mut pending, now)?;
-        if is_in_slots {
-            EntryLocation::WithDocuments
-                .ranges(map, view.id)
-                .for_each(|range| pending.delete_range(range));
-        }
         self.write_pending(view, pending)?;
         drop(guards);
         self.rebuild_partials(view)?;

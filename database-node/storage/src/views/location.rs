@@ -9,7 +9,7 @@ use pliantdb_core::{Slot, Timestamp, ViewId, ViewPolicy};
 
 use crate::layout::catalog::DatabaseId;
 use crate::layout::keys;
-use crate::layout::records::{self, LazyView};
+use crate::layout::records;
 use crate::layout::segment::Segment;
 use crate::layout::segment_map::SegmentMap;
 use crate::sharding::extent::Extent;
@@ -114,15 +114,19 @@ pub(crate) fn position(
     snapshot: &impl Snapshot,
     map: &SegmentMap,
     view: ViewId,
-) -> Result<Option<LazyView>, StoreError> {
+) -> Result<Option<Timestamp>, StoreError> {
     let mut earliest: Option<Timestamp> = None;
     for key in position_keys(map, view) {
-        match snapshot.get(&key, records::decode_lazy_view)?.transpose()? {
-            Some(LazyView::Local(up_to)) => earliest = Some(earliest.map_or(up_to, |other| other.min(up_to))),
-            other => return Ok(other),
-        }
+        let Some(up_to) = snapshot
+            .get(&key, records::decode_lazy_view)?
+            .transpose()?
+            .flatten()
+        else {
+            return Ok(None);
+        };
+        earliest = Some(earliest.map_or(up_to, |other| other.min(up_to)));
     }
-    Ok(earliest.map(LazyView::Local))
+    Ok(earliest)
 }
 
 #[cfg(test)]

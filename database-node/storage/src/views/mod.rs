@@ -35,7 +35,7 @@ pub(crate) use self::repack::follow_repack;
 use crate::engine::Engine;
 use crate::error::StorageError;
 use crate::layout::catalog::{DatabaseId, StoredDatabase, ViewRecord, ViewState};
-use crate::layout::records::{LazyView, corrupt};
+use crate::layout::records::corrupt;
 use crate::layout::segment_map::SegmentMap;
 use crate::store::{OrderedStore, Snapshot, StoreError};
 
@@ -127,8 +127,7 @@ impl ResolvedView {
         Ok(self)
     }
 
-    /// Where the version being read has its entries. A previous version may have another policy, and a lazy view built
-    /// by a release without local segments is stored with its documents.
+    /// Where the version being read has its entries. A previous version may have another policy.
     fn location_in(&self, snapshot: &impl Snapshot) -> Result<EntryLocation, StoreError> {
         let is_current = self.id == self.record.id;
         if is_current && !self.is_lazy() {
@@ -136,10 +135,10 @@ impl ResolvedView {
         }
         Ok(
             match location::position(snapshot, &self.state.segments, self.id)? {
-                Some(LazyView::Local(_)) => EntryLocation::Local,
+                Some(_) => EntryLocation::Local,
                 // The view is being built.
                 None if is_current => self.location(),
-                Some(LazyView::InSlots) | None => EntryLocation::WithDocuments,
+                None => EntryLocation::WithDocuments,
             },
         )
     }

@@ -12,7 +12,6 @@ use pliantdb_core::{
 use super::partials::{MarkedFrom, Reducer};
 use super::{ResolvedView, location, query, store_result};
 use crate::layout::catalog::{StoredDatabase, ViewRecord, ViewState};
-use crate::layout::records::LazyView;
 use crate::machine::Pending;
 use crate::reads::feed::Changes;
 use crate::store::{Overlaid, Overlay, Snapshot, SnapshotReader};
@@ -136,11 +135,9 @@ impl ViewsAt {
         if let Some(overlay) = overlays.get(&view.id) {
             return Ok(Arc::clone(overlay));
         }
-        let since = match store_result(location::position(snapshot, &view.state.segments, view.id))? {
-            Some(LazyView::Local(up_to)) => up_to,
-            // The local segments have no valid entries yet.
-            Some(LazyView::InSlots) | None => Timestamp::ZERO,
-        };
+        // Without a position, the local segments have no valid entries yet.
+        let since = store_result(location::position(snapshot, &view.state.segments, view.id))?
+            .unwrap_or(Timestamp::ZERO);
         if since.bits().saturating_add(1) < self.state.makeup.changes_from.bits() {
             return Err(view.failed(
                 "the changes that it had not processed when the snapshot was taken are no longer kept; query \

@@ -11,7 +11,7 @@ use super::parse_id;
 use crate::layout::catalog::{DatabaseId, StoredDatabase, ViewRecord};
 use crate::layout::inspect::ParsedKey;
 use crate::layout::keys::{self, Space};
-use crate::layout::records::{self, LazyView};
+use crate::layout::records;
 use crate::layout::segment::Segment;
 use crate::machine::views::numbered;
 use crate::sharding::partitioner::Partitioner;
@@ -53,7 +53,7 @@ pub(crate) fn follow_repack(
         return Ok(());
     }
     for view in before.makeup.views.iter().flat_map(lazy_versions) {
-        let Some(LazyView::Local(up_to)) = location::position(snapshot, old, view)? else {
+        let Some(up_to) = location::position(snapshot, old, view)? else {
             continue;
         };
         let position = records::encode_lazy_view(up_to)?;

@@ -8,7 +8,7 @@ use super::{ResolvedView, ViewRuntime, location, store_result};
 use crate::engine::Engine;
 use crate::layout::catalog::{StoredDatabase, ViewState};
 use crate::layout::keys;
-use crate::layout::records::{self, LazyView};
+use crate::layout::records;
 use crate::machine::{Pending, views};
 use crate::reads::feed::Changes;
 use crate::sharding::partitioner::Partitioner;
@@ -75,9 +75,9 @@ impl<S: OrderedStore> Engine<S> {
         let mut up_to = runtime.up_to.lock();
         if up_to.is_none() {
             *up_to = Some(match store_result(self.lazy_position(view))? {
-                Some(LazyView::Local(up_to)) => up_to,
-                // An older release built it in the documents' slots, or its build was interrupted.
-                Some(LazyView::InSlots) | None => self.build_lazy_view(name, view, runtime)?,
+                Some(up_to) => up_to,
+                // It is new, or its build was interrupted.
+                None => self.build_lazy_view(name, view, runtime)?,
             });
         }
         let target = self.progress.applied();
@@ -99,7 +99,7 @@ impl<S: OrderedStore> Engine<S> {
     }
 
     /// Reads a lazy view's stored position.
-    pub(super) fn lazy_position(&self, view: &ResolvedView) -> Result<Option<LazyView>, StoreError> {
+    pub(super) fn lazy_position(&self, view: &ResolvedView) -> Result<Option<Timestamp>, StoreError> {
         let snapshot = self.store.snapshot();
         location::position(&snapshot, &view.state.at(&snapshot)?.segments, view.id)
     }

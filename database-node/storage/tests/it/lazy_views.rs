@@ -1,10 +1,9 @@
-//! Lazy views. Their entries are stored in the local slot. Directories from earlier versions have them in the
-//! documents' slots, which is the legacy layout.
+//! Lazy views. Their entries are stored in the local slot.
 
 use std::path::Path;
 use std::time::Duration;
 
-use pliantdb_core::{Collection, Connection, Emit, Freshness, Map, Reduce, SlotCount, TakeSnapshot, View};
+use pliantdb_core::{Collection, Connection, Emit, Freshness, Map, Reduce, TakeSnapshot, View};
 use pliantdb_storage::check::check;
 use pliantdb_storage::store::{Batch, Durability, OrderedStore};
 use pliantdb_storage::{AsyncDatabase, Database, DatabaseSnapshot, Error, Options};
@@ -62,32 +61,6 @@ fn entries(path: &Path) -> (usize, usize) {
     (in_slots.len(), local.len())
 }
 
-/// Converts the view to the legacy layout. `is_moving` keeps the local copy too, as an interrupted migration does.
-fn convert_to_legacy_layout(path: &Path, is_moving: bool) {
-    let store = rocks(&path.join("state"));
-    let mut batch = Batch::default();
-    for (key, value) in everything(&store) {
-        if key[..5] == [0, 0, 0, 0, 7] {
-            let up_to = [&[1], &value[1..]].concat();
-            batch.put(key, up_to);
-        } else if key[3] == 1 && key[4..6] == LOCAL.to_be_bytes() {
-            if !is_moving {
-                batch.delete(key.clone());
-            }
-            let rest = &key[11..];
-            let id = match key[6] {
-                4 => &rest[pliantdb_core::key::encoded_length(rest).unwrap()..],
-                5 => rest,
-                // Partial reductions and their markers are optional: without them, a query reads every entry.
-                _ => continue,
-            };
-            let slot = SlotCount::default().slot_of(id).get();
-            batch.put([&key[..4], &slot.to_be_bytes(), &key[6..]].concat(), value);
-        }
-    }
-    store.write(&batch, Durability::Synced).unwrap();
-}
-
 fn ids(database: &Database, freshness: Freshness) -> Vec<(u32, u64)> {
     let rows = database.view::<ByCorners>().freshness(freshness).query().unwrap();
     rows.into_iter().map(|row| (row.key, row.id)).collect()
@@ -101,79 +74,43 @@ fn expected(of: impl Iterator<Item = u64>) -> Vec<(u32, u64)> {
 }
 
 #[test]
-fn legacy_layout_is_readable_and_migrates_on_query() {
+fn view_with_an_obsolete_position_record_is_built_again() {
     let root = tempfile::tempdir().unwrap();
     create_directory(root.path());
-    let (in_slots, local) = entries(root.path());
-    assert!(in_slots == 0 && local >= 600, "{in_slots} {local}");
-    convert_to_legacy_layout(root.path(), false);
-    assert_eq!(entries(root.path()), (600, 0));
-    let report = check(root.path(), None).unwrap();
-    assert!(report.is_sound(), "{:?}", report.faults);
-
-    let database = Database::open::<Shape>(root.path()).unwrap();
-    let shapes = database.collection::<Shape>();
-    shapes.delete_by_id(&5).unwrap();
-    shapes.insert_as(&1000, Shape { corners: 6 }).unwrap();
-    // A stale read sees the legacy entries unchanged.
-    assert_eq!(ids(&database, Freshness::Stale), expected(0..DOCUMENTS));
-    let stale = || database.view::<ByCorners>().freshness(Freshness::Stale);
-    assert_eq!(stale().reduce(), Ok((0..DOCUMENTS).sum()));
-    assert_eq!(stale().reduce_grouped().unwrap().len(), 7);
-
-    let now = || (0..DOCUMENTS).filter(|id| *id != 5).chain([1000]);
-    assert_eq!(ids(&database, Freshness::Current), expected(now()));
-    assert_eq!(ids(&database, Freshness::Stale), expected(now()));
-    assert_eq!(database.view::<ByCorners>().reduce(), Ok(now().sum()));
-    database.storage().unwrap().close().unwrap();
-    drop(database);
-    let (in_slots, local) = entries(root.path());
-    assert!(in_slots == 0 && local >= 600, "{in_slots} {local}");
-    let report = check(root.path(), None).unwrap();
-    assert!(report.is_sound(), "{:?}", report.faults);
-    let database = Database::open::<Shape>(root.path()).unwrap();
-    assert_eq!(ids(&database, Freshness::Stale), expected(now()));
-}
-
-#[test]
-fn repack_keeps_the_view_correct_in_every_layout() {
-    for is_in_slots in [false, true] {
-        let root = tempfile::tempdir().unwrap();
-        create_directory(root.path());
-        if is_in_slots {
-            convert_to_legacy_layout(root.path(), true);
+    let (store, mut batch) = (rocks(&root.path().join("state")), Batch::default());
+    for (key, value) in everything(&store) {
+        if key[..5] == [0, 0, 0, 0, 7] {
+            batch.put(key, [&[1], &value[1..]].concat());
+        } else if key[3] == 1 && key[4..6] == LOCAL.to_be_bytes() {
+            batch.delete(key);
         }
-        let database = Database::open::<Shape>(root.path()).unwrap();
-        database.collection::<Shape>().delete_by_id(&0).unwrap();
-        database.repack().unwrap();
-        assert_eq!(ids(&database, Freshness::Current), expected(1..DOCUMENTS));
-        assert_eq!(database.view::<ByCorners>().reduce(), Ok((1..DOCUMENTS).sum()));
-        database.storage().unwrap().close().unwrap();
-        drop(database);
-        assert_eq!(entries(root.path()).1, 0);
-        assert_eq!(check(root.path(), None).unwrap().faults, []);
     }
-}
+    store.write(&batch, Durability::Synced).unwrap();
+    drop(store);
+    assert_eq!(entries(root.path()), (0, 0));
 
-/// The legacy entries stay authoritative until the migration completes.
-#[test]
-fn interrupted_migration_is_repeated() {
-    let root = tempfile::tempdir().unwrap();
-    create_directory(root.path());
-    convert_to_legacy_layout(root.path(), true);
-    let report = check(root.path(), None).unwrap();
-    assert!(report.is_sound(), "{:?}", report.faults);
     let database = Database::open::<Shape>(root.path()).unwrap();
-    database.collection::<Shape>().delete_by_id(&5).unwrap();
-    assert_eq!(ids(&database, Freshness::Stale), expected(0..DOCUMENTS));
-    let now = || (0..DOCUMENTS).filter(|id| *id != 5);
-    assert_eq!(ids(&database, Freshness::Current), expected(now()));
-    assert_eq!(database.view::<ByCorners>().reduce(), Ok(now().sum()));
+    assert_eq!(ids(&database, Freshness::Current), expected(0..DOCUMENTS));
     database.storage().unwrap().close().unwrap();
     drop(database);
-    assert_eq!(entries(root.path()).0, 0);
-    let report = check(root.path(), None).unwrap();
-    assert!(report.is_sound(), "{:?}", report.faults);
+    let (in_slots, local) = entries(root.path());
+    assert!(in_slots == 0 && local >= 600, "{in_slots} {local}");
+    assert_eq!(check(root.path(), None).unwrap().faults, []);
+}
+
+#[test]
+fn repack_keeps_the_view_correct() {
+    let root = tempfile::tempdir().unwrap();
+    create_directory(root.path());
+    let database = Database::open::<Shape>(root.path()).unwrap();
+    database.collection::<Shape>().delete_by_id(&0).unwrap();
+    database.repack().unwrap();
+    assert_eq!(ids(&database, Freshness::Current), expected(1..DOCUMENTS));
+    assert_eq!(database.view::<ByCorners>().reduce(), Ok((1..DOCUMENTS).sum()));
+    database.storage().unwrap().close().unwrap();
+    drop(database);
+    assert_eq!(entries(root.path()).1, 0);
+    assert_eq!(check(root.path(), None).unwrap().faults, []);
 }
 
 fn ids_in(snapshot: &DatabaseSnapshot, freshness: Freshness) -> Vec<(u32, u64)> {
@@ -181,67 +118,61 @@ fn ids_in(snapshot: &DatabaseSnapshot, freshness: Freshness) -> Vec<(u32, u64)> 
     rows.into_iter().map(|row| (row.key, row.id)).collect()
 }
 
-/// Covers each layout, with and without the free space to migrate or update the view.
 #[test]
-fn snapshot_is_consistent_in_every_layout() {
-    for (is_in_slots, is_moving) in [(false, false), (true, false), (true, true)] {
-        let root = tempfile::tempdir().unwrap();
-        create_directory(root.path());
-        if is_in_slots {
-            convert_to_legacy_layout(root.path(), is_moving);
-        }
-        let database = Database::open::<Shape>(root.path()).unwrap();
-        let shapes = database.collection::<Shape>();
-        shapes.delete_by_id(&5).unwrap();
-        shapes.insert_as(&1000, Shape { corners: 6 }).unwrap();
-        shapes.overwrite(&6, Shape { corners: 6 }).unwrap();
-        database.storage().unwrap().close().unwrap();
-        drop(database);
-        let before = entries(root.path());
-        let now = || (0..DOCUMENTS).filter(|id| *id != 5).chain([1000]);
+fn snapshot_is_consistent_with_and_without_free_space() {
+    let root = tempfile::tempdir().unwrap();
+    create_directory(root.path());
+    let database = Database::open::<Shape>(root.path()).unwrap();
+    let shapes = database.collection::<Shape>();
+    shapes.delete_by_id(&5).unwrap();
+    shapes.insert_as(&1000, Shape { corners: 6 }).unwrap();
+    shapes.overwrite(&6, Shape { corners: 6 }).unwrap();
+    database.storage().unwrap().close().unwrap();
+    drop(database);
+    let before = entries(root.path());
+    let now = || (0..DOCUMENTS).filter(|id| *id != 5).chain([1000]);
 
-        // Simulate a full disk.
-        let options = Options {
-            min_free_space: Some(1 << 60),
-            ..Options::default()
-        };
-        let database = Database::open_with::<Shape>(root.path(), options).unwrap();
-        let written = database
-            .collection::<Shape>()
-            .insert_as(&2000, Shape { corners: 1 });
-        assert!(matches!(written, Err(Error::DiskFull(_))), "{written:?}");
-        assert_eq!(ids(&database, Freshness::Stale), expected(0..DOCUMENTS));
-        assert_eq!(ids(&database, Freshness::Current), expected(now()));
-        assert_eq!(database.view::<ByCorners>().reduce(), Ok(now().sum()));
-        let snapshot = database.snapshot().unwrap();
-        assert_eq!(ids_in(&snapshot, Freshness::Stale), expected(0..DOCUMENTS));
-        let stale = || snapshot.view::<ByCorners>().freshness(Freshness::Stale);
-        assert_eq!(stale().reduce(), Ok((0..DOCUMENTS).sum()));
-        assert_eq!(stale().reduce_grouped().unwrap().len(), 7);
-        assert_eq!(ids_in(&snapshot, Freshness::Current), expected(now()));
-        assert_eq!(snapshot.view::<ByCorners>().reduce(), Ok(now().sum()));
-        let groups = snapshot.view::<ByCorners>().reduce_grouped().unwrap();
-        assert_eq!(groups[6], (6, now().filter(|id| id % 7 == 6).sum()));
-        database.storage().unwrap().close().unwrap();
-        drop((database, snapshot));
-        assert_eq!(entries(root.path()), before);
+    // Simulate a full disk.
+    let options = Options {
+        min_free_space: Some(1 << 60),
+        ..Options::default()
+    };
+    let database = Database::open_with::<Shape>(root.path(), options).unwrap();
+    let written = database
+        .collection::<Shape>()
+        .insert_as(&2000, Shape { corners: 1 });
+    assert!(matches!(written, Err(Error::DiskFull(_))), "{written:?}");
+    assert_eq!(ids(&database, Freshness::Stale), expected(0..DOCUMENTS));
+    assert_eq!(ids(&database, Freshness::Current), expected(now()));
+    assert_eq!(database.view::<ByCorners>().reduce(), Ok(now().sum()));
+    let snapshot = database.snapshot().unwrap();
+    assert_eq!(ids_in(&snapshot, Freshness::Stale), expected(0..DOCUMENTS));
+    let stale = || snapshot.view::<ByCorners>().freshness(Freshness::Stale);
+    assert_eq!(stale().reduce(), Ok((0..DOCUMENTS).sum()));
+    assert_eq!(stale().reduce_grouped().unwrap().len(), 7);
+    assert_eq!(ids_in(&snapshot, Freshness::Current), expected(now()));
+    assert_eq!(snapshot.view::<ByCorners>().reduce(), Ok(now().sum()));
+    let groups = snapshot.view::<ByCorners>().reduce_grouped().unwrap();
+    assert_eq!(groups[6], (6, now().filter(|id| id % 7 == 6).sum()));
+    database.storage().unwrap().close().unwrap();
+    drop((database, snapshot));
+    assert_eq!(entries(root.path()), before);
 
-        // With free space the view migrates, and the snapshot ignores later writes.
-        let database = Database::open::<Shape>(root.path()).unwrap();
-        let snapshot = database.snapshot().unwrap();
-        database.collection::<Shape>().delete_by_id(&7).unwrap();
-        let rest: Vec<_> = now().filter(|id| *id != 7).collect();
-        assert_eq!(ids(&database, Freshness::Current), expected(rest.into_iter()));
-        for freshness in [Freshness::Stale, Freshness::Current] {
-            assert_eq!(ids_in(&snapshot, freshness), expected(now()));
-        }
-        assert_eq!(snapshot.view::<ByCorners>().reduce(), Ok(now().sum()));
-        database.storage().unwrap().close().unwrap();
-        drop((database, snapshot));
-        assert_eq!(entries(root.path()).0, 0);
-        let report = check(root.path(), None).unwrap();
-        assert!(report.is_sound(), "{:?}", report.faults);
+    // With free space the view is updated, and the snapshot ignores later writes.
+    let database = Database::open::<Shape>(root.path()).unwrap();
+    let snapshot = database.snapshot().unwrap();
+    database.collection::<Shape>().delete_by_id(&7).unwrap();
+    let rest: Vec<_> = now().filter(|id| *id != 7).collect();
+    assert_eq!(ids(&database, Freshness::Current), expected(rest.into_iter()));
+    for freshness in [Freshness::Stale, Freshness::Current] {
+        assert_eq!(ids_in(&snapshot, freshness), expected(now()));
     }
+    assert_eq!(snapshot.view::<ByCorners>().reduce(), Ok(now().sum()));
+    database.storage().unwrap().close().unwrap();
+    drop((database, snapshot));
+    assert_eq!(entries(root.path()).0, 0);
+    let report = check(root.path(), None).unwrap();
+    assert!(report.is_sound(), "{:?}", report.faults);
 }
 
 /// A query of a current, cached view needs no blocking thread. A query that has to catch up is correct too.
@@ -307,33 +238,28 @@ mod later {
     }
 }
 
-/// In either layout, the old version serves stale reads until the new one is built, and is then deleted.
+/// The old version serves stale reads until the new one is built, and is then deleted.
 #[test]
 fn old_version_serves_stale_reads_during_rebuild() {
-    for is_in_slots in [true, false] {
-        let root = tempfile::tempdir().unwrap();
-        create_directory(root.path());
-        if is_in_slots {
-            convert_to_legacy_layout(root.path(), false);
-        }
-        let held = later::BUILD_GATE.lock().unwrap();
-        let database = Database::open::<later::Shape>(root.path()).unwrap();
-        let view = || database.view::<later::ByCorners>();
-        let stale = || view().freshness(Freshness::Stale);
-        let rows = stale().query().unwrap().into_iter();
-        let rows: Vec<_> = rows.map(|row| (row.key, row.id)).collect();
-        let sum = stale().reduce();
-        // Release before asserting: closing the database waits for the builder.
-        drop(held);
-        assert_eq!(rows, expected(0..DOCUMENTS));
-        assert_eq!(sum, Ok((0..DOCUMENTS).sum()));
-        assert_eq!(view().key(&0).query().unwrap().len(), 0);
-        assert_eq!(view().query().unwrap().len(), 300);
-        database.storage().unwrap().close().unwrap();
-        drop(database);
-        let (in_slots, local) = entries(root.path());
-        assert!(in_slots >= 600 && local == 0, "{in_slots} {local}");
-        let report = check(root.path(), None).unwrap();
-        assert!(report.is_sound(), "{:?}", report.faults);
-    }
+    let root = tempfile::tempdir().unwrap();
+    create_directory(root.path());
+    let held = later::BUILD_GATE.lock().unwrap();
+    let database = Database::open::<later::Shape>(root.path()).unwrap();
+    let view = || database.view::<later::ByCorners>();
+    let stale = || view().freshness(Freshness::Stale);
+    let rows = stale().query().unwrap().into_iter();
+    let rows: Vec<_> = rows.map(|row| (row.key, row.id)).collect();
+    let sum = stale().reduce();
+    // Release before asserting: closing the database waits for the builder.
+    drop(held);
+    assert_eq!(rows, expected(0..DOCUMENTS));
+    assert_eq!(sum, Ok((0..DOCUMENTS).sum()));
+    assert_eq!(view().key(&0).query().unwrap().len(), 0);
+    assert_eq!(view().query().unwrap().len(), 300);
+    database.storage().unwrap().close().unwrap();
+    drop(database);
+    let (in_slots, local) = entries(root.path());
+    assert!(in_slots >= 600 && local == 0, "{in_slots} {local}");
+    let report = check(root.path(), None).unwrap();
+    assert!(report.is_sound(), "{:?}", report.faults);
 }

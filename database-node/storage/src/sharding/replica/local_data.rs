@@ -11,7 +11,7 @@ use super::records::Head;
 use crate::engine::proposer::LocalWriter;
 use crate::error::StorageError;
 use crate::layout::catalog::{DatabaseMetadata, SharedCatalog, StoredDatabase, ViewRecord};
-use crate::layout::records::{self, LazyView};
+use crate::layout::records;
 use crate::layout::segment_map::SegmentMap;
 use crate::reads::feed::Changes;
 use crate::sharding::cross_shard::Locks;
@@ -118,7 +118,7 @@ fn advance_positions(
     batch: &mut Batch,
 ) -> Result<(), StoreError> {
     for view in state.makeup.rust_views() {
-        if let Some(LazyView::Local(up_to)) = location::position(snapshot, &state.segments, view.id)?
+        if let Some(up_to) = location::position(snapshot, &state.segments, view.id)?
             && state.makeup.changes_from.bits() <= up_to.bits().saturating_add(1)
         {
             let next = Changes::after(snapshot, &state.segments, up_to)?.next()?;
