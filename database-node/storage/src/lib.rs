@@ -31,6 +31,7 @@
 //! - `sharding`: the replicas of shards ([`group`]), splits and merges, and transactions across shards
 //! - `engine`: request handling on any store, group commit, background maintenance and publish/subscribe
 //! - `directory`: the data directory; `resources`: budgets for disk space, [`memory`] and [`open_files`]
+//! - `upgrade`: the steps at open for data of earlier releases
 //! - [`node`]: the data directory of a cluster node, and the conversion of a standalone directory into one
 //! - [`backup`]: online backup to a directory or an object store, and restore
 //! - `recovery`: backups of a cluster by shard, its continuous archive, and restores from both
@@ -66,6 +67,7 @@ mod repack;
 mod resources;
 mod sharding;
 pub mod store;
+mod upgrade;
 mod views;
 
 pub use embedded::{asynchronous, database, snapshot, storage};

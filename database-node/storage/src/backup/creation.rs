@@ -8,7 +8,7 @@ use std::thread;
 use super::checksum::Hasher;
 use super::manifest::{BackupFile, BackupInfo};
 use super::{BackupError, BackupReport, BackupTarget, origin, upload_concurrently};
-use crate::directory::{DataDirectory, raise_format};
+use crate::directory::DataDirectory;
 use crate::embedded::storage::Storage;
 use crate::encryption;
 use crate::error::StorageError;
@@ -45,10 +45,6 @@ pub fn prepare(storage: &Storage) -> Result<PreparedBackup<'_>, BackupError> {
     origin::record_parent(&checkpoint.path(), storage.directory().path())?;
     let copied = storage.engine().store.inner().checkpoint(&checkpoint.state());
     copied.map_err(StorageError::from)?;
-    // A repack may have begun since the format was copied.
-    if storage.directory().has_segments() {
-        raise_format(&checkpoint.path())?;
-    }
     PreparedBackup::new(checkpoint)
 }
 
@@ -136,7 +132,7 @@ impl<'a> Checkpoint<'a> {
             Err(error) => return Err(StorageError::io("create", &path, error).into()),
         }
         let checkpoint = Self { directory };
-        directory.copy_as_storage(&path)?;
+        directory.copy_headers(&path)?;
         Ok(checkpoint)
     }
 

@@ -1,7 +1,7 @@
 //! The `FORMAT` file.
 //!
 //! ```text
-//! pliantdb 1       magic and layout version: 2 if the directory may have packed segments
+//! pliantdb 1       magic and layout version: 2, or 1 if the directory cannot have packed segments
 //! encrypted        only if the directory is encrypted
 //! node             only on a cluster node; "growing" while a standalone directory is converted into one
 //! ```
@@ -10,9 +10,8 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
 
-use super::{DataDirectory, FORMAT, FORMAT_FILE, NEW_FORMAT_FILE, read_format, sync_directory};
+use super::{DataDirectory, FORMAT, FORMAT_FILE, NEW_FORMAT_FILE, sync_directory};
 use crate::error::StorageError;
-use crate::store::{RocksStore, StoreError};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum DirectoryKind {
@@ -103,11 +102,6 @@ impl Format {
         }
     }
 
-    /// The present format of a complete directory.
-    pub(super) fn of(path: &Path) -> Result<Self, StorageError> {
-        Self::read(path, &read_format(path, FORMAT_FILE)?.unwrap_or_default())
-    }
-
     /// Writes and syncs `FORMAT.new`.
     pub(super) fn stage(self, path: &Path) -> io::Result<()> {
         let mut output = File::create(path.join(NEW_FORMAT_FILE))?;
@@ -122,37 +116,16 @@ impl Format {
     }
 }
 
-/// Durably gives a complete directory format 2.
-pub(crate) fn raise_format(path: &Path) -> Result<(), StorageError> {
-    let raised = Format::of(path)?.raise(path);
-    raised.map_err(|error| StorageError::io("raise the format of", path, error))
-}
-
 impl DataDirectory {
-    /// Makes the state store raise the format before it gets a packed segment, which earlier releases would not see.
-    pub(crate) fn guard_format(&self, state: &RocksStore) {
+    /// Durably gives the directory the current format. Returns whether it had an older one.
+    pub(crate) fn raise_format(&mut self) -> Result<bool, StorageError> {
         if self.format.has_segments {
-            return;
+            return Ok(false);
         }
-        let (format, path) = (self.format, self.path.clone());
-        state.on_first_segment(Box::new(move || {
-            format.raise(&path).map_err(|error| {
-                let text = format!("cannot raise the format of {}: {error}", path.display());
-                match error.kind() {
-                    io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => StoreError::NoSpace(text),
-                    _ => StoreError::Engine(text),
-                }
-            })?;
-            tracing::info!(path = %path.display(), "Raised the data directory to format 2; earlier releases cannot open it");
-            Ok(())
-        }));
-    }
-
-    /// Whether the directory may have packed segments by now.
-    pub(crate) fn has_segments(&self) -> bool {
-        Format::of(&self.path)
-            .ok()
-            .is_none_or(|format| format.has_segments)
+        let raised = self.format.raise(&self.path);
+        raised.map_err(|error| StorageError::io("raise the format of", &self.path, error))?;
+        self.format = self.format.with_segments();
+        Ok(true)
     }
 }
 

@@ -27,13 +27,13 @@ use std::io::{self, Read};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-pub(crate) use format::{DirectoryKind, Format, raise_format};
+pub(crate) use format::{DirectoryKind, Format};
 pub(crate) use restored::RestoredDirectory;
 
 use crate::encryption;
 use crate::error::StorageError;
 
-/// The newest format. A directory keeps format 1 until it gets a packed segment.
+/// The newest format. A directory of format 1 gets it when its stores are opened for writing.
 const FORMAT: u32 = 2;
 
 const LOCK_FILE: &str = "LOCK";
@@ -62,7 +62,6 @@ const PARTS: [&str; 4] = [
 pub(crate) struct DataDirectory {
     path: PathBuf,
     is_new: bool,
-    /// The store may have raised it since: see [`DataDirectory::has_segments`].
     format: Format,
     _lock: Lock,
 }
@@ -75,7 +74,6 @@ impl DataDirectory {
     /// in it is opened, and the format also covers the files outside `state`.
     pub(crate) fn open(path: &Path, create_encrypted: bool) -> Result<Self, StorageError> {
         let created = Format {
-            // Its default database is packed.
             has_segments: true,
             is_encrypted: create_encrypted,
             kind: DirectoryKind::Storage,
@@ -163,18 +161,9 @@ impl DataDirectory {
         self.path.join(BACKUP_DIRECTORY)
     }
 
-    /// Writes the files other than the stores into `to`, in the format of a standalone directory.
-    pub(crate) fn copy_as_storage(&self, to: &Path) -> Result<(), StorageError> {
-        let kind = DirectoryKind::Storage;
-        let (format, text) = (
-            to.join(FORMAT_FILE),
-            Format {
-                has_segments: self.has_segments(),
-                kind,
-                ..self.format
-            }
-            .text(),
-        );
+    /// Writes the files other than the stores into `to`.
+    pub(crate) fn copy_headers(&self, to: &Path) -> Result<(), StorageError> {
+        let (format, text) = (to.join(FORMAT_FILE), self.format.text());
         fs::write(&format, text).map_err(|error| StorageError::io("write", &format, error))?;
         if self.format.is_encrypted {
             let header = self.path.join(encryption::HEADER_FILE);

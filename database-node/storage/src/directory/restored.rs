@@ -76,12 +76,12 @@ impl RestoredDirectory {
     }
 
     /// Writes the marker, for a backup that does not contain it.
-    pub(crate) fn write_format(&self, is_encrypted: bool, has_segments: bool) -> Result<(), StorageError> {
+    pub(crate) fn write_format(&self, is_encrypted: bool) -> Result<(), StorageError> {
         let kind = DirectoryKind::Storage;
         self.write(
             FORMAT_FILE,
             Format {
-                has_segments,
+                has_segments: true,
                 is_encrypted,
                 kind,
             }

@@ -150,7 +150,7 @@ impl Storage {
         Self::start(directory, options)
     }
 
-    pub(crate) fn start(directory: DataDirectory, options: Options) -> Result<Self, StorageError> {
+    pub(crate) fn start(mut directory: DataDirectory, options: Options) -> Result<Self, StorageError> {
         let key = encryption::directory_key(&directory, options.encryption.as_deref())?;
         let memory = MemoryPlan::for_limit(options.memory_limit.unwrap_or_else(memory::limit));
         let memory = memory.on_disk(DiskSpace::total(directory.path())?);
@@ -159,7 +159,7 @@ impl Storage {
         } else {
             RocksStore::open(&directory.state(), memory)?
         };
-        directory.guard_format(&store);
+        crate::upgrade::raise_format(&mut directory)?;
         let store = match key {
             Some(key) => EncryptedStore::open(store, key)?,
             None => EncryptedStore::plain(store),

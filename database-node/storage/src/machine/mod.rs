@@ -31,6 +31,7 @@ use crate::layout::{counts, keys};
 use crate::repack::{self, RepackOperation, SegmentStatus, Transition};
 use crate::sharding::cross_shard::{Locks, ShardOutcome};
 use crate::store::{Batch, Cursor, Durability, KeyRange, OrderedStore, Snapshot};
+use crate::upgrade;
 pub(crate) use deduplication::DEDUP_WINDOW_MS;
 pub(crate) use pending::Pending;
 use recovery::RecoveryState;
@@ -67,8 +68,7 @@ impl<S: OrderedStore> StateMachine<S> {
             .transpose()?
             .unwrap_or_default();
         let maintained = counts::mark_maintained(records::encode_applied(&applied)?);
-        let has_stale_counts = store.get(&keys::APPLIED, |stored| stored != maintained)? == Some(true);
-        let mut cleanup = Batch::default();
+        let (mut entries, mut cleanup) = (Vec::new(), Batch::default());
         let mut catalog = Catalog::default();
         if let Some(id) = store
             .get(&keys::LAST_DATABASE, records::decode_last_database)?
@@ -85,9 +85,7 @@ impl<S: OrderedStore> StateMachine<S> {
                 .parse()
                 .map_err(|error| corrupt("database", error))?;
             let entry = records::decode_database(value)?;
-            if has_stale_counts {
-                counts::discard(&snapshot, entry, &mut cleanup);
-            }
+            entries.push(entry);
             let metadata = snapshot
                 .get(&keys::metadata(entry.id), records::decode_metadata)?
                 .transpose()?;
@@ -97,9 +95,9 @@ impl<S: OrderedStore> StateMachine<S> {
         }
         drop(cursor);
         let accounts = accounts::read(&snapshot)?;
+        upgrade::discard_stale_counts(&snapshot, &keys::APPLIED, &maintained, &entries, &mut cleanup)?;
         drop(snapshot);
-        if has_stale_counts {
-            cleanup.put(keys::APPLIED, maintained);
+        if !cleanup.is_empty() {
             store.write(&cleanup, Durability::Buffered)?;
         }
         Ok(Self {

@@ -67,7 +67,7 @@ impl NodeDirectory {
     /// set.
     pub fn open(path: &Path, options: NodeOptions<'_>) -> Result<Opened, StorageError> {
         let created = Format {
-            has_segments: false,
+            has_segments: true,
             is_encrypted: options.encryption.is_some(),
             kind: DirectoryKind::Node,
         };
@@ -107,13 +107,13 @@ impl NodeDirectory {
     }
 
     fn from_stores(
-        directory: DataDirectory,
+        mut directory: DataDirectory,
         mut log: RocksStore,
         mut state: RocksStore,
         memory: MemoryPlan,
         key: Option<&SecretKey>,
     ) -> Result<Self, StorageError> {
-        directory.guard_format(&state);
+        crate::upgrade::raise_format(&mut directory)?;
         let (open, closed) = channel();
         let directory = Arc::new(Locked {
             directory,
@@ -227,32 +227,19 @@ mod tests {
     }
 
     #[test]
-    fn format_is_raised_before_a_packed_segment_is_written_or_ingested() {
-        use crate::store::{Batch, Durability, OrderedStore};
-
-        for is_ingested in [false, true] {
-            let root = tempfile::tempdir().unwrap();
-            let directory = open(root.path()).unwrap();
-            let store = |key: &[u8]| {
-                let (state, mut batch) = (directory.state(), Batch::default());
-                batch.put(key, b"");
-                if is_ingested {
-                    state.tables().unwrap().create(1).unwrap().append(&batch)
-                } else {
-                    state.write(&batch, Durability::Buffered).map(drop)
-                }
-            };
-            let format = || fs::read_to_string(root.path().join("FORMAT")).unwrap();
-            let (descriptor, obstacle) = (b"\0\0\0\x01\x20\0\0", root.path().join("FORMAT.new"));
-            store(b"\0\0\0\x01\0\x06\x01").unwrap();
-            fs::create_dir(&obstacle).unwrap();
-            assert!(store(descriptor).is_err());
-            assert_eq!(directory.state().get(descriptor, |_| ()), Ok(None));
-            assert_eq!(format(), "pliantdb 1\nnode\n");
-            fs::remove_dir(obstacle).unwrap();
-            store(descriptor).unwrap();
-            assert_eq!(format(), "pliantdb 2\nnode\n");
-        }
+    fn format_1_is_raised_at_open() {
+        let root = tempfile::tempdir().unwrap();
+        drop(open(root.path()).unwrap());
+        let (file, obstacle) = (root.path().join("FORMAT"), root.path().join("FORMAT.new"));
+        let format = || fs::read_to_string(&file).unwrap();
+        assert_eq!(format(), "pliantdb 2\nnode\n");
+        fs::write(&file, "pliantdb 1\nnode\n").unwrap();
+        fs::create_dir(&obstacle).unwrap();
+        assert!(open(root.path()).is_err());
+        assert_eq!(format(), "pliantdb 1\nnode\n");
+        fs::remove_dir(obstacle).unwrap();
+        drop(open(root.path()).unwrap());
+        assert_eq!(format(), "pliantdb 2\nnode\n");
     }
 
     #[test]

@@ -181,16 +181,17 @@ async fn a_new_database_needs_no_repack() {
 }
 
 #[test]
-fn directories_of_earlier_releases_keep_their_format_until_they_are_repacked() {
+fn directories_of_earlier_releases_get_format_2_at_open_and_keep_their_segments_until_a_repack() {
     for commit in ["d71e3fe", "5c9f81c1", "c1fa101a"] {
         let directory = unpack(Path::new(&format!("../server/tests/fixtures/{commit}.tar.gz")));
         let format = || fs::read_to_string(directory.path().join("FORMAT")).unwrap();
+        assert_eq!(format(), "pliantdb 1\n");
         let database = Database::open::<()>(directory.path()).unwrap();
         put(&database, 1, "new");
         let (before, storage) = (contents(&database), database.storage().unwrap());
         assert_eq!(
             (format().as_str(), database.segment_count()),
-            ("pliantdb 1\n", Ok(16))
+            ("pliantdb 2\n", Ok(16))
         );
         for name in storage.names() {
             storage.get(&name).unwrap().repack().unwrap();

@@ -79,12 +79,9 @@ fn crash_standalone_node(key: &[String]) {
     let mut node = start(Build::Released);
     let mut shop = Shop::create(client.clone(), NOTES);
     let bookmarks = Bookmarks::take(client.clone());
-    // Until the first repack, a rollback is possible.
-    for build in [Build::Current, Build::Released, Build::Current] {
-        node.stop();
-        node = start(build);
-        shop.serve_during(|| {});
-    }
+    node.stop();
+    node = start(Build::Current);
+    shop.serve_during(|| {});
     shop.client.retries = true;
     shop.serve_during(|| {
         let repack_until = |node: &Node, bytes: u64| {

@@ -77,12 +77,7 @@ fn restore(
         reader => Some(reader?),
     };
     let directory = RestoredDirectory::begin(path)?;
-    // Archived writes may come from packed segments, whose schema records earlier releases would not find.
-    let has_segments = plan
-        .databases
-        .iter()
-        .any(|database| database.base.packed.is_some() || !database.writes.is_empty());
-    directory.write_format(vault.is_some() || plan.master_key().is_some(), has_segments)?;
+    directory.write_format(vault.is_some() || plan.master_key().is_some())?;
     if let Some(note) = seed_note {
         directory.write(SEED_FILE, note.as_bytes())?;
     }

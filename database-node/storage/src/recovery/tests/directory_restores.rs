@@ -111,12 +111,15 @@ fn restore_without_the_key_finishes_at_the_first_open_with_it() {
 }
 
 #[test]
-fn only_a_packed_backup_yields_format_2() {
+fn original_and_packed_backups_restore_with_the_current_format() {
     let (cluster, target) = (shop(None), memory_target());
-    for format in ["pliantdb 1\n", "pliantdb 2\n"] {
+    for _ in 0..2 {
         let (root, (_, plan)) = (tempfile::tempdir().unwrap(), back_up(&cluster, &target));
         restore_directory(&target, &plan, None, root.path(), &|_, _| {}).unwrap();
-        assert_eq!(fs::read_to_string(root.path().join("FORMAT")).unwrap(), format);
+        assert_eq!(
+            fs::read_to_string(root.path().join("FORMAT")).unwrap(),
+            "pliantdb 2\n"
+        );
         assert_restored(root.path(), None, &cluster);
         cluster.repack("shop", &[0, 1, 2, 256]);
     }

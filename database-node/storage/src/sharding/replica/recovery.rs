@@ -3,9 +3,9 @@
 use super::receiver::recover_tables;
 use super::records::{self, Head};
 use crate::error::StorageError;
-use crate::layout::counts;
-use crate::layout::keys::GroupRecord;
+use crate::layout::keys::{self, GroupRecord};
 use crate::store::{Batch, Durability, OrderedStore};
+use crate::upgrade;
 
 /// Must be called before any replica is opened.
 pub fn recover(store: &impl OrderedStore) -> Result<(), StorageError> {
@@ -16,15 +16,11 @@ pub fn recover(store: &impl OrderedStore) -> Result<(), StorageError> {
         let Ok(Some(head)) = Head::read(&snapshot, group) else {
             continue;
         };
-        let maintained = records::encode_position(&head.position)?;
-        if records::get(&snapshot, group, GroupRecord::Position, |stored| {
-            Ok(stored != maintained)
-        })? == Some(true)
-        {
-            // The group may have passed slots to another one since.
-            counts::discard(&snapshot, head.shard.entry, &mut batch);
-            head.write(group, &mut batch)?;
-        }
+        let (key, marked) = (
+            keys::group_record(group, GroupRecord::Position),
+            records::encode_position(&head.position)?,
+        );
+        upgrade::discard_stale_counts(&snapshot, &key, &marked, &[head.shard.entry], &mut batch)?;
     }
     if !batch.is_empty() {
         store

@@ -3,12 +3,10 @@
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use rocksdb::{DBCompressionType, IngestExternalFileOptions, Options, SstFileWriter};
 use self_cell::self_cell;
 
-use super::first_segment::FirstSegment;
 use super::options::options;
 use super::writer_thread::WriterThread;
 use super::{RocksStore, store_error};
@@ -37,7 +35,6 @@ struct FileWriter {
     /// The bytes of keys and values that still fit.
     remaining: usize,
     pause_bytes: usize,
-    first_segment: Arc<FirstSegment>,
 }
 
 fn path(directory: &Path, owner: u64, name: u128) -> PathBuf {
@@ -69,7 +66,6 @@ impl FileWriter {
 
 impl TableWriter for FileWriter {
     fn append(&mut self, puts: &Batch) -> Result<(), StoreError> {
-        self.first_segment.before_storing(puts)?;
         self.remaining = self.remaining.saturating_sub(puts.size());
         let mut written = 0;
         for change in puts.changes() {
@@ -146,7 +142,6 @@ impl RocksStore {
             owner,
             remaining: tuning.file_bytes,
             pause_bytes: PAUSE_BYTES,
-            first_segment: Arc::clone(&self.first_segment),
         }))
     }
 }

@@ -2,7 +2,6 @@
 
 mod compaction_pacing;
 mod document_cache;
-mod first_segment;
 mod ingestion;
 mod iterator_pool;
 mod key_filter;
@@ -81,7 +80,6 @@ pub struct RocksStore {
     /// Only a log store has them.
     value_files: Option<ValueFiles>,
     reclamation: reclamation::Reclamation,
-    first_segment: Arc<first_segment::FirstSegment>,
     tuning: Mutex<tuning::Tuning>,
     /// `None` while the tuning lets compactions be paced.
     urgency: Mutex<Option<compaction_pacing::Urgency>>,
@@ -281,7 +279,6 @@ impl RocksStore {
             tuning: Mutex::new(tuning::Tuning::initial(memory)),
             urgency: Mutex::new(Some(compaction_pacing::Urgency::new())),
             log_trigger: AtomicU64::new(tuning::LEVEL0_TRIGGER),
-            first_segment: Arc::default(),
             held: None,
         })
     }
@@ -520,7 +517,6 @@ impl OrderedStore for RocksStore {
     }
 
     fn write(&self, batch: &Batch, durability: Durability) -> Result<BatchNumber, StoreError> {
-        self.first_segment.before_storing(batch)?;
         let bytes = batch.size() as u64;
         if self.batch_bytes.fetch_add(bytes, Ordering::Relaxed) % ITERATOR_RELEASE_BYTES + bytes
             >= ITERATOR_RELEASE_BYTES
