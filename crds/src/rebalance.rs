@@ -17,7 +17,7 @@ pub struct Rebalance {
     pub approval: Approval,
 
     /// Bytes per second, shared by all moves in the cluster, including repair and scale-in. At least 1Ki. If unset, the
-    /// nodes pace moves automatically; before apply version 8, the limit is then 32Mi.
+    /// nodes pace moves automatically.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[x_kube(
         validation = Rule::new("!quantity(self).isLessThan(quantity('1Ki'))")
@@ -25,8 +25,7 @@ pub struct Rebalance {
     )]
     pub bandwidth: Option<Quantity>,
 
-    /// The maximum number of moves that run at once, from 1 to 64. If unset, it is automatic; before apply version 8, it is
-    /// then 2.
+    /// The maximum number of moves that run at once, from 1 to 64. If unset, it is automatic.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 64))]
     pub max_concurrent_moves: Option<i32>,
@@ -206,7 +205,7 @@ pub struct PliantRebalanceStatus {
     /// The start of the current or next period in which the plan may run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub not_before: Option<Time>,
-    /// The end of that period. Unfinished transfers resume in the next; before apply version 8, they are rolled back.
+    /// The end of that period. Unfinished transfers resume in the next.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub closes: Option<Time>,
     /// The bytes that all moves copy or repack, before compression.

@@ -67,7 +67,7 @@ pub struct PliantDatabaseSpec {
     #[schemars(range(min = 1, max = 256))]
     pub max_shards: Option<i32>,
 
-    /// The number of hash slots. From apply version 11 it does not limit the shards, because they can divide a slot.
+    /// The number of hash slots. It does not limit the shards, because they can divide a slot.
     /// Defaults to 16, or to 64 for more than 16 shards. Immutable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 256))]

@@ -16,9 +16,6 @@ pub use schedule::{LEASE_MS, Schedule, TaskKey, WorkerId};
 pub use task::{Identity, Invocation, Outcome, Policy, State, Task};
 pub use transaction::{Address, Transaction};
 
-/// The apply version that introduced the queue.
-pub const QUEUE_VERSION: u16 = 5;
-
 /// The collection of a database's queued and running tasks.
 pub const UNFINISHED: &str = "pliantdb.queue.unfinished";
 

@@ -16,13 +16,13 @@ use chaos::history::{IncarnationEvent, PROTOCOLS};
 use chaos::nemesis::{Interrupted, Nemesis, progress};
 use chaos::plan::{Kind, PlanConfig, plan};
 use chaos::report::{Run, check_run};
-use chaos::shop::MIN_APPLY_VERSION;
 use chaos::shop::workload::Shop;
 use chaos::testbed::hosts::enter_namespace;
 use chaos::testbed::{PREFIX, cleanup};
 use chaos::verify::availability::Guarantees;
 use clap::Parser;
 use load::Failure;
+use pliantdb_core::MIN_APPLY_VERSION;
 use pliantdb_core::units::parse_positive_duration;
 use pliantdb_testkit::cluster::Mode;
 use tokio::runtime::Runtime;
@@ -65,7 +65,7 @@ struct Arguments {
     #[arg(long, value_name = "PATH")]
     other_binary: Option<PathBuf>,
     /// The highest apply version that the second binary supports. --other-commit sets it.
-    #[arg(long, value_name = "VERSION", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..))]
+    #[arg(long, value_name = "VERSION", default_value_t = MIN_APPLY_VERSION)]
     other_apply_version: u16,
     /// Choose one of the two binaries at random on every node start, instead of upgrading.
     #[arg(long, requires = "other_binary", conflicts_with = "rolling")]
@@ -185,13 +185,10 @@ fn run(arguments: &Arguments) -> Result<bool, Failure> {
     if arguments.shards > 1 && arguments.mode != Mode::Quorum {
         return Err(format!("--shards {} needs --mode quorum", arguments.shards).into());
     }
-    if arguments.shards > 1
-        && arguments.other_binary.is_some()
-        && arguments.other_apply_version < MIN_APPLY_VERSION
-    {
+    if arguments.other_apply_version < MIN_APPLY_VERSION {
         return Err(format!(
-            "--shards needs apply version {MIN_APPLY_VERSION}, but the second binary has {}: \
-             use a later --other-commit, or set --other-apply-version",
+            "the second binary has apply version {}, but nodes of two releases serve together only from {MIN_APPLY_VERSION}: \
+             use a later --other-commit",
             arguments.other_apply_version
         )
         .into());

@@ -55,7 +55,7 @@ impl Database {
                     delay: None,
                 },
                 replication_factor: 3,
-                apply_version: 1,
+                apply_version: pliantdb_core::APPLY_VERSION,
                 disk_full: false,
                 nodes: members.names.iter().map(|name| members.node(name)).collect(),
                 databases: Vec::new(),

@@ -79,10 +79,10 @@ pub struct ShardReport {
     /// The fields that every release reports.
     #[serde(flatten)]
     pub status: ShardStatus,
-    /// Where it starts. `None` from nodes before apply version 11.
+    /// Where it starts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub start: Option<Boundary>,
-    /// Where the next shard starts. `None` from nodes before apply version 11.
+    /// Where the next shard starts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub end: Option<Boundary>,
     /// The number of its segments, if known.

@@ -48,7 +48,7 @@ pub struct Explanation {
     /// The number of slots. `None` in the same cases as `shards`.
     #[serde(default)]
     pub slots: Option<u16>,
-    /// The minimum number of shards. `None` if the database does not exist, and before apply version 3.
+    /// The minimum number of shards. `None` if the database does not exist.
     #[serde(default)]
     pub minimum_shards: Option<u16>,
     /// The rule.

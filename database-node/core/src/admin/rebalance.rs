@@ -17,8 +17,6 @@ use crate::DatabaseName;
 pub const AUTOMATIC_BANDWIDTH: u64 = 1 << 40;
 /// The [`Settings::max_concurrent_moves`] that means "automatic".
 pub const AUTOMATIC_MOVES: u32 = 64;
-/// The apply version from which nodes pace transfers themselves, and an interrupted move resumes under the next permit.
-pub const PACING_VERSION: u16 = 8;
 
 /// The status, and what its plan will change for applications.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -59,7 +57,7 @@ pub struct RebalanceStatus {
 /// Whether the planner can run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PlannerState {
-    /// The cluster still writes apply version 1. Settings, permits and placement rules are refused.
+    /// The cluster waits for the upgrade of its nodes. Settings, permits and placement rules are refused.
     Unavailable,
     /// The cluster is in one-leader mode, where every node holds every database.
     Inactive,
@@ -85,7 +83,7 @@ pub struct Settings {
     pub max_concurrent_moves: u32,
     /// How long a node may be unreachable before its replicas are rebuilt on other nodes.
     pub repair_delay_seconds: u64,
-    /// The size in bytes above which a shard is split. `None` before apply version 3.
+    /// The size in bytes above which a shard is split.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shard_size: Option<u64>,
 }
@@ -106,7 +104,7 @@ pub struct SettingsPatch {
     /// At least 10.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub repair_delay_seconds: Option<u64>,
-    /// At least 65,536. Needs apply version 3.
+    /// At least 65,536.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shard_size: Option<u64>,
 }
@@ -132,7 +130,7 @@ pub struct Permit {
     /// No move starts from this time on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub start_cutoff: Option<String>,
-    /// Transfers that are unfinished at this time stop. From apply version 8 they resume under the next permit.
+    /// Transfers that are unfinished at this time stop, and resume under the next permit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub closes: Option<String>,
 }

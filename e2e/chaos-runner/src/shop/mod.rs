@@ -14,8 +14,6 @@ pub mod verify;
 mod visibility;
 pub mod workload;
 
-/// The apply version that introduced declared schemas.
-pub const MIN_APPLY_VERSION: u16 = 4;
 /// Low enough that a hot product can sell out.
 const INITIAL_STOCK: i64 = 40;
 /// The `limit` of the endpoint `history`.

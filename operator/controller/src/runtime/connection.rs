@@ -4,6 +4,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use kube::api::ListParams;
 use pliant_crds::PliantCluster;
+use pliantdb_core::MIN_APPLY_VERSION;
 use pliantdb_core::admin::health::StatusWithHealth;
 
 use super::context::Context;
@@ -13,9 +14,6 @@ use super::names;
 use crate::controllers::cluster::execute::steps::Nodes;
 use crate::controllers::cluster::observe::pods;
 use crate::nodes::{Address, NodeClient, NodeReport};
-
-/// The apply version that introduced the archive and restores into a running cluster.
-const RECOVERY_VERSION: u16 = 10;
 
 /// A node that accepts changes.
 pub struct Connection {
@@ -89,12 +87,12 @@ pub fn restoring(cluster: &str) -> NotReady {
     )
 }
 
-/// The refusal of `field` if the nodes can neither archive nor restore.
-pub fn recovery_unsupported(field: &str, cluster: &str, apply_version: u16) -> Option<NotReady> {
-    (apply_version < RECOVERY_VERSION).then(|| {
+/// The obstacle while a cluster's nodes are older than this operator supports.
+pub fn upgrade_required(cluster: &str, apply_version: u16) -> Option<NotReady> {
+    (apply_version < MIN_APPLY_VERSION).then(|| {
         let message = format!(
-            "{field} needs apply version {RECOVERY_VERSION}, but the PliantCluster {cluster} has {apply_version}: upgrade all \
-             nodes, and remove PLIANT_MAX_APPLY_VERSION from spec.podTemplate.env if it is set"
+            "the PliantCluster {cluster} is at apply version {apply_version}, but this operator needs {MIN_APPLY_VERSION}; its \
+             Degraded condition says how to upgrade it"
         );
         ("UpgradeRequired", message)
     })

@@ -57,11 +57,7 @@ async fn restore(
     target: &Target,
     status: &mut Option<RestoreStatus>,
 ) -> Result<(), NotReady> {
-    let (name, version) = (target.name.as_str(), target.connection.status.apply_version);
-    if let Some(refusal) = connection::recovery_unsupported("spec.bootstrap", &database.spec.cluster, version)
-    {
-        return Err(refusal);
-    }
+    let name = target.name.as_str();
     let load = Load {
         owner: database,
         cluster: &target.cluster,

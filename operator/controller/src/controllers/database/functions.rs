@@ -43,15 +43,7 @@ pub(super) async fn reconcile(
     if database.spec.functions.is_empty() && before.is_empty() {
         return None;
     }
-    let Connection { client, node, status } = &target.connection;
-    if status.apply_version < pliantdb_queue::QUEUE_VERSION {
-        let message =
-            "functions need apply version 5; upgrade the nodes, and remove PLIANT_MAX_APPLY_VERSION";
-        return Some(Report {
-            functions: before,
-            obstacle: Some(("UpgradeRequired", message.to_owned())),
-        });
-    }
+    let Connection { client, node, .. } = &target.connection;
     let deployed: Vec<Deployment> = match client
         .queue_command(node, &target.name, &Command::Functions)
         .await

@@ -1,27 +1,22 @@
 //! Whether a database has, or can be created with, the shards and slots of its spec. Pure.
 
 use pliant_crds::{Mode, PliantDatabaseSpec};
+use pliantdb_core::SlotCount;
 use pliantdb_core::admin::placement::Explanation;
 use pliantdb_core::admin::shards::ShardLimits;
 use pliantdb_core::admin::{self, ClusterStatus};
-use pliantdb_core::{SEGMENTS_VERSION, SlotCount};
 
 use super::status::Outcome;
 use crate::nodes::Layout;
 use crate::runtime::connection::NotReady;
 
-/// The apply version that introduced shards.
-const APPLY_VERSION: u16 = 3;
-pub(super) const MAX_SHARDS_VERSION: u16 = 7;
-const MAX_SHARDS_BEFORE_SEGMENTS: i32 = 64;
-
 /// The nodes' default number of slots for a database with more than 16 shards.
 const MANY_SLOTS: i32 = 64;
 
-/// The layout of a new database. It is empty for the defaults, so that older nodes accept the request.
+/// The layout of a new database. It is empty for the defaults.
 pub(super) fn requested(spec: &PliantDatabaseSpec, desired_mode: Mode) -> Layout {
     let shards = spec.shards.filter(|_| desired_mode == Mode::Quorum);
-    // Before apply version 11, a database that starts with one shard still needs enough slots for its minimum.
+    // A database that starts with one shard gets the slots that it would get in quorum mode.
     let slots = spec
         .slots
         .or((spec.shards > Some(default_slots())).then_some(MANY_SLOTS));
@@ -52,25 +47,11 @@ pub(super) fn changed_limits(
     (limits != ShardLimits::default()).then_some(limits)
 }
 
-/// The outcome if the nodes cannot enforce the spec's `shards` or `maxShards`.
-pub(super) fn unsupported_limits(spec: &PliantDatabaseSpec, status: &ClusterStatus) -> Option<Outcome> {
-    let (subject, version) = if spec.shards.max(spec.max_shards) > Some(MAX_SHARDS_BEFORE_SEGMENTS) {
-        ("spec.shards or spec.maxShards above 64 needs", SEGMENTS_VERSION)
-    } else if spec.slots.is_some() && spec.shards > spec.slots {
-        ("spec.shards above spec.slots needs", SEGMENTS_VERSION)
-    } else if spec.max_shards.is_some() {
-        ("spec.maxShards needs", MAX_SHARDS_VERSION)
-    } else {
-        return None;
-    };
-    (status.apply_version < version).then(|| upgrade_required(spec, subject, version))
-}
-
 fn default_slots() -> i32 {
     SlotCount::default().get().into()
 }
 
-/// The shard count of an existing database. Nodes that predate shards report none.
+/// The shard count of an existing database.
 pub(super) fn shard_count(existing: &Explanation) -> i32 {
     existing.shards.map_or(1, i32::from)
 }
@@ -79,30 +60,12 @@ pub(super) fn shard_count(existing: &Explanation) -> i32 {
 pub(super) fn mismatch(spec: &PliantDatabaseSpec, existing: &Explanation) -> Option<Outcome> {
     let (name, shards) = (&existing.database, shard_count(existing));
     let slots = existing.slots.map_or_else(default_slots, i32::from);
-    let message = match (spec.shards, spec.slots) {
-        (_, Some(desired)) if desired != slots => format!(
-            "spec.slots is {desired}, but the database {name} has {slots}, which is fixed at creation; recreate this resource \
-             without spec.slots"
-        ),
-        (Some(2..), _) if existing.minimum_shards.is_none() => {
-            return Some(upgrade_required(
-                spec,
-                "spec.shards and spec.slots need",
-                APPLY_VERSION,
-            ));
-        }
-        _ => return None,
-    };
-    Some(Outcome::LayoutMismatch { shards, message })
-}
-
-fn upgrade_required(spec: &PliantDatabaseSpec, subject: &str, version: u16) -> Outcome {
+    let desired = spec.slots.filter(|desired| *desired != slots)?;
     let message = format!(
-        "PliantCluster {}: {subject} apply version {version}: upgrade all nodes, and remove \
-         PLIANT_MAX_APPLY_VERSION from spec.podTemplate.env if it is set",
-        spec.cluster
+        "spec.slots is {desired}, but the database {name} has {slots}, which is fixed at creation; recreate this resource \
+         without spec.slots"
     );
-    Outcome::NotReady("UpgradeRequired", message)
+    Some(Outcome::LayoutMismatch { shards, message })
 }
 
 /// The outcome if the database cannot be created now. `desired_mode` is the mode in the cluster's spec.
@@ -111,13 +74,6 @@ pub(super) fn creation_obstacle(
     desired_mode: Mode,
     status: &ClusterStatus,
 ) -> Option<Outcome> {
-    if requested(spec, Mode::Quorum) != Layout::default() && status.apply_version < APPLY_VERSION {
-        return Some(upgrade_required(
-            spec,
-            "spec.shards and spec.slots need",
-            APPLY_VERSION,
-        ));
-    }
     requested(spec, desired_mode)
         .shards
         .filter(|shards| *shards > 1)?;
@@ -160,7 +116,6 @@ mod tests {
     fn sharded_database_waits_until_a_new_cluster_reaches_quorum_mode() {
         let sharded = spec(json!({"shards": 4}));
         let mut status = samples::status("shop-0", &["shop-0", "shop-1", "shop-2"]);
-        status.apply_version = APPLY_VERSION;
         assert_eq!(reason(&sharded, Mode::OneLeader, &status), None);
         assert_eq!(
             reason(&spec(json!({"slots": 32})), Mode::OneLeader, &status),
@@ -186,39 +141,9 @@ mod tests {
     }
 
     #[test]
-    fn older_nodes_get_only_the_default_layout() {
-        let mut status = samples::quorum(&["shop-0", "shop-1", "shop-2"]);
-        status.apply_version = 2;
-        for fields in [json!({"shards": 2}), json!({"slots": 32})] {
-            assert_eq!(
-                reason(&spec(fields), Mode::Quorum, &status),
-                Some("UpgradeRequired")
-            );
-        }
+    fn explicit_defaults_request_the_default_layout() {
         let default = spec(json!({"shards": 1, "slots": 16}));
-        assert_eq!(reason(&default, Mode::Quorum, &status), None);
         assert_eq!(requested(&default, Mode::Quorum), Layout::default());
-    }
-
-    #[test]
-    fn each_limit_waits_for_its_apply_version() {
-        let mut status = samples::quorum(&["shop-0", "shop-1", "shop-2"]);
-        for (fields, version) in [
-            (json!({"shards": 64, "maxShards": 64}), MAX_SHARDS_VERSION),
-            (json!({"shards": 65}), SEGMENTS_VERSION),
-            (json!({"maxShards": 256}), SEGMENTS_VERSION),
-            (json!({"shards": 8, "slots": 4}), SEGMENTS_VERSION),
-        ] {
-            let spec = spec(fields);
-            status.apply_version = version - 1;
-            let outcome = unsupported_limits(&spec, &status);
-            assert!(
-                matches!(outcome, Some(Outcome::NotReady("UpgradeRequired", _))),
-                "{spec:?}"
-            );
-            status.apply_version = version;
-            assert!(unsupported_limits(&spec, &status).is_none(), "{spec:?}");
-        }
     }
 
     #[test]
@@ -231,10 +156,6 @@ mod tests {
         };
         assert_eq!(reported(json!({"shards": 1, "slots": 16}), &existing), None);
         assert_eq!(changed_minimum(&spec(json!({"shards": 1})), &existing), None);
-        assert!(matches!(
-            mismatch(&spec(json!({"shards": 4})), &existing),
-            Some(Outcome::NotReady("UpgradeRequired", _))
-        ));
         existing.minimum_shards = Some(4);
         let minimums = [json!({}), json!({"shards": 4}), json!({"shards": 2})];
         assert_eq!(

@@ -12,7 +12,6 @@ use pliantdb_core::admin::placement::{Explanation, Placement};
 
 use super::status::{Outcome, status};
 use super::{DatabaseContext, bootstrap, data_loss, functions, layout, schema};
-use crate::controllers::cluster::rebalance;
 use crate::controllers::cluster::status::health;
 use crate::nodes::{Layout, NodeError};
 use crate::runtime::connection::{self, Connection, NotReady};
@@ -210,9 +209,7 @@ pub(super) async fn apply(
             .status
             .as_ref()
             .is_some_and(|status| status.max_shards.is_some());
-        if (was_set || spec.max_shards.is_some())
-            && connection.status.apply_version >= layout::MAX_SHARDS_VERSION
-        {
+        if was_set || spec.max_shards.is_some() {
             maximum = client.shard_limits(node, name).await?.max_shards.flatten();
         }
         if let Some(limits) = layout::changed_limits(spec, &explanation, maximum) {
@@ -273,7 +270,7 @@ async fn check(
         Some(current) => layout::mismatch(spec, current),
         None => layout::creation_obstacle(spec, desired_mode, status),
     };
-    if let Some(obstacle) = obstacle.or_else(|| layout::unsupported_limits(spec, status)) {
+    if let Some(obstacle) = obstacle {
         return Ok(Checked::Blocked(obstacle));
     }
     let layout = match current {
@@ -327,13 +324,9 @@ async fn connect(context: &Context, cluster: &PliantCluster) -> Result<Result<Co
     if cluster.is_restoring() {
         return Ok(Err(connection::restoring(&cluster.name_any())));
     }
-    Ok(match connection::connect(context, cluster).await? {
-        Ok(connection) if !rebalance::is_supported(&connection.status) => {
-            let message = format!("PliantCluster {}: {}", cluster.name_any(), rebalance::UNAVAILABLE);
-            Err(("UpgradeRequired", message))
-        }
-        connection => connection,
-    })
+    Ok(connection::connect(context, cluster).await?.and_then(|found| {
+        connection::upgrade_required(&cluster.name_any(), found.status.apply_version).map_or(Ok(found), Err)
+    }))
 }
 
 #[cfg(test)]

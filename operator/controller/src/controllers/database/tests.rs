@@ -31,8 +31,7 @@ fn after_load(warnings: &[&str]) -> Api {
 /// The database `orders` on a node that sends these responses.
 async fn target(code: u16, responses: &[Value]) -> Target {
     let (client, node) = scripted_node(code, responses).await;
-    let mut status = plan::samples::status("shop-0", &["shop-0"]);
-    status.apply_version = u16::MAX;
+    let status = plan::samples::status("shop-0", &["shop-0"]);
     Target {
         cluster: samples::cluster(),
         connection: Connection {

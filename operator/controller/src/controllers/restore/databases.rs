@@ -78,9 +78,7 @@ async fn prepare(
     connection: &Connection,
 ) -> Result<Option<Problem>, Error> {
     let Connection { client, node, status } = connection;
-    if let Some((_, message)) =
-        connection::recovery_unsupported("spec.bootstrap", &cluster.name_any(), status.apply_version)
-    {
+    if let Some((_, message)) = connection::upgrade_required(&cluster.name_any(), status.apply_version) {
         return Ok(Some(Problem::RestoreFailed(message)));
     }
     let node_error = |source| Error::Node {

@@ -87,8 +87,7 @@ pub(super) async fn reconcile(
     match connection::connect(context, cluster).await? {
         Ok(nodes) => {
             let version = nodes.status.apply_version;
-            if let Some(refusal) = connection::recovery_unsupported("spec.continuous", &spec.cluster, version)
-            {
+            if let Some(refusal) = connection::upgrade_required(&spec.cluster, version) {
                 return Ok(Archive::Inactive(refusal));
             }
             set_finalizer(context, schedule, FINALIZER, true).await?;

@@ -24,7 +24,7 @@ pub fn status(leader: &str, nodes: &[&str]) -> ClusterStatus {
             delay: None,
         },
         replication_factor: 3,
-        apply_version: 1,
+        apply_version: pliantdb_core::APPLY_VERSION,
         disk_full: false,
         nodes: nodes.iter().map(|name| node(name, *name == leader)).collect(),
         databases: Vec::new(),

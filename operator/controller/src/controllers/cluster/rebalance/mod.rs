@@ -41,12 +41,8 @@ pub use blocked::describe as describe_blocked;
 pub use disk_forecast::{DiskForecast, DiskHistory};
 use permit::Action;
 
-/// The apply version that introduced rebalancing and placement.
-const APPLY_VERSION: u16 = 2;
-
-/// Why rebalancing and placement are unavailable, and the fix.
-pub const UNAVAILABLE: &str = "rebalancing and placement need apply version 2: upgrade all nodes, and remove \
-                               PLIANT_MAX_APPLY_VERSION from spec.podTemplate.env if it is set";
+/// Why rebalancing and placement are unavailable.
+const UNAVAILABLE: &str = "the nodes must be upgraded first; see the Degraded condition";
 
 /// The result of one reconciliation of rebalancing.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -120,7 +116,7 @@ impl Digest {
 
 /// Whether the cluster accepts rebalancing settings, permits and placement rules.
 pub fn is_supported(cluster: &ClusterStatus) -> bool {
-    cluster.apply_version >= APPLY_VERSION
+    cluster.apply_version >= pliantdb_core::MIN_APPLY_VERSION
 }
 
 /// Sends the settings and the permit, and records the plans. Returns `None` if the nodes' status is unknown.
@@ -165,10 +161,7 @@ pub async fn reconcile(
         .filter(|plan| !report::phase(plan).is_final());
     let scheduled = plan.map(|plan| {
         let hold = hold::reason(cluster, observed, members, result);
-        (
-            plan,
-            permit::schedule(cluster, plan, members.apply_version, hold, now),
-        )
+        (plan, permit::schedule(cluster, plan, hold, now))
     });
     let scheduling = scheduled.as_ref().map(|(_, scheduling)| scheduling);
     // Recorded first, so that a plan is visible before it can start.
@@ -198,7 +191,7 @@ pub async fn reconcile(
     if is_moving || action.is_some() {
         report.requeue = Some(intervals::REQUEUE_IN_PROGRESS);
     }
-    if let Err(error) = send(client, node, cluster, members.apply_version, &status, action).await {
+    if let Err(error) = send(client, node, cluster, &status, action).await {
         tracing::warn!(cluster = name, %error, "Cannot send the rebalancing settings or permit");
         if let Some(summary) = &mut report.summary {
             summary.message = format!("cannot send the settings or the permit; retrying: {error}");
@@ -254,11 +247,10 @@ async fn send(
     client: &NodeClient,
     node: &Address,
     cluster: &PliantCluster,
-    apply_version: u16,
     status: &RebalanceStatus,
     action: Option<(u64, Action)>,
 ) -> Result<(), NodeError> {
-    let desired = settings::read(&cluster.spec, apply_version)
+    let desired = settings::read(&cluster.spec)
         .ok()
         .filter(|_| !cluster.spec.paused);
     if let Some(patch) = desired.and_then(|desired| settings::patch(desired, status.settings)) {

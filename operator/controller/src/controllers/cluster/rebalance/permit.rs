@@ -1,15 +1,11 @@
 //! The period in which a plan may run, from the windows and the user's decisions. Pure.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
 use pliant_crds::{Approval, OperationKind, PliantCluster};
 use pliant_maintenance::{Maintenance, Opening};
-use pliantdb_core::admin::display;
-use pliantdb_core::admin::rebalance::{
-    Move, MoveKind, MoveReason, MoveState, PACING_VERSION, Permit, Phase, Plan,
-};
+use pliantdb_core::admin::rebalance::{Move, MoveKind, MoveReason, MoveState, Permit, Phase, Plan};
 
 use super::{is_active, report, restored};
 use crate::maintenance::decisions::Decisions;
@@ -18,8 +14,6 @@ use crate::runtime::intervals;
 
 /// How many openings are searched for one that is long enough.
 const MAX_OPENINGS: usize = 400;
-/// How many databases a message names.
-const NAMED_DATABASES: usize = 5;
 /// For how long after a period opens the plan is polled for its start.
 const START_GRACE: SignedDuration = SignedDuration::from_secs(10);
 
@@ -27,7 +21,7 @@ const START_GRACE: SignedDuration = SignedDuration::from_secs(10);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Scheduling {
     pub(super) grant: Grant,
-    /// Why some moves fit into no window, and the fix.
+    /// Set if no window allows the plan, with the fix.
     pub(super) window_too_short: Option<String>,
     /// The number of windows that the unfinished moves need; `None` if windows do not apply or cannot hold them.
     pub(super) windows_needed: Option<usize>,
@@ -118,7 +112,6 @@ impl Scheduling {
 pub(super) fn schedule(
     cluster: &PliantCluster,
     plan: &Plan,
-    apply_version: u16,
     hold: Option<&str>,
     now: Timestamp,
 ) -> Scheduling {
@@ -169,7 +162,7 @@ pub(super) fn schedule(
                 closes: opening.closes,
             }))
         }
-        Ok(maintenance) => in_windows(&maintenance, plan, apply_version, deferred, now),
+        Ok(maintenance) => in_windows(&maintenance, plan, deferred, now),
     };
     if is_manual && !in_window {
         scheduling.grant = Grant::Withheld("waiting for approval".into());
@@ -199,7 +192,6 @@ pub(super) fn next_opening(
 fn in_windows(
     maintenance: &Maintenance,
     plan: &Plan,
-    apply_version: u16,
     deferred: Option<Timestamp>,
     now: Timestamp,
 ) -> Scheduling {
@@ -209,10 +201,6 @@ fn in_windows(
             .openings(Some(operation_kind(plan)), from)
             .take(MAX_OPENINGS)
     };
-    let shortest = pending(plan)
-        .map(|planned| required_time(planned, apply_version))
-        .min()
-        .unwrap_or_default();
     let sent_close = plan
         .permit
         .as_ref()
@@ -223,9 +211,13 @@ fn in_windows(
         is_open && (is_active(plan) || (sent_close.is_some() && sent_close == opening.closes))
     };
     let mut usable = openings(from)
-        .filter(|opening| is_in_use(opening) || opening.fits(from, shortest))
+        .filter(|opening| is_in_use(opening) || opening.fits(from, SignedDuration::ZERO))
         .peekable();
-    let window_too_short = too_short(openings(now), plan, apply_version, now);
+    // A move resumes in the next window, so a window of any length will do.
+    let has_no_window = pending(plan).next().is_some() && openings(now).next().is_none();
+    let window_too_short = has_no_window.then(|| {
+        "no window allows Rebalance: add it to a window's allow list, or approve the plan".to_owned()
+    });
     let grant = match usable.peek() {
         Some(opening) => Grant::Period(Period {
             not_before: opening.opens.max(deferred),
@@ -276,56 +268,10 @@ fn operation_kind(plan: &Plan) -> OperationKind {
     }
 }
 
-/// Names the databases whose moves fit into none of the openings.
-fn too_short(
-    openings: impl Iterator<Item = Opening>,
-    plan: &Plan,
-    apply_version: u16,
-    now: Timestamp,
-) -> Option<String> {
-    let duration = |planned: &Move| required_time(planned, apply_version);
-    let slowest = pending(plan).map(duration).max()?;
-    let mut longest = None;
-    for opening in openings {
-        let length = opening.closes?.duration_since(opening.opens.unwrap_or(now));
-        if length >= slowest {
-            return None;
-        }
-        longest = longest.max(Some(length));
-    }
-    let Some(longest) = longest else {
-        return Some(
-            "no window allows Rebalance: add it to a window's allow list, or approve the plan".into(),
-        );
-    };
-    let too_long = pending(plan).filter(|planned| duration(planned) > longest);
-    let databases: BTreeSet<&str> = too_long.map(|planned| planned.database.as_str()).collect();
-    let mut names = Vec::from_iter(databases.iter().copied().take(NAMED_DATABASES)).join(", ");
-    if databases.len() > NAMED_DATABASES {
-        names += &format!(" and {} more", databases.len() - NAMED_DATABASES);
-    }
-    Some(format!(
-        "moving {names} takes up to {}, but the longest window that allows Rebalance lasts {}: lengthen a window, raise \
-         spec.rebalance.bandwidth, or approve the plan",
-        display::seconds(slowest.as_secs().unsigned_abs()),
-        display::seconds(longest.as_secs().unsigned_abs()),
-    ))
-}
-
 fn pending(plan: &Plan) -> impl Iterator<Item = &Move> {
     plan.moves
         .iter()
         .filter(|planned| planned.state == MoveState::Pending)
-}
-
-/// The time that a window must have left for a move to start. Nodes that cannot resume a move require all of its expected
-/// time, with a margin of 10 %.
-fn required_time(planned: &Move, apply_version: u16) -> SignedDuration {
-    if apply_version >= PACING_VERSION {
-        return SignedDuration::ZERO;
-    }
-    let expected = report::signed(planned.expected_seconds);
-    SignedDuration::from_secs(expected.saturating_add(expected / 10))
 }
 
 #[cfg(test)]
@@ -353,7 +299,7 @@ mod tests {
                 serde_json::from_value(json!("2026-12-18T02:50:00Z")).expect("a time");
             let mut plan = plan(1, &[60, 60]);
             (plan.moves[0].reason, plan.moves[0].state) = (reason, state);
-            schedule(&cluster, &plan, 7, None, at(now)).grant
+            schedule(&cluster, &plan, None, at(now)).grant
         };
         let (placement, pending) = (MoveReason::Placement, MoveState::Pending);
         assert_eq!(
@@ -403,13 +349,7 @@ mod tests {
     }
 
     fn scheduled(maintenance: Value, plan: &Plan, now: &str) -> Scheduling {
-        schedule(
-            &cluster(json!({"maintenance": maintenance})),
-            plan,
-            7,
-            None,
-            at(now),
-        )
+        schedule(&cluster(json!({"maintenance": maintenance})), plan, None, at(now))
     }
 
     #[test]
@@ -475,39 +415,11 @@ mod tests {
     }
 
     #[test]
-    fn a_database_larger_than_every_window_is_named_while_the_others_move() {
-        let plan = plan(1, &[60, 7_200]);
-        let scheduling = scheduled(json!({"windows": [nightly()]}), &plan, "18T12:00");
-        assert_eq!(scheduling.grant, night(19));
-        let message = scheduling.window_too_short.expect("a message");
-        assert!(message.starts_with("moving db1 takes up to 2h12m"), "{message}");
-        assert!(
-            message.contains("lasts 1h00m") && message.contains("bandwidth"),
-            "{message}"
-        );
-    }
-
-    #[test]
-    fn short_windows_are_skipped_for_one_that_holds_the_move() {
-        let weekly = json!({"name": "weekly", "start": "0 8 * * SUN", "duration": "4h"});
-        let scheduling = scheduled(
-            json!({"windows": [nightly(), weekly]}),
-            &plan(1, &[7_200]),
-            "18T12:00",
-        );
-        assert_eq!(
-            scheduling.period().and_then(|period| period.not_before),
-            Some(at("20T08:00"))
-        );
-        assert_eq!(scheduling.window_too_short, None);
-    }
-
-    #[test]
     fn decisions_apply_to_one_plan_and_a_deferral_is_not_an_approval() {
         let decided = |approval: &str, decision: Value| {
             let maintenance = json!({"windows": [nightly()], "decisions": [decision]});
             let cluster = cluster(json!({"rebalance": {"approval": approval}, "maintenance": maintenance}));
-            schedule(&cluster, &plan(7, &[60]), 7, None, at("18T12:00")).grant
+            schedule(&cluster, &plan(7, &[60]), None, at("18T12:00")).grant
         };
         let unapproved = Grant::Withheld("waiting for approval".into());
         let name = Decisions::of(&cluster(json!({}))).published_name("rebalance-7");
@@ -542,7 +454,7 @@ mod tests {
         let name = Decisions::of(&cluster(json!({}))).published_name("rebalance-1");
         let cluster = cluster(json!({"maintenance": {"decisions": [{"operation": name}]}}));
         let mut plan = plan(1, &[60]);
-        let held = schedule(&cluster, &plan, 7, Some("scaling"), at("18T12:00"));
+        let held = schedule(&cluster, &plan, Some("scaling"), at("18T12:00"));
         assert_eq!(held.action(&plan), None);
         plan.permit = Some(Permit::default());
         assert_eq!(held.action(&plan), Some(Action::Revoke));
@@ -567,9 +479,9 @@ mod tests {
 
     #[test]
     fn a_resumable_move_spans_windows_and_they_are_counted() {
-        let scheduled = |window: Value, version, now| {
+        let scheduled = |window: Value, now| {
             let cluster = cluster(json!({"maintenance": {"windows": [window]}}));
-            schedule(&cluster, &plan(1, &[7_200]), version, None, at(now))
+            schedule(&cluster, &plan(1, &[7_200]), None, at(now))
         };
         for (now, windows) in [("18T12:00", 2), ("19T02:30", 3)] {
             let expected = Scheduling {
@@ -577,17 +489,15 @@ mod tests {
                 window_too_short: None,
                 windows_needed: Some(windows),
             };
-            assert_eq!(scheduled(nightly(), PACING_VERSION, now), expected);
+            assert_eq!(scheduled(nightly(), now), expected);
         }
-        assert_eq!(scheduled(nightly(), PACING_VERSION, "19T02:55").grant, night(20));
+        assert_eq!(scheduled(nightly(), "19T02:55").grant, night(20));
 
         let mut upgrades = nightly();
         upgrades["allow"] = json!(["Upgrade"]);
-        for (window, version) in [(nightly(), 7), (upgrades, PACING_VERSION)] {
-            let blocked = scheduled(window, version, "18T12:00");
-            assert_eq!((blocked.period(), blocked.windows_needed), (None, None));
-            assert!(blocked.window_too_short.is_some());
-        }
+        let blocked = scheduled(upgrades, "18T12:00");
+        assert_eq!((blocked.period(), blocked.windows_needed), (None, None));
+        assert!(blocked.window_too_short.is_some());
     }
 
     #[test]

@@ -303,7 +303,6 @@ mod tests {
         let scheduling = schedule(
             &cluster,
             &plan,
-            8,
             None,
             "2026-12-18T12:00:00Z".parse().expect("a time"),
         );

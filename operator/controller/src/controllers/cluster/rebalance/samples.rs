@@ -1,7 +1,7 @@
 //! Fixtures for the unit tests.
 
 use pliant_crds::PliantCluster;
-use pliantdb_core::admin::rebalance::{Plan, RebalanceStatus};
+use pliantdb_core::admin::rebalance::{AUTOMATIC_BANDWIDTH, AUTOMATIC_MOVES, Plan, RebalanceStatus};
 use serde_json::{Value, json};
 
 /// The sample cluster with these fields in its spec.
@@ -38,7 +38,10 @@ pub fn plan(id: u64, seconds: &[u64]) -> Plan {
 pub fn status(plan: Option<Plan>) -> RebalanceStatus {
     let status = json!({
         "state": "Planned", "message": "", "plan": plan, "history": [], "requiredMoves": [], "blocked": [],
-        "settings": {"approval": "Manual", "bandwidth": 32 << 20, "maxConcurrentMoves": 2, "repairDelaySeconds": 600},
+        "settings": {
+            "approval": "Manual", "bandwidth": AUTOMATIC_BANDWIDTH, "maxConcurrentMoves": AUTOMATIC_MOVES,
+            "repairDelaySeconds": 600, "shardSize": 1 << 30,
+        },
         "bytesPerSecond": 0, "nodes": [],
     });
     serde_json::from_value(status).expect("a status")

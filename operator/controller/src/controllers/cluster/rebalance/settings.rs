@@ -2,25 +2,18 @@
 
 use pliant_crds::PliantClusterSpec;
 use pliantdb_core::admin::rebalance::{
-    AUTOMATIC_BANDWIDTH, AUTOMATIC_MOVES, Approval, PACING_VERSION, Settings, SettingsPatch,
+    AUTOMATIC_BANDWIDTH, AUTOMATIC_MOVES, Approval, Settings, SettingsPatch,
 };
 
 use crate::controllers::cluster::validate::FieldError;
 
-/// The default bandwidth and number of concurrent moves for nodes that do not pace themselves.
-const UNPACED_LIMITS: (u64, u32) = (32 << 20, 2);
-
-/// Validates `spec.rebalance` and returns the settings that nodes at `apply_version` should have.
+/// Validates `spec.rebalance` and returns the settings that the nodes should have.
 ///
 /// # Errors
 /// Every invalid field.
-pub fn read(spec: &PliantClusterSpec, apply_version: u16) -> Result<Settings, Vec<FieldError>> {
+pub fn read(spec: &PliantClusterSpec) -> Result<Settings, Vec<FieldError>> {
     let given = spec.rebalance.clone().unwrap_or_default();
-    let (default_bandwidth, default_moves) = match apply_version {
-        PACING_VERSION.. => (AUTOMATIC_BANDWIDTH, AUTOMATIC_MOVES),
-        _ => UNPACED_LIMITS,
-    };
-    let bandwidth = given.bandwidth.map_or(Ok(default_bandwidth), |bandwidth| match bandwidth.milli() {
+    let bandwidth = given.bandwidth.map_or(Ok(AUTOMATIC_BANDWIDTH), |bandwidth| match bandwidth.milli() {
         Ok(milli) if milli >= 1_024_000 => Ok(u64::try_from(milli / 1_000).unwrap_or(u64::MAX)),
         Ok(_) => Err(format!(
             "{bandwidth} must be at least 1Ki (bytes per second); to stop rebalancing, set approval to Manual"
@@ -29,7 +22,7 @@ pub fn read(spec: &PliantClusterSpec, apply_version: u16) -> Result<Settings, Ve
     });
     let moves = given
         .max_concurrent_moves
-        .map_or(Ok(default_moves), |moves| match u32::try_from(moves) {
+        .map_or(Ok(AUTOMATIC_MOVES), |moves| match u32::try_from(moves) {
             Ok(moves @ 1..=64) => Ok(moves),
             _ => Err(format!("{moves} must be from 1 to 64")),
         });
@@ -71,9 +64,7 @@ pub fn read(spec: &PliantClusterSpec, apply_version: u16) -> Result<Settings, Ve
 }
 
 /// The request that changes `current` into `desired`, if they differ.
-pub(super) fn patch(mut desired: Settings, current: Settings) -> Option<SettingsPatch> {
-    // Nodes that report no shard size would reject the whole request.
-    desired.shard_size = current.shard_size.and(desired.shard_size);
+pub(super) fn patch(desired: Settings, current: Settings) -> Option<SettingsPatch> {
     (desired != current).then_some(SettingsPatch {
         approval: Some(desired.approval),
         bandwidth: Some(desired.bandwidth),
@@ -92,7 +83,7 @@ mod tests {
     #[test]
     fn defaults_match_the_nodes_and_automatic_approval_stays_with_the_operator() {
         let nodes = samples::status(None).settings;
-        let desired = |spec| read(&samples::cluster(spec).spec, 7).expect("valid");
+        let desired = |spec| read(&samples::cluster(spec).spec).expect("valid");
         assert_eq!(patch(desired(json!({})), nodes), None);
         let given = desired(json!({"rebalance": {"approval": "Automatic", "bandwidth": "1.5Ki"}}));
         let patch = patch(given, nodes).expect("a change");
@@ -103,19 +94,13 @@ mod tests {
     }
 
     #[test]
-    fn shard_size_is_sent_only_to_nodes_that_report_one() {
-        let mut nodes = samples::status(None).settings;
-        let desired = |spec| read(&samples::cluster(spec).spec, 7).expect("valid");
+    fn shard_size_is_sent_and_has_a_minimum() {
+        let nodes = samples::status(None).settings;
+        let desired = |spec| read(&samples::cluster(spec).spec).expect("valid");
         let small = desired(json!({"rebalance": {"shardSize": "64Ki"}}));
-        assert_eq!(patch(small, nodes), None);
-        nodes.shard_size = Some(1 << 30);
-        assert_eq!(patch(desired(json!({})), nodes), None);
         assert_eq!(patch(small, nodes).expect("a change").shard_size, Some(65_536));
-        let errors = read(
-            &samples::cluster(json!({"rebalance": {"shardSize": "63Ki"}})).spec,
-            7,
-        )
-        .expect_err("invalid");
+        let errors =
+            read(&samples::cluster(json!({"rebalance": {"shardSize": "63Ki"}})).spec).expect_err("invalid");
         assert_eq!(
             errors[0].to_string(),
             "spec.rebalance.shardSize: 63Ki must be at least 64Ki"
@@ -125,7 +110,7 @@ mod tests {
     #[test]
     fn errors_name_the_field_the_value_and_the_limit() {
         let spec = json!({"rebalance": {"bandwidth": "0", "maxConcurrentMoves": 65, "repairDelay": "9s"}});
-        let errors = read(&samples::cluster(spec).spec, 7).expect_err("invalid");
+        let errors = read(&samples::cluster(spec).spec).expect_err("invalid");
         let errors: Vec<_> = errors.iter().map(ToString::to_string).collect();
         assert!(errors[0].starts_with("spec.rebalance.bandwidth: 0 must be at least 1Ki"));
         assert_eq!(
@@ -136,21 +121,12 @@ mod tests {
     }
 
     #[test]
-    fn unset_limits_become_automatic_once_the_nodes_pace_themselves() {
-        let limits = |rebalance, version| {
-            let settings =
-                read(&samples::cluster(json!({"rebalance": rebalance})).spec, version).expect("valid");
+    fn unset_limits_are_automatic() {
+        let limits = |rebalance| {
+            let settings = read(&samples::cluster(json!({"rebalance": rebalance})).spec).expect("valid");
             (settings.bandwidth, settings.max_concurrent_moves)
         };
-        assert_eq!(limits(json!({}), 7), (32 << 20, 2));
-        assert_eq!(limits(json!({}), 8), (AUTOMATIC_BANDWIDTH, AUTOMATIC_MOVES));
-        assert_eq!(
-            limits(json!({"bandwidth": "32Mi"}), 8),
-            (32 << 20, AUTOMATIC_MOVES)
-        );
-        assert_eq!(
-            limits(json!({"maxConcurrentMoves": 2}), 8),
-            (AUTOMATIC_BANDWIDTH, 2)
-        );
+        assert_eq!(limits(json!({"bandwidth": "32Mi"})), (32 << 20, AUTOMATIC_MOVES));
+        assert_eq!(limits(json!({"maxConcurrentMoves": 2})), (AUTOMATIC_BANDWIDTH, 2));
     }
 }

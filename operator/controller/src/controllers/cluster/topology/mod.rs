@@ -74,7 +74,8 @@ pub async fn observe(
             .map_err(Error::api("list the pods of the servers and workers"))?
             .items;
     }
-    roles.apply_version = plan::cluster_status(&observed.nodes).map(|status| status.apply_version);
+    roles.has_upgraded_nodes = plan::cluster_status(&observed.nodes)
+        .is_some_and(|status| status.apply_version >= pliantdb_core::MIN_APPLY_VERSION);
     if let Some(nodes) = nodes.filter(|_| roles.workers.is_some())
         && let Ok(node) = nodes.coordinator(&observed.nodes)
     {

@@ -30,7 +30,8 @@ pub struct ObservedRoles {
     pub pods: Vec<Pod>,
     /// Whether the main Service selects the servers.
     pub routes_to_servers: bool,
-    pub apply_version: Option<u16>,
+    /// Whether the nodes respond, and have an apply version at which they serve.
+    pub has_upgraded_nodes: bool,
     /// During the scale-down delay.
     pub load: Option<Load>,
 }
@@ -199,16 +200,15 @@ impl Topology {
             };
         }
 
-        let is_supported = roles.has_deployments()
-            || roles
-                .apply_version
-                .is_some_and(|version| version >= pliantdb_queue::QUEUE_VERSION);
+        let is_supported = roles.has_deployments() || roles.has_upgraded_nodes;
         let is_ready = ready(roles.servers.as_ref()) > 0 && ready(roles.workers.as_ref()) > 0;
         let progress = match (is_supported, is_ready) {
             _ if roles.routes_to_servers => None,
-            (false, _) if roles.apply_version.is_none() => None,
-            (false, _) => Some("servers and workers need apply version 5; upgrade the nodes, and remove PLIANT_MAX_APPLY_VERSION".to_owned()),
-            (true, false) => Some(format!("waiting for a ready pod of the Deployments {0}-servers and {0}-workers", cluster.name)),
+            (false, _) => None,
+            (true, false) => Some(format!(
+                "waiting for a ready pod of the Deployments {0}-servers and {0}-workers",
+                cluster.name
+            )),
             (true, true) => moving("servers"),
         };
         // A new cluster has no clients yet, so its nodes need no second start.
@@ -277,7 +277,7 @@ mod tests {
             servers: deployment.clone(),
             workers: deployment,
             routes_to_servers,
-            apply_version: Some(5),
+            has_upgraded_nodes: true,
             load: None,
         };
         Observed {
@@ -306,7 +306,7 @@ mod tests {
         assert_eq!(next(observed(["all"; 2], Some(1), true)), (true, true, true));
         assert_eq!(next(Observed::default()), (false, false, true), "a new cluster");
         let mut old = observed(["all"; 2], None, false);
-        old.roles.apply_version = Some(4);
+        old.roles.has_upgraded_nodes = false;
         assert_eq!(next(old), (false, false, false));
     }
 

@@ -201,11 +201,9 @@ pub fn validate(cluster: &PliantCluster, settings: &Settings) -> Result<ValidClu
     identity::check(spec, &mut errors);
     check_feature_variables(spec, &pod_template, &mut errors);
     let pod_additions = pod_additions::parse(&pod_template, &mut errors);
-    errors.0.extend(
-        rebalance::settings::read(spec, pliantdb_core::APPLY_VERSION)
-            .err()
-            .unwrap_or_default(),
-    );
+    errors
+        .0
+        .extend(rebalance::settings::read(spec).err().unwrap_or_default());
     let maintenance = spec.maintenance.as_ref();
     // Invalid windows are not fatal, because repair and failover must not wait for the user to fix them.
     let (schedule, window_errors) = match Schedule::read(maintenance) {

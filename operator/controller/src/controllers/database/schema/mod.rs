@@ -32,9 +32,6 @@ use crate::runtime::connection::Connection;
 use crate::runtime::fingerprint::fingerprint;
 use crate::runtime::resource_events;
 
-/// The apply version that introduced declared schemas.
-const APPLY_VERSION: u16 = 4;
-
 /// The longest sequences are a rollback and an apply, or an apply that opens a migration and one that confirms it.
 const MAX_CHANGES: usize = 2;
 
@@ -45,10 +42,7 @@ pub(super) async fn reconcile(
     target: &Target,
 ) -> Option<Report> {
     let schema = database.spec.schema.as_ref()?;
-    let Connection { client, node, status } = &target.connection;
-    if status.apply_version < APPLY_VERSION {
-        return Some(Report::upgrade_required(&database.spec.cluster));
-    }
+    let Connection { client, node, .. } = &target.connection;
     let result = match client.placement(node, &target.name).await {
         Ok(None) => return None,
         Ok(Some(_)) => converge(context, database, schema, target).await,

@@ -9,7 +9,6 @@ use pliant_crds::{IndexStatus, InvalidDocuments, SchemaStatus};
 use pliantdb_query::SchemaError;
 use pliantdb_query::admin::{Progress, State, Status, ViewState};
 
-use super::APPLY_VERSION;
 use super::permit::Permit;
 use super::planner::Desired;
 use crate::nodes::{NodeError, single_line};
@@ -29,7 +28,6 @@ enum Reason {
     MigrationMissing,
     RollbackUnconfirmed,
     IndexFailed,
-    UpgradeRequired,
     Retrying,
 }
 
@@ -101,18 +99,6 @@ impl Report {
         }
     }
 
-    pub(super) fn upgrade_required(cluster: &str) -> Self {
-        Self {
-            reason: Reason::UpgradeRequired,
-            message: format!(
-                "PliantCluster {cluster}: spec.schema needs apply version {APPLY_VERSION}: upgrade all nodes, and remove \
-                 PLIANT_MAX_APPLY_VERSION from spec.podTemplate.env if it is set"
-            ),
-            status: None,
-            requeue: RESOURCE_REQUEUE_PENDING,
-        }
-    }
-
     pub(super) fn retrying(error: &NodeError) -> Self {
         Self {
             reason: Reason::Retrying,
@@ -124,10 +110,7 @@ impl Report {
 
     /// Whether the database has any declared schema. `None` if its status could not be read.
     pub fn has_schema(&self) -> Option<bool> {
-        match &self.status {
-            Some(status) => Some(status.version.is_some()),
-            None => (self.reason == Reason::UpgradeRequired).then_some(false),
-        }
+        self.status.as_ref().map(|status| status.version.is_some())
     }
 
     /// The status, reason and message of the condition.
@@ -142,7 +125,6 @@ impl Report {
             Reason::MigrationMissing => ("False", "MigrationMissing"),
             Reason::RollbackUnconfirmed => ("False", "RollbackUnconfirmed"),
             Reason::IndexFailed => ("False", "IndexFailed"),
-            Reason::UpgradeRequired => ("False", "UpgradeRequired"),
             Reason::Retrying => ("Unknown", "Retrying"),
         };
         (status, reason, &self.message)
@@ -360,7 +342,6 @@ mod tests {
         let refused = |status: &Status| report(json!({}), status, typo.clone(), Permit::Unlimited);
         let unreadable = || Report::retrying(&NodeError::Refused("busy".into()));
         for (report, reason) in [
-            (Report::upgrade_required("shop"), "SchemaNotApplied"),
             (refused(&Status::default()), "SchemaNotApplied"),
             (unreadable(), "SchemaNotApplied"),
             (refused(&status(State::Ready, None)), "Applied"),
