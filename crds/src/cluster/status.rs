@@ -35,6 +35,10 @@ pub struct PliantClusterStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<String>,
 
+    /// The apply version that the nodes last reported. Below 11, they upgrade only by restarting together.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub apply_version: Option<i32>,
+
     /// The replication mode, and any mode switch or leader change in progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mode: Option<ModeStatus>,

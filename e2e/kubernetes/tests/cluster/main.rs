@@ -12,6 +12,7 @@ mod custom_image;
 mod disruptions;
 mod drift;
 mod explain;
+mod full_restart;
 mod healing;
 mod hibernation;
 mod idle;

@@ -27,6 +27,8 @@ pub const VERSION_LABEL: &str = "app.kubernetes.io/version";
 
 /// With this annotation set to `true`, a PliantCluster's pods are replaced without a dry run.
 pub const SKIP_DRY_RUN_ANNOTATION: &str = "pliantdb.dev/skip-dry-run";
+/// With this annotation set to `true`, a PliantCluster of an earlier release is upgraded by restarting all its pods.
+pub const RESTART_ALL_ANNOTATION: &str = "pliantdb.dev/restart-all-nodes";
 /// On a PVC: its node has served as a member of a cluster that had no unfinished restore.
 pub const MEMBER_ANNOTATION: &str = "pliantdb.dev/member";
 

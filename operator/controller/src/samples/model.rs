@@ -230,6 +230,7 @@ impl Model {
         plan.add_restart(restart);
         match plan.next {
             Next::Restart(pod) => self.restart(&pod.name_any()),
+            Next::RestartAll(_) => panic!("the model has no cluster of an old release"),
             Next::Do(step) => self.execute(step),
             Next::Wait(_) => {}
             Next::Problem(problem) => panic!("{problem:?}"),

@@ -37,6 +37,7 @@ use self::execute::steps::Nodes;
 use self::observe::fetch::Observed;
 use self::observe::{fencing, platform, pods};
 use self::plan::PlannerInput;
+use self::plan::rollout::full_restart::FullRestart;
 use self::topology::Topology;
 use self::validate::{FieldError, ValidCluster, validate};
 use crate::metrics::Outcome;
@@ -160,6 +161,7 @@ impl Reconciliation<'_> {
     async fn validate(&self) -> Result<ValidCluster, EarlyExit> {
         let mut valid = validate(self.cluster, &self.context.settings).map_err(EarlyExit::InvalidSpec)?;
         valid.is_openshift = platform::is_openshift(self.context).await?;
+        valid.full_restart = FullRestart::of(self.cluster, &self.observed.nodes);
         Topology::choose(&mut valid, &self.observed);
         exposure::restrict(&mut valid, &self.observed);
         for live in self

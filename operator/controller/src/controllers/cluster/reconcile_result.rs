@@ -78,6 +78,8 @@ pub enum Problem {
     DataLost(String),
     /// `spec.bootstrap` cannot be restored.
     RestoreFailed(String),
+    /// The nodes can be upgraded only by restarting all of them, which the owner must approve.
+    UpgradeRequired(String),
     /// A transient failure keeps recurring.
     Failing(String),
 }

@@ -119,13 +119,16 @@ fn requeue_interval(result: &ReconcileResult, observed: &Observed) -> Duration {
     }
     // A node without data stays unready until it is joined, so no watch reports when it starts to answer.
     let is_silent = |report| matches!(report, &NodeReport::Starting(_) | &NodeReport::Unreachable(_));
-    let is_restore_stuck = matches!(result.problem, Some(Problem::RestoreFailed(_)));
-    let idle =
-        if is_restore_stuck || diagnosis::has_suspects(observed) || observed.nodes.values().any(is_silent) {
-            intervals::REQUEUE_STUCK
-        } else {
-            intervals::REQUEUE_IDLE
-        };
+    // No watch reports the annotation that approves an upgrade.
+    let is_stuck = matches!(
+        result.problem,
+        Some(Problem::RestoreFailed(_) | Problem::UpgradeRequired(_))
+    );
+    let idle = if is_stuck || diagnosis::has_suspects(observed) || observed.nodes.values().any(is_silent) {
+        intervals::REQUEUE_STUCK
+    } else {
+        intervals::REQUEUE_IDLE
+    };
     let Some(cluster_report) = &result.cluster else {
         return idle;
     };

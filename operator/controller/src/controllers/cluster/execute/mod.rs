@@ -170,6 +170,13 @@ impl Reconciliation<'_> {
                 restart_pod(self.context, self.cluster, &pod).await?;
                 ReconcileResult::new(Activity::Restarting(pod.name_any()))
             }
+            Next::RestartAll(outdated) => {
+                for pod in &outdated {
+                    restart_pod(self.context, self.cluster, pod).await?;
+                }
+                let names: Vec<String> = outdated.iter().map(ResourceExt::name_any).collect();
+                ReconcileResult::new(Activity::Restarting(names.join(", ")))
+            }
             Next::Do(step) => self.send(&step, plan, operations).await?,
         })
     }
@@ -273,15 +280,30 @@ pub async fn next_restart(
     operations: &mut Operations,
     now: Timestamp,
 ) -> Result<(Next, Option<Problem>), Error> {
-    let next = rollout::next(&observed.sets, &observed.nodes, &valid.schedule, operations, now);
-    if let Some(successor) = eviction::successor(observed) {
+    let next = match &valid.full_restart {
+        Some(restart) => restart.next(&observed.sets, &observed.nodes),
+        None => rollout::next(&observed.sets, &observed.nodes, &valid.schedule, operations, now),
+    };
+    // Upgraded nodes refuse a promotion until the others have restarted.
+    let is_upgrading = valid
+        .full_restart
+        .as_ref()
+        .is_some_and(|restart| restart.is_approved);
+    if let Some(successor) = eviction::successor(observed).filter(|_| !is_upgrading) {
         return Ok((rollout::transfer_leadership(successor), None));
     }
     // The node would not start again.
     if observed.master_key.conflict.is_some() {
         return Ok((Next::Nothing, None));
     }
-    if let Next::Restart(pod) = &next
+    let first = match &next {
+        Next::Restart(pod) => Some(&**pod),
+        Next::RestartAll(outdated) => outdated.first(),
+        // Another change may take precedence, but the owner must still see the problem.
+        Next::Problem(problem) => return Ok((next.clone(), Some(problem.clone()))),
+        _ => None,
+    };
+    if let Some(pod) = first
         && let Some(refusal) = dry_run::check_restart(context, valid, observed, pod).await?
     {
         return Ok((Next::Nothing, Some(Problem::Refused(refusal))));

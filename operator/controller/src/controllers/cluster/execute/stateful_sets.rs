@@ -150,7 +150,12 @@ async fn choose_release(
 ) -> Result<(Record, Held, Option<String>), Error> {
     // A newer image would not start. Validation reports the missing issuer.
     let lacks_issuer = valid.jwt.as_ref().is_some_and(|jwt| jwt.issuer.is_none());
-    if let Some(recorded) = set.record.as_ref().filter(|_| lacks_issuer) {
+    let is_approved = valid.full_restart.as_ref().map(|restart| restart.is_approved);
+    if let Some(recorded) = set
+        .record
+        .as_ref()
+        .filter(|_| lacks_issuer || is_approved == Some(false))
+    {
         return Ok((recorded.clone(), Held::No, None));
     }
     let mut built = build::release(valid, group);
@@ -160,7 +165,11 @@ async fn choose_release(
     {
         built.clone_from(&recorded.release);
     }
-    let (chosen, held) = release::choose(group, set.record.clone(), built, &valid.schedule, is_broken, now);
+    let (chosen, held) = if is_approved == Some(true) {
+        release::choose_now(group, set.record.clone(), built, now)
+    } else {
+        release::choose(group, set.record.clone(), built, &valid.schedule, is_broken, now)
+    };
     if let Some(recorded) = set
         .record
         .as_ref()

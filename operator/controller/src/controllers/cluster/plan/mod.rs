@@ -99,6 +99,8 @@ pub enum Next {
     Do(Step),
     /// Delete this pod, so that it is recreated from the current template.
     Restart(Box<Pod>),
+    /// Delete these pods without waiting for any of them.
+    RestartAll(Vec<Pod>),
     /// Wait, for this reason.
     Wait(String),
     /// Wait for human intervention.
@@ -151,7 +153,12 @@ impl Plan {
     /// Merges in the next action of a rolling restart. Other changes take precedence, unless the pod is unready: its
     /// restart may be what fixes the cluster.
     pub fn add_restart(&mut self, restart: Next) {
-        let is_urgent = matches!(&restart, Next::Restart(pod) if !pods::is_ready(pod));
+        let is_urgent = match &restart {
+            Next::Restart(pod) => !pods::is_ready(pod),
+            // Once one node is upgraded, the cluster may accept no other change.
+            Next::RestartAll(_) => true,
+            _ => false,
+        };
         let is_forcing = matches!(self.next, Next::Do(Step::Force { .. }));
         // The request is not sent this time, so it must not be recorded as running.
         if let Some(promotion) = self.promotion.as_mut().filter(|_| is_urgent && is_forcing) {

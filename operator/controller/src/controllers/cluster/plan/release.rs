@@ -96,6 +96,15 @@ pub fn choose(
     }
 }
 
+/// Chooses the `built` release regardless of windows, and even if the spec is unchanged.
+pub fn choose_now(group: &Group, recorded: Option<Record>, built: Release, now: Timestamp) -> (Record, Held) {
+    let outdated = recorded.map(|recorded| Record {
+        request: String::new(),
+        ..recorded
+    });
+    choose(group, outdated, built, &Schedule::default(), false, now)
+}
+
 /// The remainder of a started upgrade with `nodes` restarts to go, and whether the next restart may start.
 pub fn remaining_upgrade(
     set: &str,
@@ -183,6 +192,18 @@ mod tests {
         assert_eq!((Some(chosen), held), (before, Held::No));
         let new = choose(&group, None, release, &schedule, false, NOW);
         assert_eq!(new.1, Held::No, "a new cluster");
+    }
+
+    #[test]
+    fn approved_full_restart_applies_a_held_release() {
+        let (group, old) = built("example.test/node:1");
+        let (_, newer) = built("example.test/newer:2");
+        let (chosen, _) = choose_now(&group, recorded(&group, &old), newer.clone(), NOW);
+        assert_eq!((&chosen.release, chosen.upgrades), (&newer, 1));
+        assert_eq!(
+            choose_now(&group, Some(chosen.clone()), newer, NOW),
+            (chosen, Held::No)
+        );
     }
 
     #[test]

@@ -38,6 +38,7 @@ pub(super) fn degraded(
         Problem::LeaderLost(message) => ("LeaderLost", message.clone()),
         Problem::DataLost(message) => ("DataLost", message.clone()),
         Problem::RestoreFailed(message) => ("RestoreFailed", message.clone()),
+        Problem::UpgradeRequired(message) => ("UpgradeRequired", message.clone()),
         Problem::Failing(message) => ("Failing", message.clone()),
     });
     let diagnosis = &observed.diagnosis;

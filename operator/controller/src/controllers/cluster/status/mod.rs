@@ -129,6 +129,7 @@ pub fn status(
         nodes: replicas.map(|status| status.replicas).sum(),
         ready_nodes: ready_nodes(observed),
         cluster: members.cluster,
+        apply_version: plan::rollout::full_restart::apply_version(cluster, &observed.nodes),
         mode: members.mode,
         leader: members.leader,
         members: members.members,

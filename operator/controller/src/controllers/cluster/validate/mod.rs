@@ -20,6 +20,7 @@ use pliant_crds::{
 
 use self::pod_additions::PodAdditions;
 use super::certificates::Names;
+use super::plan::rollout::full_restart::FullRestart;
 use super::rebalance;
 use super::topology::Topology;
 use crate::maintenance::window_permits::Schedule;
@@ -83,6 +84,8 @@ pub struct ValidCluster {
     pub skips_dry_run: bool,
     /// Whether the pods run on OpenShift. The resource does not say, so the caller of [`validate`] sets it.
     pub is_openshift: bool,
+    /// Set while the nodes cannot restart one at a time. The caller of [`validate`] sets it from their reports.
+    pub full_restart: Option<FullRestart>,
     pub roles: ValidRoles,
     /// It depends on the observed state, so the caller of [`validate`] sets it.
     pub topology: Topology,
@@ -284,6 +287,7 @@ pub fn validate(cluster: &PliantCluster, settings: &Settings) -> Result<ValidClu
             .get(names::SKIP_DRY_RUN_ANNOTATION)
             .is_some_and(|value| value == "true"),
         is_openshift: false,
+        full_restart: None,
         roles,
         topology: Topology::default(),
     })

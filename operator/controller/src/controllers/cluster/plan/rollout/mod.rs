@@ -1,5 +1,6 @@
 //! Chooses the next pod of a rolling restart. Pure.
 
+pub mod full_restart;
 #[cfg(test)]
 mod tests;
 

@@ -1,8 +1,10 @@
 //! Rolling restarts of healthy and unhealthy clusters.
 
+use super::full_restart::FullRestart;
 use super::*;
 use crate::controllers::cluster::plan::release::{Record, Release};
 use crate::controllers::cluster::plan::samples;
+use crate::controllers::cluster::reconcile_result::Problem;
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 use serde_json::json;
 
@@ -279,4 +281,101 @@ fn leadership_goes_to_a_node_that_holds_every_database() {
         ],
     );
     assert_eq!(next_of(&sets, Some(&status)), transfer_leadership("c".into()));
+}
+
+/// The reports of these members of a cluster of 0.1.1.
+fn old_reports(responding: &[&str]) -> BTreeMap<String, NodeReport> {
+    let mut status = samples::status("shop-2", &["shop-0", "shop-1", "shop-2"]);
+    status.apply_version = 5;
+    let mut reports = samples::reports(&status);
+    reports.retain(|name, _| responding.contains(&name.as_str()));
+    reports
+}
+
+fn full_restart(is_approved: bool) -> FullRestart {
+    let mut cluster = crate::samples::cluster();
+    let annotation = (names::RESTART_ALL_ANNOTATION.to_owned(), is_approved.to_string());
+    cluster.annotations_mut().extend([annotation]);
+    FullRestart::of(&cluster, &old_reports(&["shop-0"])).expect("an old cluster")
+}
+
+/// The pods that an approved full restart deletes next. `second` is the revision of `shop-1`, and whether it is ready.
+fn restarts_together(second: (&str, bool), responding: &[&str]) -> Vec<String> {
+    let pods = [
+        pod("shop-0", "old", true),
+        pod("shop-1", second.0, second.1),
+        pod("shop-2", "old", true),
+    ];
+    match full_restart(true).next(&sets(2, 2, &pods), &old_reports(responding)) {
+        Next::RestartAll(pods) => pods.iter().map(ResourceExt::name_any).collect(),
+        Next::Wait(_) => Vec::new(),
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn full_restart_is_needed_below_version_11_also_while_no_node_responds() {
+    let mut cluster = crate::samples::cluster();
+    let (silent, mut status) = (BTreeMap::new(), samples::quorum(&["shop-0"]));
+    assert_eq!(FullRestart::of(&cluster, &silent), None);
+    cluster.status.get_or_insert_default().apply_version = Some(10);
+    assert!(FullRestart::of(&cluster, &silent).is_some_and(|restart| !restart.is_approved));
+    status.apply_version = 11;
+    assert_eq!(FullRestart::of(&cluster, &samples::reports(&status)), None);
+}
+
+#[test]
+fn full_restart_deletes_no_pod_without_approval_and_names_the_command() {
+    let pods = [pod("shop-0", "old", true), pod("shop-1", "old", false)];
+    let next = full_restart(false).next(&sets(2, 2, &pods), &old_reports(&["shop-0"]));
+    assert!(
+        matches!(&next, Next::Problem(Problem::UpgradeRequired(message))
+            if message.contains("apply version 5") && message.ends_with("pliantdb.dev/restart-all-nodes=true")),
+        "{next:?}"
+    );
+}
+
+#[test]
+fn full_restart_tries_one_follower_and_then_restarts_all_others() {
+    let (all, others) = (["shop-0", "shop-1", "shop-2"], ["shop-0", "shop-2"]);
+    assert_eq!(restarts_together(("old", true), &all), ["shop-1"]);
+    assert!(
+        restarts_together(("new", false), &others).is_empty(),
+        "it has not started"
+    );
+    assert_eq!(
+        restarts_together(("bad", false), &others),
+        ["shop-1"],
+        "the spec was corrected"
+    );
+    assert_eq!(restarts_together(("new", false), &all), others);
+}
+
+#[test]
+fn full_restart_waits_for_a_missing_pod_and_for_the_stateful_set() {
+    let (restart, reports) = (full_restart(true), old_reports(&["shop-0", "shop-2"]));
+    let pods = [pod("shop-0", "old", true), pod("shop-2", "old", true)];
+    assert!(matches!(
+        restart.next(&sets(3, 2, &pods), &reports),
+        Next::Wait(_)
+    ));
+    let mut incomplete = sets(
+        2,
+        2,
+        &[pod("shop-1", "old", true), pods[0].clone(), pods[1].clone()],
+    );
+    incomplete.get_mut("shop").expect("a set").pods.remove(0);
+    assert!(matches!(restart.next(&incomplete, &reports), Next::Wait(_)));
+}
+
+#[test]
+fn full_restart_reports_a_spec_that_still_has_an_old_release() {
+    let next = |is_ready| {
+        full_restart(true).next(
+            &sets(2, 2, &[pod("shop-0", "new", is_ready)]),
+            &old_reports(&["shop-0"]),
+        )
+    };
+    assert!(matches!(next(true), Next::Problem(Problem::UpgradeRequired(_))));
+    assert!(matches!(next(false), Next::Wait(_)));
 }
