@@ -51,7 +51,7 @@ impl Resharding {
             let at = (number / 2 * 7 % DEFAULT_SLOTS) as f64 + 0.25;
             bodies.resize(self.namespaces.len(), serde_json::json!({ "at": at }).to_string());
         }
-        // A fraction is refused before apply version 11, and if a shard starts there already.
+        // A fraction is refused if a shard starts there already.
         bodies.push("{}".to_owned());
         self.splits.push(self.spawn("POST", "shards/split", bodies));
     }

@@ -302,7 +302,7 @@ impl Member {
     /// The meta leader's observations about rebalancing.
     ///
     /// # Errors
-    /// [`ChangeError::Unavailable`] if no meta leader with apply version 2 responds.
+    /// [`ChangeError::Unavailable`] if no meta leader responds.
     pub async fn rebalance_progress(&self) -> Result<RebalanceProgress, ChangeError> {
         self.client.rebalance_progress().await
     }

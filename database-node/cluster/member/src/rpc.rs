@@ -41,7 +41,7 @@ pub(crate) enum MemberRequest {
     Authority,
     /// To any node: report whether its disk is too full for writes.
     DiskFull,
-    /// Report the progress of rebalancing. Requires apply version 2.
+    /// Report the progress of rebalancing.
     RebalanceProgress,
     /// Report the leader, size and load of every shard. An older node responds with [`MemberResponse::Busy`].
     ShardUsage,

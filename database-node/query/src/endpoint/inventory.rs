@@ -31,7 +31,7 @@ pub(crate) struct Inventory {
     pub(crate) reads_user: bool,
     pub(crate) user_attributes: BTreeSet<String>,
     pub(crate) reads_now: bool,
-    /// Whether an expression or a path needs apply version 9.
+    /// Whether an expression or a path is an [extended part](crate::Definition::extended_part).
     pub(crate) is_extended: bool,
 }
 

@@ -46,7 +46,7 @@ pub struct Endpoint {
     /// The declared ones, and `offset`.
     pub(crate) parameters: Fields,
     pub(crate) inventory: Inventory,
-    /// Whether it needs apply version 9.
+    /// Whether it has an [extended part](crate::Definition::extended_part).
     pub(crate) is_extended: bool,
     /// The conditions of the row rule that do not read the document.
     pub(crate) caller_rule: Vec<Condition>,

@@ -196,7 +196,7 @@ impl Schema {
     }
 }
 
-/// Returns the first path that overlaps another, which needs apply version 9.
+/// Returns the first path that overlaps another, which 0.1.1 refused.
 pub(crate) fn check_unambiguous(
     endpoints: &BTreeMap<ApiName, Endpoint>,
 ) -> Result<Option<String>, SchemaError> {

@@ -40,7 +40,7 @@ pub(crate) struct Context<'a> {
     separates_users: bool,
     /// The conditions of that rule that do not read the document.
     pub(super) caller_rule: Vec<Condition>,
-    /// Whether something other than an expression needs apply version 9.
+    /// Whether something other than an expression is an extended part.
     pub(super) is_extended: Cell<bool>,
     /// The collections that expressions other than rules read through relations.
     pub(crate) looked_up: RefCell<BTreeSet<CollectionName>>,

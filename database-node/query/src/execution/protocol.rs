@@ -113,9 +113,9 @@ pub(crate) enum ReadKind {
     /// Reads documents as they are stored.
     Stored(CollectionName, Vec<DocumentId>),
     Select(Selection),
-    /// Like `Select`, with the owners of its unique key already looked up. Sent only from apply version 6 on.
+    /// Like `Select`, with the owners of its unique key already looked up.
     SelectOwned(Selection, Vec<DocumentId>),
-    /// A part of a query that the coordinator finishes. It and `Find` are sent only from apply version 9 on.
+    /// A part of a query that the coordinator finishes.
     Step(Selection, Strategy, Output),
     Find(Selection, CollectionName, Find),
     /// Scans for this many documents that have one of the keys of an index that is not built. A row's order is the key. Sent only

@@ -240,7 +240,7 @@ impl Aggregation {
             .chain(self.measures.iter().map(|measure| &measure.path))
     }
 
-    /// Whether it needs apply version 9, even if all its paths are stored fields.
+    /// Whether it is an extended part, even if all its paths are stored fields.
     pub(crate) fn is_extended(&self) -> bool {
         self.paths().any(FieldPath::is_multiple)
             || self

@@ -29,7 +29,7 @@ pub struct Model {
     pub(crate) warnings: Vec<String>,
     /// The errors in the collections' row rules. Every endpoint that such a rule applies to is faulty.
     rule_faults: Vec<SchemaError>,
-    /// The first row rule or endpoint that needs apply version 9.
+    /// The first row rule or endpoint that has an extended part.
     pub(crate) extended_part: Option<String>,
 }
 

@@ -35,7 +35,7 @@ pub(crate) enum QueueRequest {
     Command(DatabaseName, Body),
     /// Returns `Load`, with the peak of this period.
     Load(Duration),
-    /// Reports that a database has receipts, which will expire. Returns `Done`. Sent only from apply version 9 on.
+    /// Reports that a database has receipts, which will expire. Returns `Done`.
     Sweep(DatabaseName),
 }
 

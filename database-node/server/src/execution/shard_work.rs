@@ -26,7 +26,7 @@ pub(crate) enum ShardWork {
     Open(Purpose),
     /// Reads from the shard as it is now.
     Read(Request),
-    /// Like `Propose`, but queues for locks. This and the following are sent only from apply version 6 on.
+    /// Like `Propose`, but queues for locks.
     ProposeInTurn(ShardOperation),
     /// Reads the shard's part of a short read across shards, at `at` or later.
     Observe {

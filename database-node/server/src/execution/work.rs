@@ -48,7 +48,6 @@ pub(crate) enum Work {
 
     /// Work for one shard, and the slots that the sender expects it to have.
     Shard(Option<Range<Subslot>>, ShardWork),
-    /// Sent only from apply version 4 on.
     Declared(DeclaredWork),
 }
 
@@ -65,9 +64,8 @@ pub(crate) enum DeclaredWork {
         command: Body,
         is_repeatable: bool,
     },
-    /// Computes the transaction of a call that writes. Sent only from apply version 5 on.
+    /// Computes the transaction of a call that writes.
     Plan(Call),
-    /// Sent only from apply version 9 on.
     Find(Box<FindRequest>),
 }
 

@@ -69,7 +69,7 @@ pub trait Proposer: Send + Sync {
         APPLY_VERSION
     }
 
-    /// The first subslot of each of the database's shards, if operations get apply version 11 or later. It may be outdated.
+    /// The first subslot of each of the database's shards. It may be outdated.
     #[doc(hidden)]
     fn shard_starts(&self) -> Option<Vec<Subslot>> {
         None

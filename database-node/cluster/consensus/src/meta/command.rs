@@ -93,9 +93,9 @@ pub enum MetaCommand {
         /// The complete new set.
         attributes: BTreeMap<String, String>,
     },
-    /// Changes placement or rebalancing. Proposing it before apply version 2 would halt older nodes.
+    /// Changes placement or rebalancing, from apply version 2.
     Rebalance(RebalanceCommand),
-    /// Creates a database with a given layout. Proposing it before apply version 3 would halt older nodes.
+    /// Creates a database with a given layout, from apply version 3.
     CreateShardedDatabase { name: DatabaseName, layout: Layout },
     /// Splits or merges shards, from apply version 3.
     Reshard(ReshardCommand),

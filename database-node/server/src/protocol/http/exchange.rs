@@ -475,7 +475,7 @@ impl Exchange {
             Some(key) => Err(Problem::invalid(
                 IDEMPOTENCY_KEY,
                 &key.to_string(),
-                "Idempotency-Key is only supported on writes of documents and keys, on queued endpoints, and from apply version 9 on endpoints that write: remove the header",
+                "Idempotency-Key is only supported on writes of documents and keys, and on endpoints that write or are queued: remove the header",
             )),
         }
     }

@@ -71,7 +71,7 @@ pub enum RecoveryOperation {
         /// The entry's timestamp must be later.
         at: Timestamp,
     },
-    /// Divides the packed segment of a new shard as the base is divided. It precedes the loads, and needs apply version 11.
+    /// Divides the packed segment of a new shard as the base is divided. It precedes the loads.
     CreateSegments {
         /// With both ends of the shard.
         boundaries: Vec<Subslot>,

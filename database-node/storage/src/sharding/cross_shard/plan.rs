@@ -145,7 +145,7 @@ pub fn unique_lookups(operation: &Operation, metadata: &DatabaseMetadata) -> Vec
 /// A transaction, by shard.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {
-    /// See [`super::TransactionId::home`]. Below apply version 11, the coordinator must floor it.
+    /// See [`super::TransactionId::home`].
     pub home_slot: Subslot,
     pub request: Option<RequestId>,
     /// What the commit itself applies.

@@ -31,14 +31,14 @@ pub enum ShardRead {
     /// Keeps the position of a removed variant.
     Retired,
     Declared(pliantdb_query::Read),
-    /// The documents that have these keys of a unique index. Sent only from apply version 6 on.
+    /// The documents that have these keys of a unique index.
     Owners {
         /// That of the sender's declared schema.
         generation: u64,
         view: ViewId,
         keys: Vec<Vec<u8>>,
     },
-    /// A base block, for a backup. This and the next are sent only from apply version 10 on.
+    /// A base block, for a backup.
     Block {
         /// The segment's first subslot.
         slot: Subslot,
