@@ -1,4 +1,4 @@
-//! Transactions and reads across shards (docs/decisions/0012-shards.md). The server and the simulator both run this code, and
+//! Transactions and reads across shards (docs/internals/shards.md). The server and the simulator both run this code, and
 //! supply its I/O and its time through traits.
 
 #![allow(

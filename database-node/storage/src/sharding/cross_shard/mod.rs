@@ -1,4 +1,4 @@
-//! Transactions and reads across the shards of one database (docs/decisions/0012-shards.md). This module has no
+//! Transactions and reads across the shards of one database (docs/internals/shards.md). This module has no
 //! network I/O: a cluster node drives it.
 //!
 //! A transaction's home is the shard of its first document. The home's leader coordinates a two-phase commit:
