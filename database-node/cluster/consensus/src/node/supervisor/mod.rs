@@ -452,10 +452,8 @@ impl<L: OrderedStore> Node<L> {
         self.fail_over(now, &meta);
         self.propose_requested_force(now, &meta);
         self.confirm_forced(now, &meta);
-        if meta.is_upgraded() {
-            self.advance_transfers(now, &meta);
-            self.rebalance(now, &meta);
-        }
+        self.advance_transfers(now, &meta);
+        self.rebalance(now, &meta);
     }
 
     fn send_desired_memberships(&mut self, now: Now, meta: &Meta) {

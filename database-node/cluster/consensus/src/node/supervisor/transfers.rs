@@ -215,7 +215,7 @@ impl<L: OrderedStore> Node<L> {
     }
 
     pub(super) fn advance_transfers(&mut self, now: Now, meta: &Meta) {
-        let Some(supervisor) = &mut self.supervisor else {
+        let Some(supervisor) = self.supervisor.as_mut().filter(|_| meta.is_upgraded()) else {
             return;
         };
         let transfers = &meta.resharding().transfers;

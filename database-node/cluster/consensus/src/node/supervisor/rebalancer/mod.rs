@@ -307,7 +307,8 @@ impl<L: OrderedStore> Node<L> {
 
     pub(super) fn rebalance(&mut self, now: Now, meta: &Meta) {
         let applied = self.meta_applied();
-        let Some(supervisor) = self.supervisor.as_mut().filter(|_| meta.is_planner_active()) else {
+        let is_active = meta.is_upgraded() && meta.is_planner_active();
+        let Some(supervisor) = self.supervisor.as_mut().filter(|_| is_active) else {
             return;
         };
         for command in Rebalancer::next_commands(supervisor, meta, now, applied) {
