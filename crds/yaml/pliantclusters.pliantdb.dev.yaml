@@ -1943,8 +1943,7 @@ spec:
                   bandwidth:
                     description: >-
                       Bytes per second, shared by all moves in the cluster, including repair and
-                      scale-in. At least 1Ki. If unset, the nodes pace moves automatically; before apply
-                      version 8, the limit is then 32Mi.
+                      scale-in. At least 1Ki. If unset, the nodes pace moves automatically.
                     maxLength: 24
                     nullable: true
                     pattern: ^[0-9]{1,15}(\.[0-9]{1,3})?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
@@ -1957,7 +1956,7 @@ spec:
                   maxConcurrentMoves:
                     description: >-
                       The maximum number of moves that run at once, from 1 to 64. If unset, it is
-                      automatic; before apply version 8, it is then 2.
+                      automatic.
                     format: int32
                     maximum: 64.0
                     minimum: 1.0
@@ -2518,6 +2517,13 @@ spec:
             description: The observed state of the cluster.
             nullable: true
             properties:
+              applyVersion:
+                description: >-
+                  The apply version that the nodes last reported. Below 11, they upgrade only by
+                  restarting together.
+                format: int32
+                nullable: true
+                type: integer
               cluster:
                 description: The cluster ID. Once it is set, no node bootstraps a new cluster.
                 nullable: true

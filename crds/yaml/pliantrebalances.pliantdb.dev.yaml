@@ -85,9 +85,7 @@ spec:
                 format: int64
                 type: integer
               closes:
-                description: >-
-                  The end of that period. Unfinished transfers resume in the next; before apply
-                  version 8, they are rolled back.
+                description: The end of that period. Unfinished transfers resume in the next.
                 format: date-time
                 nullable: true
                 type: string

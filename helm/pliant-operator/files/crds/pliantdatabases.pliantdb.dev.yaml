@@ -310,9 +310,8 @@ spec:
                 type: integer
               slots:
                 description: >-
-                  The number of hash slots. From apply version 11 it does not limit the shards,
-                  because they can divide a slot. Defaults to 16, or to 64 for more than 16 shards.
-                  Immutable.
+                  The number of hash slots. It does not limit the shards, because they can divide
+                  a slot. Defaults to 16, or to 64 for more than 16 shards. Immutable.
                 format: int32
                 maximum: 256.0
                 minimum: 1.0
