@@ -128,6 +128,9 @@ fn summary(status: &StatusWithHealth, full_disks: &[String]) -> String {
             "warning      there is no meta leader, so the status of the other nodes is unknown".to_owned(),
         );
     }
+    if let Some(pending) = &status.upgrade_pending {
+        lines.push(format!("warning      {pending}"));
+    }
     if !full_disks.is_empty() {
         lines.push(format!(
             "degraded     the disk is full on {}, so writes to the shards led there fail; add space, or delete data",

@@ -19,6 +19,9 @@ pub struct StatusWithHealth {
     /// The databases that are being restored, or await their restore. They are not served yet.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub restoring: Vec<DatabaseName>,
+    /// Why the responding node serves no clients, if it waits for the upgrade of other nodes.
+    #[serde(default, rename = "upgradePending", skip_serializing_if = "Option::is_none")]
+    pub upgrade_pending: Option<String>,
 }
 
 impl StatusWithHealth {
@@ -35,6 +38,7 @@ impl From<ClusterStatus> for StatusWithHealth {
             status,
             health: None,
             restoring: Vec::new(),
+            upgrade_pending: None,
         }
     }
 }

@@ -11,6 +11,8 @@ use super::protocol::{self, CallError, Request, Transport};
 
 /// How often a database's export or load may lose its state on the nodes. A rolling restart causes that once per node.
 const MAX_ATTEMPTS: u32 = 20;
+/// How long a request is retried before the reason is logged. An election takes less.
+const QUIET_RETRIES: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy)]
 pub struct Client<'a> {
@@ -36,11 +38,14 @@ impl<'a> Client<'a> {
         payload: &[u8],
     ) -> Result<(R::Response, Vec<u8>), CallError> {
         let (start, mut backoff) = (Instant::now(), self.backoff());
-        let mut alternative = None;
+        let (mut alternative, mut is_reported) = (None, false);
         loop {
             match protocol::call(self.transport, preferred, request, payload) {
                 Err(CallError::Unavailable(reason)) if start.elapsed() < self.retry_timeout => {
-                    tracing::debug!(request = R::NAME, %reason, "The cluster is unavailable; retrying");
+                    if !is_reported && start.elapsed() >= QUIET_RETRIES {
+                        tracing::warn!(request = R::NAME, %reason, "The cluster is unavailable; retrying");
+                        is_reported = true;
+                    }
                     // The preferred node may be partitioned from the others.
                     std::mem::swap(&mut preferred, &mut alternative);
                     thread::sleep(backoff.next_delay());

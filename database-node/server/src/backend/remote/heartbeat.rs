@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use pliantdb_core::Error;
+use pliantdb_core::{Error, MIN_APPLY_VERSION};
 use tokio::time::{sleep, timeout};
 
 use super::Remote;
@@ -85,6 +85,13 @@ impl Remote {
         else {
             return Err(Error::unexpected_response());
         };
+        // Such nodes would ignore parts of this release's requests, such as an idempotency key.
+        if apply_version < MIN_APPLY_VERSION {
+            return Err(Error::Unavailable(format!(
+                "the storage nodes are at apply version {apply_version}, but this release needs {MIN_APPLY_VERSION}; \
+                 upgrade them first"
+            )));
+        }
         let hash = accounts.map(|(hash, accounts)| {
             self.accounts.replace(accounts);
             hash

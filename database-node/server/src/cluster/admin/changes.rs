@@ -55,7 +55,9 @@ impl Cluster {
     pub(crate) async fn status(&self) -> AdminResult<admin::health::StatusWithHealth> {
         let status = self.member.status().await;
         let mut status = status.map_err(|error| AdminError::Unavailable(error.to_string()))?;
+        let pending = self.member.meta().and_then(|meta| meta.check_upgraded().err());
         Ok(admin::health::StatusWithHealth {
+            upgrade_pending: pending.map(|pending| pending.to_string()),
             health: status.health.take(),
             restoring: self.restoring(),
             status: status::to_admin_status(status, self.member.disk_space().is_full()),
