@@ -285,10 +285,7 @@ pub async fn next_restart(
         None => rollout::next(&observed.sets, &observed.nodes, &valid.schedule, operations, now),
     };
     // Upgraded nodes refuse a promotion until the others have restarted.
-    let is_upgrading = valid
-        .full_restart
-        .as_ref()
-        .is_some_and(|restart| restart.is_approved);
+    let is_upgrading = valid.is_full_restart_approved() == Some(true);
     if let Some(successor) = eviction::successor(observed).filter(|_| !is_upgrading) {
         return Ok((rollout::transfer_leadership(successor), None));
     }

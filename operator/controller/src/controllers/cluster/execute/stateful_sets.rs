@@ -88,6 +88,10 @@ async fn reconcile_group(
     now: Timestamp,
 ) -> Result<Option<Problem>, Error> {
     let set = observed.sets.entry(group.set.clone()).or_default();
+    // A new group would start with the spec's image, and one upgraded node keeps an old cluster from serving.
+    if set.record.is_none() && valid.is_full_restart_approved() == Some(false) {
+        return Ok(None);
+    }
     let cluster_status = plan::cluster_status(&observed.nodes);
     let replicas = plan::replicas(&group.set, group.nodes, set.replicas(), cluster_status);
     check_volumes(context, valid, &group.set, set.replicas()..replicas).await?;
@@ -150,7 +154,7 @@ async fn choose_release(
 ) -> Result<(Record, Held, Option<String>), Error> {
     // A newer image would not start. Validation reports the missing issuer.
     let lacks_issuer = valid.jwt.as_ref().is_some_and(|jwt| jwt.issuer.is_none());
-    let is_approved = valid.full_restart.as_ref().map(|restart| restart.is_approved);
+    let is_approved = valid.is_full_restart_approved();
     if let Some(recorded) = set
         .record
         .as_ref()
@@ -231,7 +235,8 @@ async fn apply_stateful_set(
 }
 
 /// Scales down a removed group as its nodes leave the cluster, then deletes its StatefulSet. Failing nodes get the
-/// current image: they may hold the only copy of some data, and the spec can no longer fix them.
+/// current image: they may hold the only copy of some data, and the spec can no longer fix them. In an old cluster, all
+/// get it with the approval of the full restart, because none can leave until then.
 async fn retire(
     context: &Context,
     valid: &ValidCluster,
@@ -245,7 +250,10 @@ async fn retire(
         return Ok(());
     };
     let api = context.api::<StatefulSet>(&valid.namespace);
-    if set.pods.iter().any(pods::is_failing) && build::node_image(live) != Some(valid.image.as_str()) {
+    let is_failing = set.pods.iter().any(pods::is_failing);
+    if valid.is_full_restart_approved().unwrap_or(is_failing)
+        && build::node_image(live) != Some(valid.image.as_str())
+    {
         let container = json!({"name": build::CONTAINER, "image": valid.image});
         let mut template = json!({"spec": {"containers": [container]}});
         // That image may reject the recorded configuration.

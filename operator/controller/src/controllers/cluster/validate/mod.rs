@@ -91,6 +91,13 @@ pub struct ValidCluster {
     pub topology: Topology,
 }
 
+impl ValidCluster {
+    /// `None` if the nodes can restart one at a time.
+    pub fn is_full_restart_approved(&self) -> Option<bool> {
+        self.full_restart.as_ref().map(|restart| restart.is_approved)
+    }
+}
+
 /// The validated `spec.roles`, `spec.servers` and `spec.workers`.
 #[derive(Clone, Debug)]
 pub struct ValidRoles {

@@ -5,7 +5,7 @@
 //!
 //! 1. Without it, the pod template stays as it is, so that not even an evicted pod is upgraded.
 //! 2. With it, the spec's template applies at once, and one pod restarts. A bad image or setting stops only that pod.
-//! 3. When a pod runs the new template, all others restart together.
+//! 3. When a pod with the new template reports that it waits for the others, they all restart together.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -70,10 +70,13 @@ impl FullRestart {
         let old: Vec<&Pod> = sets.values().flat_map(old_pods).collect();
         let outdated = || old.iter().copied().filter(|pod| !pods::is_terminating(pod));
         let upgraded = || all().filter(|pod| !old.contains(pod));
-        let is_member = |pod: &Pod| {
-            !pods::is_terminating(pod) && matches!(reports.get(&pod.name_any()), Some(NodeReport::Member(_)))
+        // A new template may still have an old release, which is no reason to interrupt the clients.
+        let awaits_others = |pod: &Pod| {
+            let report = reports.get(&pod.name_any());
+            !pods::is_terminating(pod)
+                && matches!(report, Some(NodeReport::Member(status)) if status.upgrade_pending.is_some())
         };
-        let is_proven = upgraded().any(is_member);
+        let is_proven = upgraded().any(awaits_others);
         // An unready pod serves nobody, and may be the first one, which a corrected spec has outdated again.
         let due: Vec<Pod> = outdated()
             .filter(|pod| is_proven || !pods::is_ready(pod))

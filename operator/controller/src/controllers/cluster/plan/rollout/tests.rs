@@ -306,7 +306,11 @@ fn restarts_together(second: (&str, bool), responding: &[&str]) -> Vec<String> {
         pod("shop-1", second.0, second.1),
         pod("shop-2", "old", true),
     ];
-    match full_restart(true).next(&sets(2, 2, &pods), &old_reports(responding)) {
+    let mut reports = old_reports(responding);
+    if let Some(NodeReport::Member(status)) = reports.get_mut("shop-1") {
+        status.upgrade_pending = (second == ("new", false)).then(|| "waiting".into());
+    }
+    match full_restart(true).next(&sets(2, 2, &pods), &reports) {
         Next::RestartAll(pods) => pods.iter().map(ResourceExt::name_any).collect(),
         Next::Wait(_) => Vec::new(),
         other => panic!("{other:?}"),
@@ -349,6 +353,12 @@ fn full_restart_tries_one_follower_and_then_restarts_all_others() {
         "the spec was corrected"
     );
     assert_eq!(restarts_together(("new", false), &all), others);
+}
+
+#[test]
+fn new_template_with_an_old_release_restarts_one_pod_at_a_time() {
+    let all = ["shop-0", "shop-1", "shop-2"];
+    assert_eq!(restarts_together(("new", true), &all), ["shop-0"]);
 }
 
 #[test]
