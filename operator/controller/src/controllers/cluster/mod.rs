@@ -6,7 +6,7 @@
 //! 4. `execute`: applies the objects from `build`, then restarts a pod or sends a request to the nodes
 //! 5. `status`: reports the `reconcile_result`; `requeue` then decides when to reconcile again
 //!
-//! `certificates`, `exposure`, `hibernation`, `rebalance` and `topology` each keep the decisions and writes of one feature together.
+//! `certificates`, `exposure`, `hibernation`, `rebalance` and `roles` each keep the decisions and writes of one feature together.
 
 pub mod build;
 pub mod certificates;
@@ -18,10 +18,10 @@ pub mod plan;
 pub mod rebalance;
 pub mod reconcile_result;
 mod requeue;
+mod roles;
 pub mod status;
 #[cfg(test)]
 mod tests;
-mod topology;
 pub mod validate;
 mod watches;
 
@@ -38,7 +38,7 @@ use self::observe::fetch::Observed;
 use self::observe::{fencing, platform, pods};
 use self::plan::PlannerInput;
 use self::plan::rollout::full_restart::FullRestart;
-use self::topology::Topology;
+use self::roles::RolePlan;
 use self::validate::{FieldError, ValidCluster, validate};
 use crate::metrics::Outcome;
 use crate::runtime::apply::check_owner;
@@ -162,7 +162,7 @@ impl Reconciliation<'_> {
         let mut valid = validate(self.cluster, &self.context.settings).map_err(EarlyExit::InvalidSpec)?;
         valid.is_openshift = platform::is_openshift(self.context).await?;
         valid.full_restart = FullRestart::of(self.cluster, &self.observed.nodes);
-        Topology::choose(&mut valid, &self.observed);
+        RolePlan::choose(&mut valid, &self.observed);
         exposure::restrict(&mut valid, &self.observed);
         for live in self
             .observed

@@ -12,12 +12,12 @@ use super::{
 };
 use crate::runtime::names::Component;
 
-/// `None` unless the topology has Deployments.
+/// `None` unless the role plan has Deployments.
 pub fn deployment(cluster: &ValidCluster, component: Component) -> Option<Deployment> {
-    let (image, roles) = (cluster.topology.image.clone()?, &cluster.roles);
+    let (image, roles) = (cluster.role_plan.image.clone()?, &cluster.roles);
     let (replicas, resources) = match component {
         Component::Server => (roles.servers, &roles.server_resources),
-        Component::Worker => (cluster.topology.workers, &roles.worker_resources),
+        Component::Worker => (cluster.role_plan.workers, &roles.worker_resources),
     };
     let group = Group {
         node_selector: Default::default(),
@@ -83,7 +83,7 @@ fn make_stateless(spec: &mut PodSpec, cluster: &ValidCluster, component: Compone
     container.image = Some(image);
     // A flag, because an image without roles would ignore a variable and serve an empty database.
     let role = format!("--role={}", component.name());
-    container.args = Some(match &cluster.topology.held_identity {
+    container.args = Some(match &cluster.role_plan.held_identity {
         Some(held) => ["serve".to_owned(), role]
             .into_iter()
             .chain(held.flags.iter().cloned())
@@ -142,7 +142,7 @@ fn environment(cluster: &ValidCluster, component: Component) -> Vec<EnvVar> {
     let added = &cluster.pod_template.env;
     own.retain(|(name, _)| added.iter().all(|added| added.name != *name));
     let mut features: Vec<EnvVar> = pod::feature_variables(cluster).collect();
-    if let Some(held) = &cluster.topology.held_identity {
+    if let Some(held) = &cluster.role_plan.held_identity {
         features.retain(|feature| !arguments::JWT_VARIABLES.contains(&feature.name.as_str()));
         for (name, value) in &held.variables {
             if added.iter().all(|added| added.name != *name) {

@@ -195,7 +195,7 @@ fn environment(cluster: &ValidCluster, group: &Group) -> Vec<EnvVar> {
         .chain(certificate)
         .chain(master_key_variable(cluster))
         .chain(feature_variables(cluster))
-        .chain(cluster.topology.has_storage_nodes.then(storage_role))
+        .chain(cluster.role_plan.has_storage_nodes.then(storage_role))
         .chain(defaults.map(|name| variable(name, "true".into())))
         .chain(added.iter().cloned())
         .collect()

@@ -22,7 +22,7 @@ pub(super) fn build(cluster: &ValidCluster, live: &[Service]) -> [Service; 4] {
             cluster,
             live,
             names::main(name),
-            if cluster.topology.routes_to_servers {
+            if cluster.role_plan.routes_to_servers {
                 names::stateless_labels(name, names::Component::Server)
             } else {
                 names::labels(name)

@@ -64,7 +64,7 @@ fn fields_that_are_unset_do_not_change_the_request_of_a_released_operator() {
 /// The arguments of a node, a server and a worker.
 fn command_lines(spec: Value) -> [String; 3] {
     let mut cluster = valid(spec);
-    cluster.topology.image = Some(cluster.image.clone());
+    cluster.role_plan.image = Some(cluster.image.clone());
     let [server, worker] = [names::Component::Server, names::Component::Worker].map(|component| {
         let built = deployment(&cluster, component).expect("a Deployment");
         built.spec.expect("a spec").template

@@ -9,7 +9,7 @@ use crate::controllers::cluster::observe::fetch::Observed;
 use crate::controllers::cluster::plan::disruption;
 use crate::controllers::cluster::reconcile_result::{Activity, ReconcileResult};
 use crate::controllers::cluster::validate::ValidCluster;
-use crate::controllers::cluster::{build, record_failure, topology};
+use crate::controllers::cluster::{build, record_failure, roles};
 use crate::runtime::apply::apply;
 use crate::runtime::backoff::FailureKey;
 use crate::runtime::context::Context;
@@ -32,7 +32,7 @@ pub(super) async fn reconcile(
     }
     let mut errors: Vec<Error> = label_error.into_iter().collect();
     errors.extend(apply_all(context, valid, observed).await);
-    errors.extend(topology::reconcile(context, valid, observed).await);
+    errors.extend(roles::reconcile(context, valid, observed).await);
     // Report errors that need human intervention first.
     errors.sort_by_key(|error| match error.failure().kind {
         FailureKind::Refused | FailureKind::NameTaken => 0,

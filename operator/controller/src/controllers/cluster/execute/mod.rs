@@ -102,7 +102,7 @@ impl Reconciliation<'_> {
             &valid.nonfatal_errors,
         );
         if let (Activity::Idle | Activity::UpdateHeld, Some(step)) =
-            (&result.activity, &valid.topology.progress)
+            (&result.activity, &valid.role_plan.progress)
         {
             result.activity = Activity::Changing(step.clone());
         }

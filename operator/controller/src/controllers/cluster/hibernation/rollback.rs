@@ -9,7 +9,7 @@ use crate::controllers::cluster::build;
 use crate::controllers::cluster::observe::fetch::NodeSet;
 use crate::controllers::cluster::observe::{pods, revisions};
 use crate::controllers::cluster::plan::{rollout, volumes};
-use crate::controllers::cluster::topology::ObservedRoles;
+use crate::controllers::cluster::roles::ObservedRoles;
 use crate::controllers::cluster::validate::ValidCluster;
 use crate::runtime::context::Context;
 use crate::runtime::error::Error;

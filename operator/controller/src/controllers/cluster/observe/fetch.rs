@@ -21,7 +21,7 @@ use crate::controllers::cluster::build::{RECORD_KEY, max_unavailable};
 use crate::controllers::cluster::plan::release::Record;
 use crate::controllers::cluster::plan::volumes;
 use crate::controllers::cluster::rebalance;
-use crate::controllers::cluster::topology::ObservedRoles;
+use crate::controllers::cluster::roles::ObservedRoles;
 use crate::nodes::NodeReport;
 use crate::runtime::context::Context;
 use crate::runtime::error::Error;

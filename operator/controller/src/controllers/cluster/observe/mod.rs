@@ -20,7 +20,7 @@ use self::fetch::fetch;
 use self::poller::PollTarget;
 use super::execute::steps::Nodes;
 use super::status::members::MembershipStatus;
-use super::{Reconciliation, plan, topology};
+use super::{Reconciliation, plan, roles};
 use crate::runtime::backoff::FailureKey;
 use crate::runtime::context::Context;
 use crate::runtime::credentials::AdminCredentials;
@@ -52,7 +52,7 @@ impl<'a> Reconciliation<'a> {
                 .and_then(|status| status.cluster.as_deref());
             observed.nodes = nodes.reports(cluster_id).await;
         }
-        observed.roles = topology::observe(context, cluster, &observed, nodes.as_ref()).await?;
+        observed.roles = roles::observe(context, cluster, &observed, nodes.as_ref()).await?;
         Ok(Self {
             context,
             cluster,

@@ -29,7 +29,7 @@ use self::windows::{add_rebalance, disk_fills_before_window, window_too_short};
 use super::observe::fetch::{Observed, own_volume_size};
 use super::plan::{self, volumes};
 use super::reconcile_result::ReconcileResult;
-use super::{build, topology};
+use super::{build, roles};
 use crate::maintenance::window_status;
 use crate::runtime::names;
 
@@ -133,7 +133,7 @@ pub fn status(
         mode: members.mode,
         leader: members.leader,
         members: members.members,
-        roles: topology::status(cluster, &observed.roles),
+        roles: roles::status(cluster, &observed.roles),
         promotion,
         restore: observed.restore.clone(),
         rebalance,

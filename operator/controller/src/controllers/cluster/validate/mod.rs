@@ -22,7 +22,7 @@ use self::pod_additions::PodAdditions;
 use super::certificates::Names;
 use super::plan::rollout::full_restart::FullRestart;
 use super::rebalance;
-use super::topology::Topology;
+use super::roles::RolePlan;
 use crate::maintenance::window_permits::Schedule;
 use crate::runtime::fingerprint::fingerprint;
 use crate::runtime::names;
@@ -88,7 +88,7 @@ pub struct ValidCluster {
     pub full_restart: Option<FullRestart>,
     pub roles: ValidRoles,
     /// It depends on the observed state, so the caller of [`validate`] sets it.
-    pub topology: Topology,
+    pub role_plan: RolePlan,
 }
 
 impl ValidCluster {
@@ -296,7 +296,7 @@ pub fn validate(cluster: &PliantCluster, settings: &Settings) -> Result<ValidClu
         is_openshift: false,
         full_restart: None,
         roles,
-        topology: Topology::default(),
+        role_plan: RolePlan::default(),
     })
 }
 

@@ -1,4 +1,4 @@
-//! The server and worker topology of `spec.roles`.
+//! The servers and workers of `spec.roles`.
 //!
 //! - `planner`: the order of a switch, and the number of workers
 
@@ -12,7 +12,7 @@ use kube::ResourceExt;
 use kube::api::ListParams;
 use pliant_crds::{PliantCluster, Roles};
 
-pub use planner::{ObservedRoles, Topology, status};
+pub use planner::{ObservedRoles, RolePlan, status};
 
 use super::execute::steps::Nodes;
 use super::observe::fetch::Observed;
@@ -103,7 +103,7 @@ pub async fn reconcile(context: &Context, valid: &ValidCluster, observed: &Obser
                 hibernation::start_deployment(context, valid, live, &desired).await
             }
             (Some(desired), _) => apply(context, valid, metadata, &desired).await.map(drop),
-            (None, _) if valid.topology.deletes_deployments => {
+            (None, _) if valid.role_plan.deletes_deployments => {
                 delete::<Deployment>(context, valid, metadata).await
             }
             (None, _) => Ok(()),
@@ -112,7 +112,7 @@ pub async fn reconcile(context: &Context, valid: &ValidCluster, observed: &Obser
     }
     let budget = build::server_budget(valid);
     let live = observed.inventory.get(&budget);
-    if valid.topology.image.is_some() {
+    if valid.role_plan.image.is_some() {
         errors.extend(apply(context, valid, live, &budget).await.err());
     } else if observed.roles.servers.is_none() {
         errors.extend(delete::<PodDisruptionBudget>(context, valid, live).await.err());

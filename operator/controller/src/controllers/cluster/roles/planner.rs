@@ -1,4 +1,4 @@
-//! Decides the next step of a switch between the topologies, and the number of workers. Pure.
+//! Decides the next step of a switch between the values of `spec.roles`, and the number of workers. Pure.
 //!
 //! ```text
 //! to ServerWorker: start the Deployments ─► move the Service ─► restart the nodes as storage
@@ -38,7 +38,7 @@ pub struct ObservedRoles {
 
 /// What to build in this reconciliation. The default is all-in-one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Topology {
+pub struct RolePlan {
     pub has_storage_nodes: bool,
     pub routes_to_servers: bool,
     /// The image of the Deployments, if they should exist. It follows the nodes, and so their maintenance windows.
@@ -127,23 +127,23 @@ impl ObservedRoles {
     }
 }
 
-impl Topology {
-    /// Sets the cluster's topology. A change of the nodes' role counts as a change of their spec.
+impl RolePlan {
+    /// Sets the cluster's role plan. A change of the nodes' role counts as a change of their spec.
     pub fn choose(cluster: &mut ValidCluster, observed: &Observed) {
-        cluster.topology = Self::next(cluster, observed);
+        cluster.role_plan = Self::next(cluster, observed);
         if cluster
-            .topology
+            .role_plan
             .image
             .as_ref()
             .is_some_and(|image| *image != cluster.image)
         {
             let mut sets = observed.sets.values().filter_map(|set| set.stateful_set.as_ref());
-            cluster.topology.held_identity = sets.find_map(build::IdentitySettings::of);
+            cluster.role_plan.held_identity = sets.find_map(build::IdentitySettings::of);
         }
         for group in cluster
             .groups
             .iter_mut()
-            .filter(|_| cluster.topology.has_storage_nodes)
+            .filter(|_| cluster.role_plan.has_storage_nodes)
         {
             for hash in [&mut group.spec_fingerprint, &mut group.resized_fingerprint] {
                 *hash = fingerprint(&(&hash, "storage"));
@@ -289,11 +289,11 @@ mod tests {
 
     /// Whether there are Deployments, whether the Service selects the servers, and whether the nodes only store.
     fn next(desired: Roles, observed: &Observed) -> (bool, bool, bool) {
-        let topology = Topology::next(&cluster(desired), observed);
+        let plan = RolePlan::next(&cluster(desired), observed);
         (
-            topology.image.is_some(),
-            topology.routes_to_servers,
-            topology.has_storage_nodes,
+            plan.image.is_some(),
+            plan.routes_to_servers,
+            plan.has_storage_nodes,
         )
     }
 
@@ -344,7 +344,7 @@ mod tests {
                 ..Load::default()
             });
             assert_eq!(
-                Topology::next(&cluster(Roles::ServerWorker), &observed).workers,
+                RolePlan::next(&cluster(Roles::ServerWorker), &observed).workers,
                 workers
             );
         }
@@ -374,7 +374,7 @@ mod tests {
                 set.stateful_set = serde_json::from_value(live).expect("a StatefulSet");
             }
             let mut valid = spec.clone();
-            Topology::choose(&mut valid, &state);
+            RolePlan::choose(&mut valid, &state);
             let built = build::deployment(&valid, Component::Server).expect("a Deployment");
             json!(built)["spec"]["template"]["spec"]["containers"][0].take()
         };
