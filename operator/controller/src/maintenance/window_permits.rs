@@ -42,14 +42,12 @@ pub struct Operation {
     pub expected: SignedDuration,
 }
 
-/// The pending and started operations that one reconciliation collects.
+/// The pending and started operations that a sub-reconciler reports.
 #[derive(Clone, Debug, Default)]
 pub struct Operations {
     pub pending: Vec<(Operation, Permit)>,
     /// The names of the operations that were started.
     pub started: Vec<String>,
-    /// Whether an operator upgrade is held until the spec changes.
-    pub is_held: bool,
 }
 
 impl Schedule {

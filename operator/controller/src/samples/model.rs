@@ -224,11 +224,10 @@ impl Model {
     /// Executes one action, like a reconciliation. Returns `false` once the cluster is idle.
     pub fn reconcile_once(&mut self, desired: &ValidCluster) -> bool {
         self.advance_kubernetes(desired);
-        let (mut plan, sets, nodes) = (self.plan(desired), self.sets(), self.reports());
+        let (plan, sets, nodes) = (self.plan(desired), self.sets(), self.reports());
         let (schedule, mut operations) = (&desired.schedule, Operations::default());
         let restart = rollout::next(&sets, &nodes, schedule, &mut operations, Timestamp::UNIX_EPOCH);
-        plan.add_restart(restart);
-        match plan.next {
+        match plan.with_restart(&restart).next {
             Next::Restart(pod) => self.restart(&pod.name_any()),
             Next::RestartAll(_) => panic!("the model has no cluster of an old release"),
             Next::Do(step) => self.execute(step),

@@ -2,8 +2,8 @@
 //!
 //! 1. `observe`: reads the objects and the nodes' reports
 //! 2. `validate`: converts the spec into typed values
-//! 3. `plan`: makes the decisions, in pure functions. Those that need the result of a write are called during execution.
-//! 4. `execute`: applies the objects from `build`, then restarts a pod or sends a request to the nodes
+//! 3. `plan`: chooses the next request to the nodes, in pure functions
+//! 4. `execute`: runs the sub-reconcilers, which apply the objects from `build`, then restart a pod or send the request
 //! 5. `status`: reports the `reconcile_result`; `requeue` then decides when to reconcile again
 //!
 //! `certificates`, `exposure`, `hibernation`, `rebalance` and `roles` each keep the decisions and writes of one feature together.
@@ -33,12 +33,15 @@ use kube::ResourceExt;
 use kube::runtime::controller::Action;
 use pliant_crds::PliantCluster;
 
+use self::execute::Outputs;
 use self::execute::steps::Nodes;
 use self::observe::fetch::Observed;
 use self::observe::{fencing, platform, pods};
 use self::plan::PlannerInput;
 use self::plan::rollout::full_restart::FullRestart;
+use self::reconcile_result::ReconcileResult;
 use self::roles::RolePlan;
+use self::status::StatusParts;
 use self::validate::{FieldError, ValidCluster, validate};
 use crate::metrics::Outcome;
 use crate::runtime::apply::check_owner;
@@ -50,7 +53,7 @@ use crate::runtime::error::Error;
 pub use requeue::record_failure;
 pub use watches::run;
 
-/// The state that the stages of one reconciliation share.
+/// The read-only inputs of one reconciliation.
 struct Reconciliation<'a> {
     context: &'a Context,
     cluster: &'a PliantCluster,
@@ -58,8 +61,6 @@ struct Reconciliation<'a> {
     credentials: AdminCredentials,
     /// `None` until the credentials exist.
     nodes: Option<Nodes>,
-    /// A failure to label the pods or to update their budget, until it is recorded as an auxiliary failure.
-    label_error: Option<Error>,
     /// The auxiliary objects' backoff when the reconciliation began.
     auxiliary_backoff: Option<ActiveBackoff>,
 }
@@ -103,35 +104,53 @@ async fn reconcile_once(context: &Context, namespace: &str, name: &str) -> Resul
         context.forget(namespace, name);
         return Ok((Action::await_change(), Outcome::Success));
     };
-    let mut run = Reconciliation::observe(context, &cluster).await?;
-    let attempt = async {
-        run.check_paused()?;
-        // These ignore the backoff and the spec's validity: clients find the leader through the labels, and evictions do
-        // not wait for either.
-        run.label_error = run.label_pods().await.and(run.update_budget().await).err();
-        run.check_backoff()?;
-        let valid = run.validate().await?;
-        if cluster.spec.hibernated && run.may_hibernate() {
-            return Ok(hibernation::enter(context, &valid, &run.observed).await?);
-        }
-        let running =
-            fencing::possibly_running(context, &valid, cluster.status.as_ref(), &run.observed).await?;
-        let now = Timestamp::now();
-        let plan = plan::plan(&PlannerInput::new(&cluster, &valid, &run.observed, &running, now));
-        Ok(run.execute(&valid, plan, now).await?)
-    }
-    .await;
+    let run = Reconciliation::observe(context, &cluster).await?;
+    let mut outputs = Outputs::new(&cluster, &run.observed);
+    let attempt = run.attempt(&mut outputs).await;
 
-    // The rest also runs after an early exit.
-    let (result, interval, outcome) = run.record_attempt(attempt);
-    run.reconcile_rebalancing(&result).await;
-    let has_changed = run.update_status(&result).await?;
-    let requeue_after = run.requeue_after(&result, interval, has_changed);
-    run.update_poller();
+    // The rest also runs after an early exit, and sees the StatefulSets as they were written.
+    let observed = run.observed.with_sets(outputs.sets);
+    let run = Reconciliation { observed, ..run };
+    let (result, interval, outcome) = run.record_attempt(attempt, outputs.label_error.as_ref());
+    let rebalance = run.reconcile_rebalancing(&result).await;
+    let parts = StatusParts {
+        restore: outputs.restore.as_ref(),
+        rebalance: rebalance.as_ref(),
+    };
+    let has_changed = run.update_status(&result, parts).await?;
+    let requeue_after = run.requeue_after(
+        &result,
+        interval,
+        has_changed,
+        &outputs.budget,
+        rebalance.as_ref(),
+    );
+    run.update_poller(rebalance);
     Ok((Action::requeue(requeue_after), outcome))
 }
 
 impl Reconciliation<'_> {
+    /// Validates, plans and executes.
+    async fn attempt(&self, outputs: &mut Outputs) -> Result<ReconcileResult, EarlyExit> {
+        let Self { context, cluster, .. } = *self;
+        let observed = &self.observed;
+        self.check_paused()?;
+        // These ignore the backoff and the spec's validity: clients find the leader through the labels, and evictions do
+        // not wait for either.
+        let labelled = self.label_pods().await;
+        let updated = self.update_budget(&mut outputs.budget).await;
+        outputs.label_error = labelled.and(updated).err();
+        self.check_backoff()?;
+        let valid = self.validate().await?;
+        if cluster.spec.hibernated && self.may_hibernate() {
+            return Ok(hibernation::enter(context, &valid, observed).await?);
+        }
+        let running = fencing::possibly_running(context, &valid, cluster.status.as_ref(), observed).await?;
+        let now = Timestamp::now();
+        let plan = plan::plan(&PlannerInput::new(cluster, &valid, observed, &running, now));
+        Ok(self.execute(&valid, &plan, outputs, now).await?)
+    }
+
     fn check_paused(&self) -> Result<(), EarlyExit> {
         // Finish recreating a StatefulSet even when paused, because orphaned pods would not be restarted.
         if self.cluster.spec.paused && !self.observed.sets.values().any(|set| set.is_being_recreated()) {

@@ -3,7 +3,6 @@
 use jiff::Timestamp;
 use pliant_crds::PromotionStatus;
 
-use super::certificates::Obstacle;
 use super::plan::ModeState;
 use super::validate::FieldError;
 use crate::maintenance::window_status;
@@ -108,33 +107,6 @@ impl ReconcileResult {
 
     pub fn invalid(errors: Vec<FieldError>) -> Self {
         Self::blocked(Problem::InvalidSpec(errors))
-    }
-
-    /// Adds the problems that did not end the reconciliation. Only one is reported: a certificate's, then the action's
-    /// own, then the others in the order of the parameters.
-    pub fn add_problems(
-        &mut self,
-        certificate: Option<Obstacle>,
-        stateful_set: Option<Problem>,
-        auxiliary: Option<Self>,
-        nonfatal_errors: &[FieldError],
-    ) {
-        match certificate {
-            Some(Obstacle::Wait(message)) => self.activity = Activity::Changing(message),
-            Some(Obstacle::Problem(message)) => self.problem = Some(Problem::NoCertificate(message)),
-            None => {}
-        }
-        if matches!(self.activity, Activity::Idle | Activity::UpdateHeld) {
-            // No watch reports when the name is free, or when admission accepts the pod.
-            if matches!(stateful_set, Some(Problem::NameTaken(_) | Problem::Refused(_))) {
-                self.activity = Activity::Blocked;
-            } else if let Some(auxiliary) = &auxiliary {
-                self.activity = auxiliary.activity.clone();
-            }
-        }
-        let invalid = (!nonfatal_errors.is_empty()).then(|| Problem::InvalidSpec(nonfatal_errors.to_vec()));
-        let auxiliary = auxiliary.and_then(|auxiliary| auxiliary.problem);
-        self.problem = self.problem.take().or(stateful_set).or(auxiliary).or(invalid);
     }
 }
 

@@ -6,10 +6,11 @@ use jiff::Timestamp;
 use kube::ResourceExt;
 use pliant_crds::{PliantCluster, Roles};
 
+use super::execute::Budget;
 use super::observe::fetch::Observed;
 use super::observe::{diagnosis, pods};
 use super::reconcile_result::{Activity, Problem, ReconcileResult};
-use super::{EarlyExit, Reconciliation, plan};
+use super::{EarlyExit, Reconciliation, plan, rebalance};
 use crate::maintenance::window_status;
 use crate::metrics::Outcome;
 use crate::nodes::NodeReport;
@@ -22,12 +23,11 @@ impl Reconciliation<'_> {
     pub(super) fn record_attempt(
         &self,
         attempt: Result<ReconcileResult, EarlyExit>,
+        label_error: Option<&Error>,
     ) -> (ReconcileResult, Duration, Outcome) {
         let Self { context, cluster, .. } = *self;
-        let record_label_error = || {
-            let error = self.label_error.as_ref()?;
-            Some(record_failure(&context.auxiliary_failures, cluster, error).retry_in)
-        };
+        let record_label_error =
+            || label_error.map(|error| record_failure(&context.auxiliary_failures, cluster, error).retry_in);
         let result = match attempt {
             Ok(result) => result,
             Err(EarlyExit::InvalidSpec(errors)) => {
@@ -74,15 +74,16 @@ impl Reconciliation<'_> {
         result: &ReconcileResult,
         interval: Duration,
         has_changed: bool,
+        budget: &Budget,
+        rebalance: Option<&rebalance::Report>,
     ) -> Duration {
         if has_changed && result.is_in_progress() {
             return Duration::ZERO;
         }
         let has_roles =
             self.cluster.spec.roles == Roles::ServerWorker || self.observed.roles.has_deployments();
-        let is_recovering = plan::cluster_health(&self.observed.nodes).is_some_and(|status| {
-            !status.unhealthy().is_empty() || self.observed.is_budget_closed == Some(true)
-        });
+        let is_recovering = plan::cluster_health(&self.observed.nodes)
+            .is_some_and(|status| !status.unhealthy().is_empty() || budget.is_closed == Some(true));
         let interval = shorter(interval, is_recovering.then_some(intervals::REQUEUE_IN_PROGRESS));
         // No watch reports when an unready pod's grace period or catch-up ends.
         let has_unready_pod = self.observed.pods().any(|pod| pods::unready_since(pod).is_some());
@@ -94,7 +95,7 @@ impl Reconciliation<'_> {
         let interval = shorter(interval, is_encrypted.then_some(intervals::REQUEUE_ENCRYPTED));
         shorter(
             shorter(interval, has_roles.then_some(intervals::REQUEUE_ROLES)),
-            self.observed.rebalance.as_ref().and_then(|report| report.requeue),
+            rebalance.and_then(|report| report.requeue),
         )
     }
 }

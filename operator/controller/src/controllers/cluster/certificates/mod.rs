@@ -18,5 +18,5 @@ mod subject;
 mod tests;
 mod validity;
 
-pub use ensure::{Obstacle, ensure};
+pub use ensure::{CertificateState, Obstacle, ensure};
 pub use subject::Names;

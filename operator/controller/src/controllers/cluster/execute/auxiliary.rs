@@ -5,6 +5,7 @@ use std::time::Instant;
 use futures::future::join_all;
 use pliant_crds::PliantCluster;
 
+use super::Budget;
 use crate::controllers::cluster::observe::fetch::Observed;
 use crate::controllers::cluster::plan::disruption;
 use crate::controllers::cluster::reconcile_result::{Activity, ReconcileResult};
@@ -23,6 +24,7 @@ pub(super) async fn reconcile(
     cluster: &PliantCluster,
     valid: &ValidCluster,
     observed: &Observed,
+    budget: &Budget,
     label_error: Option<Error>,
 ) -> Result<Option<ReconcileResult>, Error> {
     let failures = &context.auxiliary_failures;
@@ -31,7 +33,7 @@ pub(super) async fn reconcile(
         return Ok(Some(ReconcileResult::from(&pending)));
     }
     let mut errors: Vec<Error> = label_error.into_iter().collect();
-    errors.extend(apply_all(context, valid, observed).await);
+    errors.extend(apply_all(context, valid, observed, budget).await);
     errors.extend(roles::reconcile(context, valid, observed).await);
     // Report errors that need human intervention first.
     errors.sort_by_key(|error| match error.failure().kind {
@@ -57,18 +59,29 @@ pub(super) async fn reconcile(
 }
 
 /// Applies all auxiliary objects, even if some fail, and returns the errors.
-async fn apply_all(context: &Context, valid: &ValidCluster, observed: &Observed) -> Vec<Error> {
+async fn apply_all(
+    context: &Context,
+    valid: &ValidCluster,
+    observed: &Observed,
+    budget: &Budget,
+) -> Vec<Error> {
     let (inventory, objects) = (
         &observed.inventory,
         build::auxiliary_objects(valid, &observed.services),
     );
     let account = &objects.service_account;
-    let budget = &build::node_budget(valid, disruption::blocks_evictions(observed));
+    // The same decision as `update_budget`'s, so a budget that it has just applied is not written again.
+    let desired_budget = &build::node_budget(valid, disruption::blocks_evictions(observed));
     let services = objects.services.iter();
     let services = services.map(|service| apply(context, valid, inventory.get(service), service));
     let (account, budget, services) = tokio::join!(
         apply(context, valid, inventory.get(account), account),
-        apply(context, valid, inventory.get(budget), budget),
+        apply(
+            context,
+            valid,
+            budget.live(observed, desired_budget),
+            desired_budget
+        ),
         join_all(services)
     );
     let services = services.into_iter().map(|applied| applied.map(drop));

@@ -118,6 +118,7 @@ fn missing_annotations(
     pvc: &PersistentVolumeClaim,
     cluster: &str,
     observed: &Observed,
+    restore: Option<&RestoreStatus>,
 ) -> BTreeMap<String, String> {
     let mut missing = BTreeMap::new();
     if names::is_of_cluster(pvc.labels(), cluster) {
@@ -130,10 +131,7 @@ fn missing_annotations(
         let has_current_key = times.is_some_and(|(started, written)| started > written);
         let digest = observed.master_key.digest.clone().filter(|_| has_current_key);
         missing.extend(digest.map(|digest| (DIGEST_ANNOTATION.to_owned(), digest)));
-        let is_complete = !observed
-            .restore
-            .as_ref()
-            .is_some_and(RestoreStatus::is_unfinished);
+        let is_complete = !restore.is_some_and(RestoreStatus::is_unfinished);
         if is_complete && matches!(observed.nodes.get(&pod.name_any()), Some(NodeReport::Member(_))) {
             missing.insert(names::MEMBER_ANNOTATION.to_owned(), "true".to_owned());
         }
@@ -144,13 +142,18 @@ fn missing_annotations(
 
 /// Annotates the cluster's PVCs. The claim template cannot carry the annotations, because it is immutable in existing
 /// StatefulSets. A failure is retried by the next reconciliation.
-pub async fn annotate(context: &Context, cluster: &ValidCluster, observed: &Observed) {
+pub async fn annotate(
+    context: &Context,
+    cluster: &ValidCluster,
+    observed: &Observed,
+    restore: Option<&RestoreStatus>,
+) {
     let api = context.api::<PersistentVolumeClaim>(&cluster.namespace);
     for pvc in observed
         .pvcs()
         .filter(|pvc| pvc.metadata.deletion_timestamp.is_none())
     {
-        let missing = missing_annotations(pvc, &cluster.name, observed);
+        let missing = missing_annotations(pvc, &cluster.name, observed, restore);
         if missing.is_empty() {
             continue;
         }
@@ -180,13 +183,12 @@ mod tests {
             sets: [("shop".into(), set)].into(),
             ..Observed::default()
         };
-        let is_marked = |observed: &Observed| {
-            missing_annotations(&pvc, "shop", observed).contains_key(names::MEMBER_ANNOTATION)
+        let is_marked = |observed: &Observed, restore: Option<&RestoreStatus>| {
+            missing_annotations(&pvc, "shop", observed, restore).contains_key(names::MEMBER_ANNOTATION)
         };
-        assert!(!is_marked(&observed));
+        assert!(!is_marked(&observed, None));
         observed.nodes = reports(&status("shop-0", &["shop-0"]));
-        assert!(is_marked(&observed));
-        observed.restore = Some(RestoreStatus::default());
-        assert!(!is_marked(&observed));
+        assert!(is_marked(&observed, None));
+        assert!(!is_marked(&observed, Some(&RestoreStatus::default())));
     }
 }

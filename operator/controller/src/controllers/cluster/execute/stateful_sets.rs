@@ -1,5 +1,6 @@
 //! Reconciles a cluster's StatefulSets: their releases, replica counts and volumes.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
@@ -35,62 +36,78 @@ const DELETE_TIMEOUT: Duration = Duration::from_secs(10);
 /// reused.
 const REMOVED_ANNOTATION: &str = "pliantdb.dev/removed-node";
 
-/// Reconciles all StatefulSets. Returns the first problem that blocks one of them; the others still proceed.
+#[derive(Default)]
+pub struct StatefulSetReport {
+    /// The first problem that blocks a StatefulSet. The others still proceed.
+    pub problem: Option<Problem>,
+    /// The upgrades that start now, or wait for a window.
+    pub operations: Operations,
+    /// Whether an operator upgrade is held until the spec changes.
+    pub is_held: bool,
+}
+
+/// Reconciles all StatefulSets, and records the writes in `sets`.
+///
+/// Each StatefulSet is decided while it is applied: its template depends on a dry run, and its volume size on whether the
+/// API server accepts the PVCs' expansion.
 pub async fn reconcile(
     context: &Context,
     cluster: &PliantCluster,
     valid: &ValidCluster,
-    observed: &mut Observed,
-    operations: &mut Operations,
+    observed: &Observed,
+    sets: &mut BTreeMap<String, NodeSet>,
     now: Timestamp,
-) -> Result<Option<Problem>, Error> {
-    let cluster_status = plan::cluster_status(&observed.nodes).cloned();
+) -> Result<StatefulSetReport, Error> {
+    let mut report = StatefulSetReport::default();
+    // A new node would encrypt its volume with the wrong key.
+    if observed.master_key.conflict.is_some() {
+        return Ok(report);
+    }
     let is_bootstrapped = cluster
         .status
         .as_ref()
         .is_some_and(|status| status.cluster.is_some());
-    let mut problem = None;
     for group in &valid.groups {
-        let found = match reconcile_group(context, cluster, valid, group, observed, operations, now).await {
+        let set = sets.entry(group.set.clone()).or_default();
+        let (held, problem) = match reconcile_group(context, cluster, valid, group, observed, set, now).await
+        {
             // Existing nodes must still be managed. Before bootstrap the error is fatal, because the missing volume may
             // hold the data.
             Err(error) if is_bootstrapped && error.failure().kind == FailureKind::NameTaken => {
-                Some(Problem::NameTaken(error.to_string()))
+                (Held::No, Some(Problem::NameTaken(error.to_string())))
             }
             result => result?,
         };
-        problem = problem.or(found);
+        match held {
+            Held::No => {}
+            Held::Started(name) => report.operations.started.push(name),
+            Held::UntilSpecChanges => report.is_held = true,
+            Held::Until(operation, permit) => report.operations.pending.push((operation, permit)),
+        }
+        report.problem = report.problem.or(problem);
     }
-    let is_removed = |set: &str| valid.groups.iter().all(|group| group.set != set);
-    let remaining = observed.sets.iter_mut().filter(|(name, _)| is_removed(name));
-    for (name, set) in remaining {
-        retire(
-            context,
-            valid,
-            name,
-            set,
-            &observed.inventory,
-            cluster_status.as_ref(),
-        )
-        .await?;
+    let cluster_status = plan::cluster_status(&observed.nodes);
+    for (name, set) in sets {
+        if valid.groups.iter().all(|group| group.set != *name) {
+            retire(context, valid, name, set, &observed.inventory, cluster_status).await?;
+        }
     }
-    Ok(problem)
+    Ok(report)
 }
 
-/// Reconciles the StatefulSet of one group. Returns the API server's refusal, if any.
+/// Reconciles the StatefulSet of one group. Returns whether its release is held back, and the API server's refusal, if any.
 async fn reconcile_group(
     context: &Context,
     cluster: &PliantCluster,
     valid: &ValidCluster,
     group: &Group,
-    observed: &mut Observed,
-    operations: &mut Operations,
+    observed: &Observed,
+    set: &mut NodeSet,
     now: Timestamp,
-) -> Result<Option<Problem>, Error> {
-    let set = observed.sets.entry(group.set.clone()).or_default();
+) -> Result<(Held, Option<Problem>), Error> {
     // A new group would start with the spec's image, and one upgraded node keeps an old cluster from serving.
     if set.record.is_none() && valid.is_full_restart_approved() == Some(false) {
-        return Ok(None);
+        return Ok((Held::No, None));
     }
     let cluster_status = plan::cluster_status(&observed.nodes);
     let replicas = plan::replicas(&group.set, group.nodes, set.replicas(), cluster_status);
@@ -113,14 +130,8 @@ async fn reconcile_group(
     write_release(context, valid, &group.set, &record, &observed.inventory).await?;
     let keep_claim_size = grow_refusal.is_some();
     apply_stateful_set(context, valid, group, set, record, replicas, keep_claim_size).await?;
-    match held {
-        Held::No => {}
-        Held::Started(name) => operations.started.push(name),
-        Held::UntilSpecChanges => operations.is_held = true,
-        Held::Until(operation, permit) => operations.pending.push((operation, permit)),
-    }
     let resize = grow_refusal.or(lower_refusal).map(Problem::ResizeRefused);
-    Ok(refusal.map(Problem::Refused).or(resize))
+    Ok((held, refusal.map(Problem::Refused).or(resize)))
 }
 
 /// Fails if a new node would mount a foreign PVC. A StatefulSet mounts any PVC with the expected name.
@@ -351,11 +362,10 @@ pub async fn mark_pvc_removed(context: &Context, observed: &Observed, node: &str
 
 /// Deletes the PVCs and pods of removed nodes, whose data is now on other nodes. After a later scale-out, such a pod
 /// starts with an empty volume.
-pub async fn release_volumes(
-    context: &Context,
-    observed: &Observed,
-    status: &ClusterStatus,
-) -> Result<(), Error> {
+pub async fn release_volumes(context: &Context, observed: &Observed) -> Result<(), Error> {
+    let Some(status) = plan::cluster_status(&observed.nodes) else {
+        return Ok(());
+    };
     let has_left = |pvc: &&PersistentVolumeClaim| {
         let removed = pvc
             .annotations()

@@ -2,6 +2,8 @@
 
 mod rollback;
 
+use std::collections::BTreeMap;
+
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentStatus, StatefulSet};
 use k8s_openapi::api::core::v1::Pod;
@@ -9,7 +11,7 @@ use kube::ResourceExt;
 use kube::api::{Patch, PatchParams};
 use serde_json::{Value, json};
 
-use super::observe::fetch::Observed;
+use super::observe::fetch::{NodeSet, Observed};
 use super::observe::pods;
 use super::plan::rollout;
 use super::reconcile_result::{Activity, ReconcileResult};
@@ -110,14 +112,16 @@ fn desired_replicas(deployment: &Deployment) -> i32 {
 
 /// Starts the nodes of a cluster that was hibernated, and returns the result to report until they run. A new pod template
 /// must wait for that, or it would reach all pods at once. The Deployments are scaled by their regular reconciliation.
+/// Records in `sets` the StatefulSets whose nodes have started.
 pub async fn leave(
     context: &Context,
     valid: &ValidCluster,
-    observed: &mut Observed,
+    observed: &Observed,
+    sets: &mut BTreeMap<String, NodeSet>,
     now: Timestamp,
 ) -> Result<Option<ReconcileResult>, Error> {
     let mut is_starting = false;
-    for (name, set) in &mut observed.sets {
+    for (name, set) in sets {
         let Some((live, replicas)) = set
             .stateful_set
             .as_ref()

@@ -20,14 +20,13 @@ use super::pods;
 use crate::controllers::cluster::build::{RECORD_KEY, max_unavailable};
 use crate::controllers::cluster::plan::release::Record;
 use crate::controllers::cluster::plan::volumes;
-use crate::controllers::cluster::rebalance;
 use crate::controllers::cluster::roles::ObservedRoles;
 use crate::nodes::NodeReport;
 use crate::runtime::context::Context;
 use crate::runtime::error::Error;
 use crate::runtime::names;
 
-/// The observed state of a cluster.
+/// The observed state of a cluster. Sub-reconcilers only read it.
 #[derive(Clone, Debug, Default)]
 pub struct Observed {
     /// The desired StatefulSets and those left from earlier specs, by name.
@@ -45,12 +44,8 @@ pub struct Observed {
     pub scheduled: BTreeMap<String, ScheduledPod>,
     /// Each node's own report, by pod name.
     pub nodes: BTreeMap<String, NodeReport>,
-    /// The state of rebalancing; `None` if the nodes did not report it.
-    pub rebalance: Option<rebalance::Report>,
     pub roles: ObservedRoles,
     pub master_key: MasterKey,
-    /// `status.restore`, with the changes of this reconciliation.
-    pub restore: Option<pliant_crds::RestoreStatus>,
 }
 
 /// Where a pod is scheduled.
@@ -98,6 +93,11 @@ impl NodeSet {
 }
 
 impl Observed {
+    /// A copy with the StatefulSets as this reconciliation has written them.
+    pub fn with_sets(&self, sets: BTreeMap<String, NodeSet>) -> Self {
+        Self { sets, ..self.clone() }
+    }
+
     pub fn pods(&self) -> impl Iterator<Item = &Pod> {
         self.sets.values().flat_map(|set| &set.pods)
     }
@@ -210,8 +210,6 @@ pub async fn fetch(context: &Context, cluster: &PliantCluster) -> Result<Observe
         volumes,
         scheduled,
         nodes: BTreeMap::new(),
-        rebalance: None,
-        restore: cluster.restore().cloned(),
         roles: ObservedRoles::default(),
         master_key: MasterKey::default(),
     })

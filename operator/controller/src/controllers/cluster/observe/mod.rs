@@ -20,7 +20,7 @@ use self::fetch::fetch;
 use self::poller::PollTarget;
 use super::execute::steps::Nodes;
 use super::status::members::MembershipStatus;
-use super::{Reconciliation, plan, roles};
+use super::{Reconciliation, plan, rebalance, roles};
 use crate::runtime::backoff::FailureKey;
 use crate::runtime::context::Context;
 use crate::runtime::credentials::AdminCredentials;
@@ -59,7 +59,6 @@ impl<'a> Reconciliation<'a> {
             observed,
             credentials,
             nodes,
-            label_error: None,
             auxiliary_backoff: context
                 .auxiliary_failures
                 .pending(&FailureKey::of(cluster), Instant::now()),
@@ -67,7 +66,7 @@ impl<'a> Reconciliation<'a> {
     }
 
     /// Registers the cluster with the status poller, or unregisters it if no node responded.
-    pub(super) fn update_poller(self) {
+    pub(super) fn update_poller(self, rebalance: Option<rebalance::Report>) {
         let Self {
             context,
             cluster,
@@ -85,7 +84,7 @@ impl<'a> Reconciliation<'a> {
             nodes: nodes.addresses.into_values().collect(),
             desired: cluster.spec.desired_mode(),
             reported: MembershipStatus::next(&observed.nodes, cluster.spec.desired_mode(), &before),
-            rebalance: observed.rebalance.and_then(|report| report.digest),
+            rebalance: rebalance.and_then(|report| report.digest),
             // A cluster that is reconciled often would otherwise never have its last nodes polled.
             polls: usize::from(rand::random::<u8>()).into(),
         };

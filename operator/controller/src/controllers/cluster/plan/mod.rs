@@ -150,23 +150,32 @@ pub enum Step {
 }
 
 impl Plan {
-    /// Merges in the next action of a rolling restart. Other changes take precedence, unless the pod is unready: its
-    /// restart may be what fixes the cluster.
-    pub fn add_restart(&mut self, restart: Next) {
-        let is_urgent = match &restart {
+    /// This plan merged with the next action of a rolling restart. Other changes take precedence, unless the pod is unready:
+    /// its restart may be what fixes the cluster.
+    #[must_use]
+    pub fn with_restart(&self, restart: &Next) -> Self {
+        let is_urgent = match restart {
             Next::Restart(pod) => !pods::is_ready(pod),
             // Once one node is upgraded, the cluster may accept no other change.
             Next::RestartAll(_) => true,
             _ => false,
         };
-        let is_forcing = matches!(self.next, Next::Do(Step::Force { .. }));
-        // The request is not sent this time, so it must not be recorded as running.
-        if let Some(promotion) = self.promotion.as_mut().filter(|_| is_urgent && is_forcing) {
-            promotion.phase = PromotionPhase::Waiting;
-            promotion.message = "waiting for an unready pod to restart".into();
+        if !is_urgent && self.next != Next::Nothing {
+            return self.clone();
         }
-        if is_urgent || self.next == Next::Nothing {
-            self.next = restart;
+        let promotion = match (&self.next, &self.promotion) {
+            // The request is not sent this time, so it must not be recorded as running.
+            (Next::Do(Step::Force { .. }), Some(promotion)) => Some(PromotionStatus {
+                request: promotion.request.clone(),
+                phase: PromotionPhase::Waiting,
+                message: "waiting for an unready pod to restart".into(),
+            }),
+            (_, promotion) => promotion.clone(),
+        };
+        Self {
+            next: restart.clone(),
+            promotion,
+            ..self.clone()
         }
     }
 }

@@ -543,11 +543,11 @@ fn forced_promotion_is_not_done_before_it_is_sent() {
         assert_eq!(phase_of(&model.plan(&forced)), Some(PromotionPhase::Waiting));
     }
     model.starting = model.unreachable.clone();
-    let mut plan = model.plan(&forced);
+    let plan = model.plan(&forced);
     assert!(matches!(plan.next, Next::Do(Step::Force { .. })), "{plan:?}");
 
     // The restart of an unready pod takes precedence.
-    plan.add_restart(Next::Restart(Box::default()));
+    let plan = plan.with_restart(&Next::Restart(Box::default()));
     assert_eq!(phase_of(&plan), Some(PromotionPhase::Waiting));
 }
 

@@ -19,7 +19,7 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
-use pliant_crds::{ConditionType, Mode, PliantCluster, PliantClusterStatus};
+use pliant_crds::{ConditionType, Mode, PliantCluster, PliantClusterStatus, RestoreStatus};
 
 use self::degraded::degraded;
 use self::mode::mode_reached;
@@ -28,10 +28,19 @@ use self::ready::{ready, ready_nodes};
 use self::windows::{add_rebalance, disk_fills_before_window, window_too_short};
 use super::observe::fetch::{Observed, own_volume_size};
 use super::plan::{self, volumes};
+use super::rebalance::{Report, describe_blocked};
 use super::reconcile_result::ReconcileResult;
 use super::{build, roles};
 use crate::maintenance::window_status;
 use crate::runtime::names;
+
+/// The parts of the status that sub-reconcilers provide even after an early exit.
+#[derive(Clone, Copy, Default)]
+pub struct StatusParts<'a> {
+    pub restore: Option<&'a RestoreStatus>,
+    /// `None` if the nodes did not report the state of rebalancing.
+    pub rebalance: Option<&'a Report>,
+}
 
 /// A condition without its transition time and generation.
 struct ConditionUpdate {
@@ -47,23 +56,30 @@ pub fn status(
     cluster: &PliantCluster,
     observed: &Observed,
     result: &ReconcileResult,
+    parts: StatusParts<'_>,
     endpoint: String,
     now: Timestamp,
 ) -> PliantClusterStatus {
     let before = cluster.status.clone().unwrap_or_default();
     let generation = cluster.metadata.generation;
-    let rebalance = match &observed.rebalance {
+    let rebalance = match parts.rebalance {
         Some(report) => report.summary.clone(),
         None => before.rebalance.clone(),
     };
-    let blocked = rebalance.as_ref().and_then(super::rebalance::describe_blocked);
+    let blocked = rebalance.as_ref().and_then(describe_blocked);
     let mut members = members::MembershipStatus::next(&observed.nodes, cluster.spec.desired_mode(), &before);
     if let Some(mode) = &mut members.mode {
         mode.provisional &= cluster.spec.mode != Some(Mode::OneLeader);
     }
     let updates = [
-        Some(ready(cluster, observed, result, members.mode.as_ref())),
-        Some(progressing(cluster, observed, result)),
+        Some(ready(
+            cluster,
+            observed,
+            result,
+            members.mode.as_ref(),
+            parts.restore,
+        )),
+        Some(progressing(cluster, observed, result, parts.rebalance)),
         Some(degraded(cluster, observed, result, now)),
         result
             .cluster
@@ -72,14 +88,14 @@ pub fn status(
         result
             .cluster
             .as_ref()
-            .and_then(|found| window_too_short(found, observed)),
+            .and_then(|found| window_too_short(found, parts.rebalance)),
         blocked.map(|message| ConditionUpdate {
             type_: ConditionType::ShardsBlocked,
             status: true,
             reason: "ShardsBlocked",
             message,
         }),
-        disk_fills_before_window(observed, &before),
+        disk_fills_before_window(parts.rebalance, &before),
     ];
     let carried_over = before.conditions.iter().filter(|condition| {
         let planner_conditions = [ConditionType::ModeReached, ConditionType::WindowTooShort];
@@ -108,7 +124,7 @@ pub fn status(
             },
         ),
     };
-    add_rebalance(&mut windows, observed, &before);
+    add_rebalance(&mut windows, parts.rebalance, &before);
     // Needed even when the planner did not run, as when paused. Once the cluster ID is set, the request would look new.
     let is_newly_bootstrapped = before.cluster.is_none() && members.cluster.is_some();
     let requested = cluster.spec.promotion.as_ref().filter(|_| is_newly_bootstrapped);
@@ -135,7 +151,7 @@ pub fn status(
         members: members.members,
         roles: roles::status(cluster, &observed.roles),
         promotion,
-        restore: observed.restore.clone(),
+        restore: parts.restore.cloned(),
         rebalance,
         pending_operations: windows.pending,
         next_window: windows.next,

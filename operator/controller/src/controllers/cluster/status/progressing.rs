@@ -8,12 +8,14 @@ use super::ready::{hibernation, ready_desired_nodes};
 use crate::controllers::cluster::build;
 use crate::controllers::cluster::observe::fetch::Observed;
 use crate::controllers::cluster::plan::{ModeState, release, rollout, volumes};
+use crate::controllers::cluster::rebalance::Report;
 use crate::controllers::cluster::reconcile_result::{Activity, ReconcileResult};
 
 pub(super) fn progressing(
     cluster: &PliantCluster,
     observed: &Observed,
     result: &ReconcileResult,
+    rebalance: Option<&Report>,
 ) -> ConditionUpdate {
     let type_ = ConditionType::Progressing;
     let active = |reason, message| ConditionUpdate {
@@ -29,7 +31,7 @@ pub(super) fn progressing(
         message: message.into(),
     };
     // Moves leave groups unsettled, which would otherwise be reported as a cluster change that comes and goes.
-    let running = observed.rebalance.as_ref().filter(|report| report.is_running);
+    let running = rebalance.filter(|report| report.is_running);
     if let Some(plan) = running.and_then(|report| report.pending.as_ref())
         && matches!(
             result.activity,

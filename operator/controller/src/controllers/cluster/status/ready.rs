@@ -16,6 +16,7 @@ pub(super) fn ready(
     observed: &Observed,
     result: &ReconcileResult,
     mode: Option<&ModeStatus>,
+    restore: Option<&RestoreStatus>,
 ) -> ConditionUpdate {
     let (desired, ready) = (cluster.spec.total_nodes(), ready_desired_nodes(cluster, observed));
     let type_ = ConditionType::Ready;
@@ -28,12 +29,7 @@ pub(super) fn ready(
             message: message.into(),
         };
     }
-    if ready >= desired
-        && observed
-            .restore
-            .as_ref()
-            .is_some_and(RestoreStatus::is_unfinished)
-    {
+    if ready >= desired && restore.is_some_and(RestoreStatus::is_unfinished) {
         return ConditionUpdate {
             type_,
             status: false,

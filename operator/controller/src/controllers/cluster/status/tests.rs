@@ -40,7 +40,37 @@ fn report(
     second: i64,
 ) -> PliantClusterStatus {
     let now = Timestamp::from_second(second).expect("a time");
-    status(cluster, observed, result, "http://shop".into(), now)
+    status(
+        cluster,
+        observed,
+        result,
+        StatusParts::default(),
+        "http://shop".into(),
+        now,
+    )
+}
+
+/// The status of a cluster whose node is ready.
+fn report_parts(
+    cluster: &PliantCluster,
+    result: &ReconcileResult,
+    parts: StatusParts<'_>,
+) -> PliantClusterStatus {
+    status(
+        cluster,
+        &observed(true),
+        result,
+        parts,
+        "http://shop".into(),
+        Timestamp::UNIX_EPOCH,
+    )
+}
+
+fn rebalancing(rebalance: Option<&Report>) -> StatusParts<'_> {
+    StatusParts {
+        restore: None,
+        rebalance,
+    }
 }
 
 fn reason(status: &PliantClusterStatus, type_: ConditionType) -> (String, String) {
@@ -434,15 +464,14 @@ fn unreachable_leader_is_reported_with_the_promote_command() {
 fn a_running_plan_is_progress_and_stays_listed_while_the_nodes_are_unreachable() {
     let plan =
         json!({"name": "rebalance-1", "kind": "Rebalance", "reason": "x", "expectedSeconds": 9, "bytes": 5});
-    let mut moving = observed(true);
-    moving.rebalance = Some(crate::controllers::cluster::rebalance::Report {
+    let moving = Report {
         pending: serde_json::from_value(plan).expect("an operation"),
         is_running: true,
         ..Default::default()
-    });
+    };
     let mut cluster = samples::cluster();
     let result = ReconcileResult::new(Activity::Changing("a group is unsettled".into()));
-    let status = report(&cluster, &moving, &result, 1);
+    let status = report_parts(&cluster, &result, rebalancing(Some(&moving)));
     assert_eq!(
         reason(&status, ConditionType::Progressing),
         found("True", "Rebalancing")
@@ -454,9 +483,9 @@ fn a_running_plan_is_progress_and_stays_listed_while_the_nodes_are_unreachable()
     );
     assert_eq!(status.pending_operations[0].bytes, Some(5));
     cluster.status = Some(status.clone());
-    for observed in [moving, observed(true)] {
+    for rebalance in [Some(&moving), None] {
         assert_eq!(
-            report(&cluster, &observed, &result, 2).pending_operations,
+            report_parts(&cluster, &result, rebalancing(rebalance)).pending_operations,
             status.pending_operations
         );
     }
@@ -478,7 +507,7 @@ fn held_update_is_reported() {
 
 #[test]
 fn disk_forecast_is_a_condition_until_the_nodes_report_otherwise() {
-    use crate::controllers::cluster::rebalance::{DiskForecast, Report};
+    use crate::controllers::cluster::rebalance::DiskForecast;
     let filling = Report {
         disk_forecast: Some(DiskForecast {
             full_at: Timestamp::UNIX_EPOCH,
@@ -486,19 +515,14 @@ fn disk_forecast_is_a_condition_until_the_nodes_report_otherwise() {
         }),
         ..Report::default()
     };
-    let (mut cluster, mut observed) = (samples::cluster(), observed(true));
+    let mut cluster = samples::cluster();
     for (rebalance, expected) in [
         (Some(filling), Some("soon")),
         (None, Some("soon")),
         (Some(Report::default()), None),
     ] {
-        observed.rebalance = rebalance;
-        let status = report(
-            &cluster,
-            &observed,
-            &ReconcileResult::new(Activity::UpdateHeld),
-            1,
-        );
+        let result = ReconcileResult::new(Activity::UpdateHeld);
+        let status = report_parts(&cluster, &result, rebalancing(rebalance.as_ref()));
         let condition = status
             .conditions
             .iter()
@@ -510,16 +534,18 @@ fn disk_forecast_is_a_condition_until_the_nodes_report_otherwise() {
 
 #[test]
 fn cluster_with_ready_nodes_is_not_ready_during_its_restore() {
-    let mut observed = observed(true);
-    observed.restore = Some(Default::default());
-    let status = report(
+    let restore = RestoreStatus::default();
+    let parts = StatusParts {
+        restore: Some(&restore),
+        rebalance: None,
+    };
+    let status = report_parts(
         &samples::cluster(),
-        &observed,
         &ReconcileResult::new(Activity::Paused),
-        1,
+        parts,
     );
     assert_eq!(reason(&status, ConditionType::Ready), found("False", "Restoring"));
-    assert_eq!(status.restore, observed.restore);
+    assert_eq!(status.restore, Some(restore));
 }
 
 #[test]

@@ -6,7 +6,7 @@ use kube::api::{Patch, PatchParams};
 use pliant_crds::{ConditionType, OperationKind, PliantCluster, PliantClusterStatus};
 use serde_json::json;
 
-use super::{status, without_progress};
+use super::{StatusParts, status, without_progress};
 use crate::controllers::cluster::reconcile_result::ReconcileResult;
 use crate::controllers::cluster::{Reconciliation, build};
 use crate::metrics::{ClusterHealth, Verb};
@@ -17,16 +17,20 @@ use crate::runtime::{events, names};
 impl Reconciliation<'_> {
     /// Writes the status if it has changed, and publishes events. Returns whether anything other than the progress
     /// of moves or a restore changed.
-    pub async fn update_status(&self, result: &ReconcileResult) -> Result<bool, Error> {
+    pub async fn update_status(
+        &self,
+        result: &ReconcileResult,
+        parts: StatusParts<'_>,
+    ) -> Result<bool, Error> {
         let Self { context, cluster, .. } = *self;
         let endpoint = build::endpoint(cluster, &context.settings.cluster_domain);
-        let now = status(cluster, &self.observed, result, endpoint, Timestamp::now());
+        let now = status(cluster, &self.observed, result, parts, endpoint, Timestamp::now());
         context.metrics.record_cluster(
             &cluster.namespace().unwrap_or_default(),
             &cluster.name_any(),
             health(cluster, &now),
         );
-        if let Some(report) = &self.observed.rebalance {
+        if let Some(report) = parts.rebalance {
             let full_at = report
                 .disk_forecast
                 .as_ref()

@@ -3,12 +3,12 @@
 use pliant_crds::{ConditionType, OperationKind, PendingOperation, PliantClusterStatus};
 
 use super::ConditionUpdate;
-use crate::controllers::cluster::observe::fetch::Observed;
+use crate::controllers::cluster::rebalance::Report;
 use crate::controllers::cluster::reconcile_result::ClusterReport;
 use crate::maintenance::window_status;
 
 /// `None` if no windows are defined.
-pub(super) fn window_too_short(found: &ClusterReport, observed: &Observed) -> Option<ConditionUpdate> {
+pub(super) fn window_too_short(found: &ClusterReport, rebalance: Option<&Report>) -> Option<ConditionUpdate> {
     let pending = found
         .windows
         .pending
@@ -22,7 +22,7 @@ pub(super) fn window_too_short(found: &ClusterReport, observed: &Observed) -> Op
              kubectl pliant approve"
         )
     });
-    let plan = observed.rebalance.as_ref().and_then(|report| {
+    let plan = rebalance.and_then(|report| {
         Some(format!(
             "{}: {}",
             report.pending.as_ref()?.name,
@@ -48,12 +48,12 @@ pub(super) fn window_too_short(found: &ClusterReport, observed: &Observed) -> Op
 
 /// Keeps the last forecast while the nodes' status is unknown.
 pub(super) fn disk_fills_before_window(
-    observed: &Observed,
+    rebalance: Option<&Report>,
     before: &PliantClusterStatus,
 ) -> Option<ConditionUpdate> {
     let type_ = ConditionType::DiskFillsBeforeWindow;
     let mut conditions = before.conditions.iter();
-    let message = match &observed.rebalance {
+    let message = match rebalance {
         Some(report) => &report.disk_forecast.as_ref()?.message,
         None => &conditions.find(|it| it.type_ == type_.to_string())?.message,
     };
@@ -68,12 +68,12 @@ pub(super) fn disk_fills_before_window(
 /// Lists the current plan among the pending operations, and in the window that it runs in.
 pub(super) fn add_rebalance(
     windows: &mut window_status::WindowStatus,
-    observed: &Observed,
+    rebalance: Option<&Report>,
     before: &PliantClusterStatus,
 ) {
     let is_plan = |operation: &PendingOperation| operation.kind == OperationKind::Rebalance;
     windows.pending.retain(|operation| !is_plan(operation));
-    let Some(report) = &observed.rebalance else {
+    let Some(report) = rebalance else {
         windows
             .pending
             .extend(before.pending_operations.iter().filter(|it| is_plan(it)).cloned());

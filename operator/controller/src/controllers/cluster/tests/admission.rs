@@ -3,9 +3,8 @@
 use jiff::Timestamp;
 
 use super::*;
-use crate::controllers::cluster::execute::next_restart;
+use crate::controllers::cluster::execute::restart;
 use crate::controllers::cluster::plan::Next;
-use crate::maintenance::window_permits::Operations;
 
 const NO_CLASS: &str = "pods \"shop-0\" is forbidden: no PriorityClass with name nope was found";
 
@@ -29,12 +28,11 @@ fn put_outdated_pod(api: &Api) {
 async fn is_kept(api: &Api, context: &Context) -> bool {
     let observed = fetch(context, &cluster(true)).await.expect("fetched");
     let valid = samples::valid_cluster();
-    let (mut operations, now) = (Operations::default(), Timestamp::now());
-    let (next, problem) = next_restart(context, &valid, &observed, &mut operations, now)
+    let chosen = restart::choose(context, &valid, &observed, Timestamp::now())
         .await
         .expect("chosen");
-    let is_kept = !matches!(next, Next::Restart(_));
-    assert_eq!(problem.is_some(), is_kept, "{:?}", api.objects().refusal);
+    let is_kept = !matches!(chosen.next, Next::Restart(_));
+    assert_eq!(chosen.problem.is_some(), is_kept, "{:?}", api.objects().refusal);
     is_kept
 }
 
