@@ -11,7 +11,6 @@ use pliant_crds::{
 };
 use pliantdb_core::admin::display;
 use pliantdb_core::admin::rebalance::{Phase, RebalanceStatus};
-use serde_json::json;
 
 use super::permit::Scheduling;
 use super::report;
@@ -19,7 +18,7 @@ use crate::metrics::{RebalanceEvent, Verb};
 use crate::runtime::apply::with_preconditions;
 use crate::runtime::context::Context;
 use crate::runtime::error::Error;
-use crate::runtime::{events, names};
+use crate::runtime::{events, names, resources};
 
 const KIND: &str = "PliantRebalance";
 /// How many records a cluster keeps.
@@ -147,13 +146,7 @@ async fn update(
     record: &PliantRebalance,
     status: PliantRebalanceStatus,
 ) -> Result<(), Error> {
-    let name = record.name_any();
-    let patch = json!({"apiVersion": PliantRebalance::api_version(&()), "kind": KIND, "status": status});
-    let api = context.api::<PliantRebalance>(&cluster.namespace().unwrap_or_default());
-    context.metrics.record_write(Verb::Patch, KIND);
-    let params = PatchParams::apply(names::FIELD_MANAGER).force();
-    let written = api.patch_status(&name, &params, &Patch::Apply(patch)).await;
-    written.map_err(Error::api(format!("write the status of the {KIND} {name}")))?;
+    resources::write_status(context, record, record.status.as_ref(), &status).await?;
     for event in transitions(record.status.as_ref(), &status) {
         context.metrics.rebalance_event(event);
         let (reason, note) = (format!("Rebalance{event:?}"), note(event, &record.spec, &status));
@@ -238,6 +231,7 @@ mod tests {
     use crate::controllers::cluster::rebalance::samples::{cluster, plan, status};
     use crate::samples;
     use crate::samples::api::Api;
+    use serde_json::json;
 
     const RECORDS: &str = "/apis/pliantdb.dev/v1alpha1/namespaces/store/pliantrebalances";
 

@@ -2,17 +2,14 @@
 
 use jiff::Timestamp;
 use kube::ResourceExt;
-use kube::api::{Patch, PatchParams};
 use pliant_crds::{ConditionType, OperationKind, PliantCluster, PliantClusterStatus};
-use serde_json::json;
 
 use super::{StatusParts, status, without_progress};
 use crate::controllers::cluster::reconcile_result::ReconcileResult;
 use crate::controllers::cluster::{Reconciliation, build};
-use crate::metrics::{ClusterHealth, Verb};
-use crate::runtime::context::Context;
+use crate::metrics::ClusterHealth;
 use crate::runtime::error::{Error, is_not_found};
-use crate::runtime::{events, names};
+use crate::runtime::{events, resources};
 
 impl Reconciliation<'_> {
     /// Writes the status if it has changed, and publishes events. Returns whether anything other than the progress
@@ -47,13 +44,11 @@ impl Reconciliation<'_> {
         let before = cluster.status.clone().unwrap_or_default();
         // The progress of a move changes all the time, and must not cause an immediate reconciliation.
         let has_changed = without_progress(&now) != without_progress(&before);
-        match write_status(context, cluster, &now).await {
+        match resources::write_status(context, cluster, cluster.status.as_ref(), &now).await {
             Ok(()) => events::publish_changes(context, cluster, &before, &now).await,
             // The cluster was just deleted.
-            Err(error) if is_not_found(&error) => {}
-            Err(error) => {
-                return Err(Error::api(format!("update the status of {}", cluster.name_any()))(error));
-            }
+            Err(Error::Api { source, .. }) if is_not_found(&source) => {}
+            Err(error) => return Err(error),
         }
         Ok(has_changed)
     }
@@ -73,22 +68,4 @@ fn health(cluster: &PliantCluster, status: &PliantClusterStatus) -> ClusterHealt
         is_rebalance_blocked: is_true(ConditionType::ShardsBlocked)
             || (has_plan && is_true(ConditionType::WindowTooShort)),
     }
-}
-
-async fn write_status(
-    context: &Context,
-    cluster: &PliantCluster,
-    status: &PliantClusterStatus,
-) -> kube::Result<()> {
-    let api = context.api::<PliantCluster>(&cluster.namespace().unwrap_or_default());
-    let name = cluster.name_any();
-    let patch = Patch::Apply(json!({
-        "apiVersion": "pliantdb.dev/v1alpha1",
-        "kind": "PliantCluster",
-        "metadata": {"name": name, "uid": cluster.metadata.uid},
-        "status": status,
-    }));
-    context.metrics.record_write(Verb::Patch, "PliantCluster");
-    let params = PatchParams::apply(names::FIELD_MANAGER).force();
-    api.patch_status(&name, &params, &patch).await.map(drop)
 }
