@@ -1,7 +1,7 @@
-//! Validates a `PliantCluster`, so that building its objects cannot fail.
+//! Converts a `PliantCluster` into typed values, so that building its objects cannot fail.
 //!
-//! The CRD rejects the same errors at `kubectl apply`. They are checked again here because an older CRD may be
-//! installed, and because the builders rely on the validated types.
+//! The CRD's schema and CEL rules validate the spec at `kubectl apply`, and the operator relies on them. Most checks here
+//! guard the conversions, or cover input that the CRD of a released version admits.
 
 mod identity;
 mod pod_additions;
@@ -13,9 +13,9 @@ use k8s_openapi::api::core::v1::ResourceRequirements;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::{Resource, ResourceExt};
 use pliant_crds::{
-    ComputeResources, Encryption, Failover, FailoverPolicy, Issuer, IssuerRef, Jwt, MAX_NAME_LENGTH, Mode,
-    NodeGroup, PliantCluster, PliantClusterSpec, PodTemplate, Promotion, Quantity, RESERVED_LABEL_PREFIXES,
-    RESERVED_VARIABLES, Retention, Roles, ServiceAccountTemplate, Services, Tls, Workers,
+    ComputeResources, Encryption, Failover, Issuer, IssuerRef, Jwt, MAX_NAME_LENGTH, Mode, NodeGroup,
+    PliantCluster, PliantClusterSpec, PodTemplate, Promotion, Quantity, Retention, Roles,
+    ServiceAccountTemplate, Services, Tls, Workers,
 };
 
 use self::pod_additions::PodAdditions;
@@ -29,18 +29,12 @@ use crate::runtime::names;
 use crate::settings::Settings;
 
 const DEFAULT_TERMINATION_GRACE_PERIOD_SECONDS: i64 = 30;
-/// The smallest memory limit of a node, in bytes.
-const MIN_MEMORY_LIMIT: u128 = 128 << 20;
 /// The smallest volume, in bytes.
 const MIN_VOLUME_SIZE: u128 = 256 << 20;
 /// The field with the size of all volumes whose node group sets none.
 const SIZE_FIELD: &str = "spec.storage.size";
-/// The smallest cluster that keeps a majority after losing one node.
-const MIN_QUORUM_NODES: i32 = 3;
 /// The maximum combined length of a cluster name and a node group name.
 const MAX_COMBINED_NAME_LENGTH: usize = 51;
-/// The valid range of `spec.failover.delay`, in seconds.
-const FAILOVER_DELAYS: std::ops::RangeInclusive<u64> = 3..=86_400;
 
 /// A validated cluster with defaults applied.
 #[derive(Clone, Debug)]
@@ -187,18 +181,10 @@ pub fn validate(cluster: &PliantCluster, settings: &Settings) -> Result<ValidClu
     let name = cluster.metadata.name.clone().unwrap_or_default();
     let pod_template = spec.pod_template.clone().unwrap_or_default();
 
-    errors.check("metadata.name", is_name(&name), || {
-        format!(
-            "\"{name}\" must consist of at most {MAX_NAME_LENGTH} lower-case letters, digits and hyphens, \
-             start with a letter and not end with a hyphen"
-        )
-    });
-    check_nodes(&name, spec, &mut errors);
-    errors.check(
-        "spec.version",
-        spec.version.is_none() || spec.image.is_none(),
-        || "set version or image, not both: the image determines the version".into(),
-    );
+    check_node_groups(&name, spec, &mut errors);
+    if let Err(error) = spec.failover.delay.seconds() {
+        errors.add("spec.failover.delay", error.to_string());
+    }
     check_volume_size(SIZE_FIELD, &spec.storage.size, &mut errors);
     let resources = resources("spec.resources", spec.resources.as_ref(), &mut errors);
     let (issuer, client_certificate) = certificates(spec.tls.as_ref(), &mut errors);
@@ -207,7 +193,7 @@ pub fn validate(cluster: &PliantCluster, settings: &Settings) -> Result<ValidClu
         errors.0.extend(problems);
         Names::default()
     });
-    check_pod_template(&pod_template, &mut errors);
+    check_role_variables(&pod_template, &mut errors);
     identity::check(spec, &mut errors);
     check_feature_variables(spec, &pod_template, &mut errors);
     let pod_additions = pod_additions::parse(&pod_template, &mut errors);
@@ -329,18 +315,7 @@ fn check_volume_size(field: &str, size: &Quantity, errors: &mut Errors) {
     }
 }
 
-fn check_nodes(name: &str, spec: &PliantClusterSpec, errors: &mut Errors) {
-    let nodes = spec.total_nodes();
-    errors.check("spec.nodes", spec.nodes.is_none_or(|nodes| nodes > 0), || {
-        format!(
-            "{nodes} must be at least 1; to stop a database and keep its data, set spec.hibernated to true"
-        )
-    });
-    errors.check(
-        "spec.nodeGroups",
-        spec.nodes.is_none() || spec.node_groups.is_empty(),
-        || "set nodes or nodeGroups, not both: each node group has its own node count".into(),
-    );
+fn check_node_groups(name: &str, spec: &PliantClusterSpec, errors: &mut Errors) {
     for (index, group) in spec.node_groups.iter().enumerate() {
         let field = format!("spec.nodeGroups[{index}]");
         errors.check(&format!("{field}.name"), is_name(&group.name) && name.len() + group.name.len() <= MAX_COMBINED_NAME_LENGTH, || {
@@ -364,47 +339,12 @@ fn check_nodes(name: &str, spec: &PliantClusterSpec, errors: &mut Errors) {
             )
         });
     }
-    errors.check(
-        "spec.replicationFactor",
-        [3, 5, 7].contains(&spec.replication_factor),
-        || format!("{} must be 3, 5 or 7", spec.replication_factor),
-    );
-    if spec.desired_mode() == Mode::Quorum {
-        errors.check("spec.mode", nodes >= MIN_QUORUM_NODES, || {
-            format!("Quorum mode needs at least {MIN_QUORUM_NODES} nodes, but the spec has {nodes}")
-        });
-        errors.check("spec.replicationFactor", nodes >= spec.replication_factor, || {
-            format!(
-                "{} is greater than the number of nodes, {nodes}",
-                spec.replication_factor
-            )
-        });
-    }
-    if spec.failover.policy == FailoverPolicy::Automatic {
-        errors.check("spec.failover.policy", nodes >= MIN_QUORUM_NODES, || {
-            format!("Automatic needs at least {MIN_QUORUM_NODES} nodes, but the spec has {nodes}")
-        });
-    }
-    match spec.failover.delay.seconds() {
-        Ok(seconds) => errors.check("spec.failover.delay", FAILOVER_DELAYS.contains(&seconds), || {
-            format!("{} must be from 3s to 24h", spec.failover.delay)
-        }),
-        Err(error) => errors.add("spec.failover.delay", error.to_string()),
-    }
 }
 
 fn certificates(tls: Option<&Tls>, errors: &mut Errors) -> (IssuedBy, ClientCertificate) {
     let Some(tls) = tls else {
         return (IssuedBy::Operator, ClientCertificate::None);
     };
-    if let Some(name) = &tls.secret_name {
-        errors.check("spec.tls.secretName", is_secret_name(name), || {
-            format!(
-                "\"{name}\" is not a valid Secret name: use at most 253 lower-case letters, digits, hyphens \
-                 and dots, starting and ending with a letter or digit"
-            )
-        });
-    }
     errors.check(
         "spec.tls.names",
         tls.names.is_empty() || tls.issuer.is_some(),
@@ -548,14 +488,6 @@ fn check_feature_variables(spec: &PliantClusterSpec, template: &PodTemplate, err
     }
 }
 
-fn is_secret_name(name: &str) -> bool {
-    let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
-    name.len() <= 253
-        && name.starts_with(is_plain)
-        && name.ends_with(is_plain)
-        && name.chars().all(|c| is_plain(c) || c == '-' || c == '.')
-}
-
 /// Collects validation errors.
 #[derive(Default)]
 pub struct Errors(Vec<FieldError>);
@@ -622,18 +554,6 @@ fn resources(field: &str, given: Option<&ComputeResources>, errors: &mut Errors)
             },
         );
     }
-    if let Some(limit) = limits.get("memory") {
-        errors.check(
-            &format!("{field}.limits.memory"),
-            *limit >= MIN_MEMORY_LIMIT * 1_000,
-            || {
-                format!(
-                    "{} must be at least 128Mi: below that a node cannot hold its write buffers and cache",
-                    given.limits["memory"]
-                )
-            },
-        );
-    }
     requirements(given.requests.clone(), given.limits.clone())
 }
 
@@ -656,44 +576,13 @@ fn requirements(
     }
 }
 
-fn check_pod_template(template: &PodTemplate, errors: &mut Errors) {
-    for (field, map) in [
-        ("labels", &template.labels),
-        ("annotations", &template.annotations),
-    ] {
-        for key in map.keys() {
-            let reserved = RESERVED_LABEL_PREFIXES
-                .iter()
-                .any(|prefix| key.starts_with(prefix));
-            errors.check(&format!("spec.podTemplate.{field}"), !reserved, || {
-                format!(
-                    "\"{key}\" is reserved: the prefixes app.kubernetes.io/ and pliantdb.dev/ belong to the \
-                     operator"
-                )
-            });
-        }
-    }
+fn check_role_variables(template: &PodTemplate, errors: &mut Errors) {
     for (index, variable) in template.env.iter().enumerate() {
         let is_of_roles = ["PLIANT_ROLE", "PLIANT_STORAGE"].contains(&variable.name.as_str());
         errors.check(
             &format!("spec.podTemplate.env[{index}].name"),
             !is_of_roles,
             || format!("{} is set by the operator; use spec.roles instead", variable.name),
-        );
-        let reserved = RESERVED_VARIABLES.contains(&variable.name.as_str());
-        errors.check(&format!("spec.podTemplate.env[{index}].name"), !reserved, || {
-            format!(
-                "{} is reserved for the operator; the reserved variables are {}",
-                variable.name,
-                RESERVED_VARIABLES.join(", ")
-            )
-        });
-    }
-    if let Some(seconds) = template.termination_grace_period_seconds {
-        errors.check(
-            "spec.podTemplate.terminationGracePeriodSeconds",
-            (5..=3600).contains(&seconds),
-            || format!("{seconds} must be from 5 to 3600"),
         );
     }
 }
@@ -728,19 +617,12 @@ mod tests {
     #[test]
     fn all_validation_errors_are_reported_together() {
         let mut cluster = samples::cluster();
-        cluster.metadata.name = Some("Not-a-name-".into());
         cluster.spec = serde_json::from_value(serde_json::json!({
-            "nodes": 2, "mode": "Quorum", "replicationFactor": 4,
-            "failover": {"policy": "Automatic", "delay": "1s"},
-            "version": "1", "image": "x:1",
+            "nodeGroups": [{"name": "east-", "nodes": 1}],
+            "failover": {"delay": "soon"},
             "storage": {"size": "ten"},
-            "resources": {"requests": {"cpu": "2", "memory": "lots"}, "limits": {"cpu": "1500m", "memory": "64Mi"}},
-            "podTemplate": {
-                "labels": {"app.kubernetes.io/name": "mine"},
-                "annotations": {"pliantdb.dev/build": "x"},
-                "env": [{"name": "A"}, {"name": "PLIANT_DATA", "value": "/tmp"}],
-                "terminationGracePeriodSeconds": 1
-            }
+            "resources": {"requests": {"cpu": "2", "memory": "lots"}, "limits": {"cpu": "1500m"}},
+            "podTemplate": {"env": [{"name": "A"}, {"name": "PLIANT_ROLE", "value": "worker"}]}
         }))
         .expect("a spec");
         let errors = validate(&cluster, &samples::settings()).expect_err("invalid");
@@ -748,28 +630,18 @@ mod tests {
         assert_eq!(
             fields,
             [
-                "metadata.name",
-                "spec.replicationFactor",
-                "spec.mode",
-                "spec.replicationFactor",
-                "spec.failover.policy",
+                "spec.nodeGroups[0].name",
                 "spec.failover.delay",
-                "spec.version",
                 "spec.storage.size",
                 "spec.resources.requests.memory",
                 "spec.resources.requests.cpu",
-                "spec.resources.limits.memory",
-                "spec.podTemplate.labels",
-                "spec.podTemplate.annotations",
                 "spec.podTemplate.env[1].name",
-                "spec.podTemplate.terminationGracePeriodSeconds",
             ]
         );
-        assert!(errors[2].problem.contains("at least 3 nodes"), "{}", errors[2]);
         assert!(
-            errors[7].problem.contains("\"ten\" is not a quantity"),
+            errors[2].problem.contains("\"ten\" is not a quantity"),
             "{}",
-            errors[7]
+            errors[2]
         );
     }
 
