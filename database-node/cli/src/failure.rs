@@ -4,48 +4,11 @@ use std::fmt;
 use std::process::ExitCode;
 
 use pliantdb_core::Error;
+pub use pliantdb_core::failure::Kind;
 
 /// The help text that lists the exit codes.
 pub const EXIT_CODES: &str = "Exit codes: 0 success; 1 failure; 2 partial success (some lines were rejected); 3 invalid arguments, \
      settings or input; 4 server unreachable; 5 access denied.";
-
-/// The category of a failure, which determines the exit code.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
-    /// The operation was attempted and failed.
-    Failed,
-    /// The operation succeeded only in part.
-    Partial,
-    /// The arguments, settings or input are invalid; nothing was attempted.
-    Usage,
-    /// The server did not respond or is unavailable.
-    Unreachable,
-    /// The caller is unauthenticated or lacks permission.
-    Denied,
-}
-
-impl Kind {
-    /// The value of the `error` field in JSON output.
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Failed => "failed",
-            Self::Partial => "partly",
-            Self::Usage => "usage",
-            Self::Unreachable => "unreachable",
-            Self::Denied => "denied",
-        }
-    }
-
-    pub(crate) fn code(self) -> u8 {
-        match self {
-            Self::Failed => 1,
-            Self::Partial => 2,
-            Self::Usage => 3,
-            Self::Unreachable => 4,
-            Self::Denied => 5,
-        }
-    }
-}
 
 /// A command error with a message.
 #[derive(Debug)]

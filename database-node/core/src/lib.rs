@@ -70,7 +70,7 @@ pub use client::{
 pub use definition::{api, collection, schema, view};
 pub use machine::{command, group_id, outcome, request_id};
 #[doc(hidden)]
-pub use util::{backoff, sync, units};
+pub use util::{backoff, failure, sync, units};
 pub use values::{body, document, document_id, id, key, key_json, name, revision, slot, timestamp};
 
 pub use client::connection::{

@@ -6,46 +6,10 @@ use std::process::ExitCode;
 
 use kube::core::Status;
 use kube::runtime::watcher;
+pub(crate) use pliantdb_core::failure::Kind;
 
 pub(crate) const EXIT_CODES: &str = "Exit codes: 0 success; 1 failure; 2 partial success; 3 invalid arguments or resource; 4 API server \
      unreachable; 5 access denied.";
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
-    /// The operation was attempted and failed.
-    Failed,
-    /// The operation partially succeeded.
-    Partial,
-    /// The input is invalid. Nothing was changed.
-    Usage,
-    /// The API server or the node is unreachable.
-    Unreachable,
-    /// The caller is not authenticated or not authorized.
-    Denied,
-}
-
-impl Kind {
-    /// The `error` field of JSON output.
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Failed => "failed",
-            Self::Partial => "partly",
-            Self::Usage => "usage",
-            Self::Unreachable => "unreachable",
-            Self::Denied => "denied",
-        }
-    }
-
-    pub(crate) fn code(self) -> u8 {
-        match self {
-            Self::Failed => 1,
-            Self::Partial => 2,
-            Self::Usage => 3,
-            Self::Unreachable => 4,
-            Self::Denied => 5,
-        }
-    }
-}
 
 /// A command error with a one-line message.
 #[derive(Debug)]

@@ -2,6 +2,8 @@
 
 #[doc(hidden)]
 pub mod backoff;
+#[doc(hidden)]
+pub mod failure;
 pub(crate) mod shorten;
 #[doc(hidden)]
 pub mod sync;
