@@ -10,7 +10,7 @@ use pliantdb_storage::recovery::shared_bytes;
 use pliantdb_storage::shard::{Entry, EntryResult, SegmentStatus};
 use pliantdb_storage::store::OrderedStore;
 
-use super::replicas::{InactiveReplicas, Unreconciled, encode_config};
+use super::replicas::encode_config;
 use super::{Checkpoint, Event, FreeSpaceLevel, LogPosition, Node, NodeResponse, Refusal, SwitchPhase};
 use crate::applier::Task;
 use crate::group::config::GroupConfig;
@@ -25,7 +25,6 @@ use crate::timing::Now;
 /// The apply progress of all groups.
 #[derive(Default)]
 pub(super) struct ApplyState {
-    pub(super) inactive: InactiveReplicas,
     groups: BTreeMap<GroupId, Progress>,
     is_flushing: bool,
     /// The command bytes dispatched to the applier and not yet applied.
@@ -313,7 +312,7 @@ impl<L: OrderedStore> Node<L> {
     fn stop(&mut self, id: GroupId, halt: Halt) {
         if let Some(group) = self.groups.get_mut(&id) {
             group.stop(halt);
-            self.dirty.insert(id);
+            self.dirty.mark(id);
         }
     }
 
@@ -356,8 +355,8 @@ impl<L: OrderedStore> Node<L> {
                         .ok()
                         .and_then(|outcome| command.single_affected_group(outcome));
                     match single_group.filter(|_| before.is_none() && after.is_none()) {
-                        Some(group) => self.unreconciled.add(group),
-                        None if outcome.is_ok() => self.unreconciled = Unreconciled::All,
+                        Some(group) => self.inventory.mark_unreconciled(group),
+                        None if outcome.is_ok() => self.inventory.mark_all_unreconciled(),
                         None => {}
                     }
                     self.emit_switch_event(before, after);
@@ -396,12 +395,12 @@ impl<L: OrderedStore> Node<L> {
                 self.refuse_overwritten(META, at);
             }
         }
-        self.dirty.insert(META);
+        self.dirty.mark(META);
         let transfers = self
             .meta
             .iter()
             .flat_map(|checkpoint| checkpoint.meta.resharding().transfers.values());
-        self.dirty.extend(transfers.map(|transfer| transfer.donor));
+        self.dirty.mark_all(transfers.map(|transfer| transfer.donor));
         self.advance_repacks(now);
         // An older release then refuses to start, instead of serving the databases of an outdated checkpoint.
         if let Some(checkpoint) = self
@@ -441,7 +440,7 @@ impl<L: OrderedStore> Node<L> {
         };
         group.set_applied(position.index);
         self.apply.record_applied(id, position.index);
-        self.dirty.extend(&self.apply.waiting);
+        self.dirty.mark_all(self.apply.waiting.iter().copied());
         self.begin_tenure(now, id, position.timestamp);
         let may_advance_repack = self.record_segments(now, id, segments, &results);
         for (at, result) in results {
@@ -452,7 +451,7 @@ impl<L: OrderedStore> Node<L> {
             term: position.term,
         };
         self.refuse_overwritten(id, position);
-        self.dirty.insert(id);
+        self.dirty.mark(id);
         self.flush_if_due(id);
         if may_advance_repack {
             self.advance_repack(now, id);
@@ -480,7 +479,7 @@ impl<L: OrderedStore> Node<L> {
     /// Records the free space level. When space is short, logs release the entries that they retain for lagging
     /// replicas.
     pub(super) fn set_free_space_level(&mut self, level: FreeSpaceLevel) {
-        self.free_space_level = level;
+        self.usage.set_free_space_level(level);
         if level == FreeSpaceLevel::Sufficient {
             return;
         }
@@ -494,7 +493,7 @@ impl<L: OrderedStore> Node<L> {
         if self.groups.iter().any(is_unflushed) {
             self.flush();
         }
-        self.dirty.extend(self.groups.keys());
+        self.dirty.mark_all(self.groups.keys().copied());
     }
 
     pub(super) fn handle_flushed(&mut self, durable: &BTreeMap<GroupId, u64>) {
@@ -502,7 +501,7 @@ impl<L: OrderedStore> Node<L> {
         for (id, index) in durable {
             if let Some(progress) = self.apply.groups.get_mut(id) {
                 progress.durable = progress.durable.max(*index);
-                self.dirty.insert(*id);
+                self.dirty.mark(*id);
             }
         }
     }
@@ -527,7 +526,8 @@ impl<L: OrderedStore> Node<L> {
             meta.group(id)
                 .is_some_and(|record| meta.is_restoring_group(record))
         });
-        let must_shrink = is_restoring || (self.free_space_level < FreeSpaceLevel::Sufficient && id != META);
+        let must_shrink =
+            is_restoring || (self.usage.free_space_level() < FreeSpaceLevel::Sufficient && id != META);
         let must_compact = self.must_compact_adoption(id);
         let log_bytes = self.apply.bytes_after(id, group.log().truncated().index);
         let is_large = log_bytes >= 2 * TAIL_BYTES;
@@ -555,10 +555,10 @@ impl<L: OrderedStore> Node<L> {
             by_length
         };
         // Otherwise a throttled transfer of a busy group would need a new snapshot whenever it had installed one.
-        let has_space = self.free_space_level == FreeSpaceLevel::Sufficient
+        let has_space = self.usage.free_space_level() == FreeSpaceLevel::Sufficient
             && self
                 .usage
-                .usage
+                .measured()
                 .free_bytes
                 .is_some_and(|free| log_bytes < free / 2);
         let may_retain = has_space || group.log().len() < MAX_LOG_GROWTH * usual_length;
@@ -583,14 +583,14 @@ impl<L: OrderedStore> Node<L> {
                 .is_some()
             {}
         }
-        self.io.must_sync = true;
+        let batch = self.outbox.batch();
         if id == META
             && let Some(checkpoint) = &self.meta
         {
-            log::put_checkpoint(&mut self.io.batch, checkpoint.record_version(), checkpoint)?;
+            log::put_checkpoint(batch, checkpoint.record_version(), checkpoint)?;
         }
         match self.groups.get_mut(&id) {
-            Some(group) => group.log_mut().truncate(&mut self.io.batch, up_to),
+            Some(group) => group.log_mut().truncate(batch, up_to),
             None => Ok(()),
         }
     }

@@ -182,7 +182,7 @@ impl<L: OrderedStore> Node<L> {
                     "the new leader is still taking over from its predecessor",
                 ))
             }
-            Ok(_) if self.free_space_level < proposal.needed_space() => Some(Refusal::DiskFull),
+            Ok(_) if self.usage.free_space_level() < proposal.needed_space() => Some(Refusal::DiskFull),
             Ok(_) if !self.may_act_as_leader(now, id) => {
                 Some(Refusal::Busy("the leader is waiting for its lease"))
             }
@@ -255,7 +255,7 @@ impl<L: OrderedStore> Node<L> {
         self.clients.last_read += 1;
         let reads = self.clients.reads.entry(id).or_default();
         reads.insert(self.clients.last_read, read);
-        self.dirty.insert(id);
+        self.dirty.mark(id);
     }
 
     /// The version of the commands that this node writes. A stale meta state can only yield a lower version, which is
@@ -274,7 +274,7 @@ impl<L: OrderedStore> Node<L> {
         if let Some((_, replaced)) = writes.insert(at.index, (at.term, token)) {
             self.refuse(replaced, Refusal::OutcomeUnknown);
         }
-        self.dirty.insert(id);
+        self.dirty.mark(id);
     }
 
     /// Responds to the write at `at` with its result.
@@ -562,7 +562,7 @@ impl<L: OrderedStore> Node<L> {
             read.state = ReadState::Unconfirmed { applied, result };
             self.advance_read(now, id, number);
         }
-        self.dirty.insert(id);
+        self.dirty.mark(id);
     }
 
     /// Times out pending requests.
@@ -677,7 +677,7 @@ impl<L: OrderedStore> Node<L> {
 
     pub(super) fn propose_change(&mut self, command: MetaCommand) -> Option<EntryId> {
         let at = self.groups.get_mut(&META)?.propose(&Payload::Meta(command))?;
-        self.dirty.insert(META);
+        self.dirty.mark(META);
         Some(at)
     }
 

@@ -186,7 +186,7 @@ impl<L: OrderedStore> Node<L> {
         };
         if let Some(at) = group.propose(&Payload::Handover(command)) {
             self.handovers.proposed.insert(id, at);
-            self.dirty.insert(id);
+            self.dirty.mark(id);
         }
     }
 
@@ -279,7 +279,7 @@ impl<L: OrderedStore> Node<L> {
         };
         // After a crash, the donor's state may have to be rebuilt from its log first.
         self.handovers.has_slots(released.donor, &released.shard.range())
-            || (self.apply.inactive.stateless.contains_key(&released.donor)
+            || (self.inventory.stateless().contains_key(&released.donor)
                 && !self.handovers.released.contains_key(&id))
     }
 
@@ -294,11 +294,10 @@ impl<L: OrderedStore> Node<L> {
     ) {
         let is_adoption = released.is_none();
         if let Some((recipient, released)) = released {
-            if self.groups.contains_key(&recipient) || self.apply.inactive.stateless.contains_key(&recipient)
-            {
+            if self.groups.contains_key(&recipient) || self.inventory.stateless().contains_key(&recipient) {
                 self.handovers.released.insert(recipient, released);
-                self.dirty.insert(recipient);
-            } else if self.apply.inactive.destroying.insert(recipient) {
+                self.dirty.mark(recipient);
+            } else if self.inventory.begin_destroy(recipient) {
                 // The recipient's replica has moved away, so the slots are garbage here.
                 self.run(Task::Destroy { group: recipient });
             }
@@ -342,7 +341,7 @@ impl<L: OrderedStore> Node<L> {
         if ids.iter().any(|id| !self.are_slots_durable(*id)) {
             self.flush();
         }
-        self.dirty.extend(ids);
+        self.dirty.mark_all(ids);
         self.report_slots(now);
     }
 
@@ -397,7 +396,8 @@ impl<L: OrderedStore> Node<L> {
         transfer
             .zip(self.handovers.shards.get(&id))
             .is_some_and(|(transfer, local)| {
-                covers(&local.shard, &transfer.slots) && self.last_tick.since(local.since) >= ADOPTION_TIMEOUT
+                covers(&local.shard, &transfer.slots)
+                    && self.ticker.last_tick().since(local.since) >= ADOPTION_TIMEOUT
             })
     }
 }

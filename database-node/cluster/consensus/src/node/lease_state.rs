@@ -8,6 +8,7 @@
 //! - The leader publishes a commit index before any replica learns of it. So a reader that finds that index applied
 //!   locally sees every write that any client has seen.
 
+use std::collections::BTreeSet;
 use std::mem;
 
 use pliantdb_core::GroupId;
@@ -75,9 +76,24 @@ impl LeaseState {
     }
 }
 
+/// What has changed since the last [`Node::take_lease_states`].
+#[derive(Default)]
+pub(super) struct LeaseChanges {
+    /// The groups whose lease state may have changed.
+    groups: BTreeSet<GroupId>,
+    /// The node-wide inputs at that call.
+    inputs: Option<LeaseInputs>,
+}
+
+impl LeaseChanges {
+    pub(super) fn mark_changed(&mut self, id: GroupId) {
+        self.groups.insert(id);
+    }
+}
+
 /// The node-wide inputs that affect the lease state of every group.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct LeaseInputs {
+struct LeaseInputs {
     /// The meta group's applied index and incarnation.
     meta: (u64, Option<Incarnation>),
     is_meta_current: bool,
@@ -89,13 +105,13 @@ impl<L: OrderedStore> Node<L> {
     /// Returns the lease states that may have changed since the last call, with `None` for a replica that cannot serve
     /// reads. Call it after [`Node::take_outputs`], with the same time.
     pub fn take_lease_states(&mut self, now: Now) -> Vec<(GroupId, Option<LeaseState>)> {
-        let mut dirty = mem::take(&mut self.lease_state_dirty);
+        let mut dirty = mem::take(&mut self.lease_changes.groups);
         let inputs = LeaseInputs {
             meta: (self.meta_applied(), self.incarnation(META)),
             is_meta_current: self.is_meta_current(),
             lease_granted_at: self.reporting.lease_granted_at(),
         };
-        if self.lease_inputs.replace(inputs) != Some(inputs) {
+        if self.lease_changes.inputs.replace(inputs) != Some(inputs) {
             dirty.extend(self.groups.keys().copied());
         }
         dirty.remove(&META);

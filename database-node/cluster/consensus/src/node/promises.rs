@@ -152,7 +152,7 @@ impl<L: OrderedStore> Node<L> {
     pub(super) fn handle_promised(&mut self, id: GroupId, report: Promised) {
         if self.groups.contains_key(&id) {
             self.promises.reports.insert(id, report);
-            self.dirty.insert(id);
+            self.dirty.mark(id);
         }
     }
 
@@ -162,6 +162,6 @@ impl<L: OrderedStore> Node<L> {
             .tenures
             .iter()
             .filter(|(_, tenure)| tenure.waiting_since.is_some());
-        self.dirty.extend(waiting.map(|(id, _)| *id));
+        self.dirty.mark_all(waiting.map(|(id, _)| *id));
     }
 }

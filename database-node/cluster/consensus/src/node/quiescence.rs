@@ -25,7 +25,7 @@ pub(super) struct QuiescenceState {
     leaders: BTreeMap<NodeId, WatchedLeader>,
     /// The groups that this node has quiesced during its current leadership of them.
     quiesced: BTreeSet<GroupId>,
-    pub(super) heartbeat: NodeHeartbeat,
+    heartbeat: NodeHeartbeat,
     quiesce_count: u64,
 }
 
@@ -109,6 +109,11 @@ impl QuiescenceState {
         }
     }
 
+    #[cfg(test)]
+    pub(super) fn heartbeat(&self) -> NodeHeartbeat {
+        self.heartbeat
+    }
+
     /// A node's last heartbeat, and the number of quiescent groups that it leads.
     #[cfg(test)]
     pub(super) fn watched(&self, node: NodeId) -> (NodeHeartbeat, usize) {
@@ -147,14 +152,11 @@ impl<L: OrderedStore> Node<L> {
             }
             if let Some(group) = self.groups.get_mut(&id) {
                 group.tick(&self.settings.timing);
-                self.dirty.insert(id);
+                self.dirty.mark(id);
             }
         }
         self.check_node_heartbeats();
-        if self
-            .ticks
-            .is_multiple_of(u64::from(self.settings.timing.heartbeat_ticks))
-        {
+        if self.ticker.is_due(self.settings.timing.heartbeat_ticks) {
             let nodes: Vec<NodeId> = self.quiescence.heartbeat_targets.keys().copied().collect();
             for node in nodes {
                 self.send_to(
@@ -221,7 +223,7 @@ impl<L: OrderedStore> Node<L> {
     /// Handles a node heartbeat, and returns `false` if it is outdated. A changed heartbeat wakes the node's groups,
     /// because a restart or a lost leadership may have left them without a leader.
     pub(super) fn handle_node_heartbeat(&mut self, node: NodeId, heartbeat: NodeHeartbeat) -> bool {
-        let ticks = self.ticks;
+        let ticks = self.ticker.count();
         let watched = self
             .quiescence
             .leaders
@@ -262,7 +264,7 @@ impl<L: OrderedStore> Node<L> {
     fn check_node_heartbeats(&mut self) {
         let timeout = u64::from(self.settings.timing.election_ticks);
         let watched = self.quiescence.leaders.iter();
-        let timed_out = watched.filter(|(_, watched)| self.ticks - watched.last_contact >= timeout);
+        let timed_out = watched.filter(|(_, watched)| self.ticker.count() - watched.last_contact >= timeout);
         let timed_out: Vec<NodeId> = timed_out.map(|(node, _)| *node).collect();
         for node in timed_out {
             self.wake_groups_led_by(node);
@@ -288,14 +290,14 @@ impl<L: OrderedStore> Node<L> {
     }
 
     pub(super) fn wake(&mut self, id: GroupId) {
-        let elapsed = self.quiescence.ticks_since_contact(id, self.ticks);
+        let elapsed = self.quiescence.ticks_since_contact(id, self.ticker.count());
         let Some(group) = self.groups.get_mut(&id).filter(|group| group.is_quiescent()) else {
             return;
         };
         group.wake(elapsed, &self.settings.timing);
         self.quiescence.unregister(id);
         self.quiescence.awake.insert(id);
-        self.dirty.insert(id);
+        self.dirty.mark(id);
     }
 
     /// Wakes the target group of a message, unless the message was sent before the group quiesced.

@@ -4,16 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use pliantdb_core::GroupId;
-use pliantdb_storage::group::{Position, Shard};
+use pliantdb_storage::group::{Position, Shard, Staged};
 use pliantdb_storage::store::{OrderedStore, StoreError};
 use raft::eraftpb::Entry;
 
 use super::{Checkpoint, Event, Node};
-use crate::applier::Task;
+use crate::applier::{RecoveredState, Task};
 use crate::group::config::{GroupConfig, Members};
 use crate::group::{Group, GroupOptions, Halt};
 use crate::ids::{EntryId, Epoch, Incarnation, ReplicaId};
-use crate::log::{self, GroupLog, Identity, LogRecord, Tombstone};
+use crate::log::{self, GroupLog, LogRecord, Tombstone};
 use crate::meta::{Forced, GroupRecord, META, Meta};
 use crate::seeded_bugs::{SeededBug, has};
 use crate::timing::Now;
@@ -25,37 +25,67 @@ pub(super) const INITIAL_ENTRY: EntryId = EntryId { index: 1, term: 1 };
 /// The maximum bytes of lost writes saved in one batch.
 const TAIL_BYTES: u64 = 64 << 20;
 
-/// Replicas that are not open: those that cannot be opened, and those being removed.
-#[derive(Default)]
-pub(super) struct InactiveReplicas {
+/// The local replicas that are not open, and the groups that remain to be reconciled. [`Node`] holds the open replicas.
+pub(super) struct Inventory {
+    /// What the applier found at startup, used to open the replicas and resume snapshot transfers.
+    recovered: RecoveredState,
     /// Replicas with a log but no state. The log may suffice to rebuild the state.
-    pub(super) stateless: BTreeMap<GroupId, LogRecord>,
+    stateless: BTreeMap<GroupId, LogRecord>,
     /// Replicas that the applier is destroying.
-    pub(super) destroying: BTreeSet<GroupId>,
+    destroying: BTreeSet<GroupId>,
     /// The last replica of each group that this process removed. Earlier tombstones are in the log store.
-    pub(super) removed: BTreeMap<GroupId, (Incarnation, ReplicaId)>,
+    removed: BTreeMap<GroupId, (Incarnation, ReplicaId)>,
+    unreconciled: Unreconciled,
+}
+
+impl Inventory {
+    pub(super) fn new(recovered: RecoveredState) -> Self {
+        Self {
+            recovered,
+            stateless: BTreeMap::new(),
+            destroying: BTreeSet::new(),
+            removed: BTreeMap::new(),
+            unreconciled: Unreconciled::All,
+        }
+    }
+
+    pub(super) fn stateless(&self) -> &BTreeMap<GroupId, LogRecord> {
+        &self.stateless
+    }
+
+    /// Records that the applier destroys a group's state. Returns `false` if it already does.
+    pub(super) fn begin_destroy(&mut self, id: GroupId) -> bool {
+        self.destroying.insert(id)
+    }
+
+    /// Whether part of this snapshot was received before the process started.
+    pub(super) fn has_staged(&self, id: GroupId, snapshot: u128) -> bool {
+        let staged = self.recovered.staged.get(&id);
+        staged.is_some_and(|(staged, _)| staged.snapshot == snapshot)
+    }
+
+    pub(super) fn take_staged(&mut self, id: GroupId) -> Option<(Staged, u64)> {
+        self.recovered.staged.remove(&id)
+    }
+
+    pub(super) fn mark_unreconciled(&mut self, id: GroupId) {
+        if let Unreconciled::Only(groups) = &mut self.unreconciled {
+            groups.insert(id);
+        }
+    }
+
+    pub(super) fn mark_all_unreconciled(&mut self) {
+        self.unreconciled = Unreconciled::All;
+    }
 }
 
 /// The groups whose local replicas may differ from the meta state.
-#[derive(Debug)]
-pub(super) enum Unreconciled {
+enum Unreconciled {
     Only(BTreeSet<GroupId>),
     All,
 }
 
-impl Default for Unreconciled {
-    fn default() -> Self {
-        Self::Only(BTreeSet::new())
-    }
-}
-
 impl Unreconciled {
-    pub(super) fn add(&mut self, group: GroupId) {
-        if let Self::Only(groups) = self {
-            groups.insert(group);
-        }
-    }
-
     fn is_empty(&self) -> bool {
         matches!(self, Self::Only(groups) if groups.is_empty())
     }
@@ -66,17 +96,17 @@ impl<L: OrderedStore> Node<L> {
     pub(super) fn open_replicas(&mut self, now: Now) -> Result<(), StoreError> {
         let records = log::read_records(self.log.as_ref())?;
         // State without a log is left over from a removed replica.
-        let known = self
-            .recovered
+        let recovered = &self.inventory.recovered;
+        let known = recovered
             .positions
             .keys()
-            .chain(self.recovered.staged.keys())
-            .chain(self.recovered.failed.keys())
-            .chain(self.recovered.released.keys());
+            .chain(recovered.staged.keys())
+            .chain(recovered.failed.keys())
+            .chain(recovered.released.keys());
         let orphans: BTreeSet<GroupId> = known.filter(|id| !records.contains_key(id)).copied().collect();
         for id in orphans {
-            self.apply.inactive.destroying.insert(id);
-            self.recovered.staged.remove(&id);
+            self.inventory.destroying.insert(id);
+            self.inventory.recovered.staged.remove(&id);
             self.handovers.remove(id);
             self.repacks.remove(id);
             self.promises.remove(id);
@@ -85,7 +115,7 @@ impl<L: OrderedStore> Node<L> {
         for (id, record) in records {
             let position = match id {
                 META => self.meta.as_ref().map(|meta| (meta.at, meta.config.clone())),
-                _ => match self.recovered.positions.get(&id) {
+                _ => match self.inventory.recovered.positions.get(&id) {
                     Some(position) => {
                         let at = EntryId {
                             index: position.index,
@@ -100,12 +130,12 @@ impl<L: OrderedStore> Node<L> {
             match position {
                 Some((at, config)) => self.open_replica(now, id, record, at, config)?,
                 // A replica whose snapshot installation failed must be replaced instead.
-                None if record.truncated.index == 0 && !self.recovered.failed.contains_key(&id) => {
+                None if record.truncated.index == 0 && !self.inventory.recovered.failed.contains_key(&id) => {
                     let config = empty_config(record.incarnation);
                     self.open_replica(now, id, record, EntryId::default(), config)?;
                 }
                 None => {
-                    self.apply.inactive.stateless.insert(id, record);
+                    self.inventory.stateless.insert(id, record);
                 }
             }
         }
@@ -126,7 +156,7 @@ impl<L: OrderedStore> Node<L> {
         };
         let truncated = record.truncated;
         if at.index < truncated.index {
-            self.apply.inactive.stateless.insert(id, record);
+            self.inventory.stateless.insert(id, record);
             return Ok(());
         }
         let members = config.members.clone();
@@ -167,18 +197,10 @@ impl<L: OrderedStore> Node<L> {
             Ok(group) => {
                 self.groups.insert(id, group);
                 self.quiescence.opened(id);
-                self.dirty.insert(id);
+                self.dirty.mark(id);
             }
             Err(halt) => self.event(Event::Halted { group: id, halt }),
         }
-    }
-
-    /// Persists this node's identity.
-    pub(super) fn become_member(&mut self, identity: Identity) -> Result<(), StoreError> {
-        log::put_identity(self.batch(), identity)?;
-        self.identity = Some(identity);
-        self.event(Event::Joined(identity.node));
-        Ok(())
     }
 
     /// Creates the first replica of the meta group.
@@ -225,7 +247,7 @@ impl<L: OrderedStore> Node<L> {
     /// snapshot.
     pub(super) fn maybe_create_replica(&mut self, now: Now, message: &RaftMessage) {
         let (id, replica) = (message.group, message.to);
-        if self.id() != Some(replica.node()) || self.apply.inactive.destroying.contains(&id) {
+        if self.id() != Some(replica.node()) || self.inventory.destroying.contains(&id) {
             return;
         }
         let created = match id {
@@ -248,7 +270,7 @@ impl<L: OrderedStore> Node<L> {
     /// Whether a replica is newer than the local tombstone. A removed replica has lost its votes and must not be
     /// recreated, even if the local meta state is too stale to show that.
     fn is_newer_than_tombstone(&mut self, id: GroupId, incarnation: Incarnation, replica: ReplicaId) -> bool {
-        if let Some(removed) = self.apply.inactive.removed.get(&id) {
+        if let Some(removed) = self.inventory.removed.get(&id) {
             return is_newer((incarnation, replica), *removed);
         }
         match log::read_tombstone(self.log.as_ref(), id) {
@@ -280,9 +302,7 @@ impl<L: OrderedStore> Node<L> {
     }
 
     fn replica_for(&self, message: &RaftMessage) -> Option<Epoch> {
-        if self.groups.contains_key(&message.group)
-            || self.apply.inactive.stateless.contains_key(&message.group)
-        {
+        if self.groups.contains_key(&message.group) || self.inventory.stateless.contains_key(&message.group) {
             return None;
         }
         let record = self.meta()?.group(message.group)?;
@@ -295,24 +315,24 @@ impl<L: OrderedStore> Node<L> {
         let (Some(node), Some(meta)) = (self.id(), self.meta()) else {
             return false;
         };
-        if self.unreconciled.is_empty() || !meta.nodes().contains_key(&node) {
+        if self.inventory.unreconciled.is_empty() || !meta.nodes().contains_key(&node) {
             return false;
         }
-        let groups: Vec<GroupId> = match &self.unreconciled {
+        let groups: Vec<GroupId> = match &self.inventory.unreconciled {
             Unreconciled::Only(groups) => groups.iter().copied().collect(),
             Unreconciled::All => meta.groups().keys().copied().collect(),
         };
-        let deleted = self.groups.keys().chain(self.apply.inactive.stateless.keys());
-        let deleted: Vec<GroupId> = match &self.unreconciled {
+        let deleted = self.groups.keys().chain(self.inventory.stateless.keys());
+        let deleted: Vec<GroupId> = match &self.inventory.unreconciled {
             Unreconciled::Only(_) => Vec::new(),
             Unreconciled::All => deleted.filter(|id| meta.is_deleted(**id)).copied().collect(),
         };
-        self.unreconciled = Unreconciled::default();
+        self.inventory.unreconciled = Unreconciled::Only(BTreeSet::new());
         for id in deleted {
             self.remove_replica(id, None);
         }
         for id in groups {
-            if id == META || self.apply.inactive.destroying.contains(&id) {
+            if id == META || self.inventory.destroying.contains(&id) {
                 continue;
             }
             let Some(record) = self.meta().and_then(|meta| meta.group(id)).cloned() else {
@@ -325,7 +345,7 @@ impl<L: OrderedStore> Node<L> {
 
     fn reconcile_replica(&mut self, now: Now, id: GroupId, desired: Option<ReplicaId>, record: &GroupRecord) {
         let local = self.groups.get(&id).map(|group| group.record().clone());
-        let local = local.or_else(|| self.apply.inactive.stateless.get(&id).cloned());
+        let local = local.or_else(|| self.inventory.stateless.get(&id).cloned());
         if let (Some(local), Some(_)) = (&local, record.unconfirmed())
             && record.is_previous_incarnation(local.incarnation)
             && record.superseded.get(&local.replica.node()) == Some(&local.replica)
@@ -362,11 +382,11 @@ impl<L: OrderedStore> Node<L> {
             (Some(local), Some(replica)) if replica == local.replica => {
                 let forced = record.forced.filter(|forced| forced.replica == replica);
                 if forced.is_some() && record.is_previous_incarnation(local.incarnation) {
-                    self.lease_state_dirty.insert(id);
+                    self.lease_changes.mark_changed(id);
                     self.apply.force(id, record.incarnation, forced);
-                    self.dirty.insert(id);
+                    self.dirty.mark(id);
                 }
-                if self.apply.inactive.stateless.contains_key(&id) {
+                if self.inventory.stateless.contains_key(&id) {
                     self.rebuild_initial_state(now, id, record);
                 }
             }
@@ -381,7 +401,7 @@ impl<L: OrderedStore> Node<L> {
         self.apply.cancel_force(id);
         if let Some(group) = self.groups.get_mut(&id).filter(|group| group.halt().is_none()) {
             group.stop(Halt::Superseded);
-            self.dirty.insert(id);
+            self.dirty.mark(id);
         }
     }
 
@@ -401,7 +421,7 @@ impl<L: OrderedStore> Node<L> {
         }
         // Otherwise the first write would wait for an election timeout, and the winner would then transfer leadership.
         if let Some(group) = self.groups.get_mut(&id).filter(|group| !group.is_sole_voter()) {
-            group.mark_initial_member(self.started);
+            group.mark_initial_member(self.ticker.started());
             if is_desired_leader {
                 group.campaign_early(&self.settings.timing);
             }
@@ -415,7 +435,8 @@ impl<L: OrderedStore> Node<L> {
             config: encode_config(config),
             ..Position::default()
         };
-        self.handovers.set_shard(id, shard.clone(), 0, self.last_tick);
+        self.handovers
+            .set_shard(id, shard.clone(), 0, self.ticker.last_tick());
         self.run(Task::Create {
             group: id,
             shard,
@@ -426,7 +447,7 @@ impl<L: OrderedStore> Node<L> {
 
     /// Rebuilds an initial member's state from its complete log, after a crash before the first flush.
     fn rebuild_initial_state(&mut self, now: Now, id: GroupId, record: &GroupRecord) {
-        let Some(log) = self.apply.inactive.stateless.get(&id).cloned() else {
+        let Some(log) = self.inventory.stateless.get(&id).cloned() else {
             return;
         };
         let (Some(shard), true) = (
@@ -435,7 +456,7 @@ impl<L: OrderedStore> Node<L> {
         ) else {
             return;
         };
-        self.apply.inactive.stateless.remove(&id);
+        self.inventory.stateless.remove(&id);
         // A forced replica starts with its forced configuration, because the initial members are of an obsolete
         // incarnation.
         let initial = || initial_config(record.initial_members.clone(), record.incarnation);
@@ -448,9 +469,9 @@ impl<L: OrderedStore> Node<L> {
 
     /// Removes a replica. If `fork` is given, its writes after that index are saved as lost writes.
     pub(super) fn remove_replica(&mut self, id: GroupId, fork: Option<u64>) {
-        self.lease_state_dirty.insert(id);
+        self.lease_changes.mark_changed(id);
         let group = self.groups.remove(&id);
-        let stateless = self.apply.inactive.stateless.remove(&id);
+        let stateless = self.inventory.stateless.remove(&id);
         let record = group.as_ref().map(|group| group.record().clone()).or(stateless);
         let Some(record) = record else {
             return;
@@ -483,7 +504,7 @@ impl<L: OrderedStore> Node<L> {
             super::Refusal::OutcomeUnknown
         };
         self.refuse_all(id, &refusal);
-        self.apply.inactive.removed.insert(id, (incarnation, replica));
+        self.inventory.removed.insert(id, (incarnation, replica));
         let removed = Tombstone { incarnation, replica };
         if let Err(error) = GroupLog::<L>::destroy(id, self.batch(), removed) {
             self.log_failed(&error);
@@ -495,14 +516,14 @@ impl<L: OrderedStore> Node<L> {
         self.promises.remove(id);
         self.quiescence.removed(id);
         if id != META {
-            self.apply.inactive.destroying.insert(id);
+            self.inventory.destroying.insert(id);
             self.run(Task::Destroy { group: id });
         }
     }
 
     pub(super) fn handle_destroyed(&mut self, id: GroupId) {
-        self.apply.inactive.destroying.remove(&id);
-        self.unreconciled.add(id);
+        self.inventory.destroying.remove(&id);
+        self.inventory.mark_unreconciled(id);
     }
 
     /// Performs a pending forced failover, which makes the replica the sole voter, once its log is persisted.
@@ -534,7 +555,7 @@ impl<L: OrderedStore> Node<L> {
         self.refuse_all(id, &super::Refusal::OutcomeUnknown);
         // The snapshots belong to the old incarnation.
         self.forget_snapshots(id);
-        self.lease_state_dirty.insert(id);
+        self.lease_changes.mark_changed(id);
         self.groups.remove(&id);
         self.apply.finish_force(id);
         let opened = GroupLog::open(

@@ -109,7 +109,7 @@ impl<L: OrderedStore> Node<L> {
 
     /// The replicas that have a log but no state.
     fn stateless(&self) -> impl Iterator<Item = ReplicaReport> + '_ {
-        let stateless = self.apply.inactive.stateless.iter();
+        let stateless = self.inventory.stateless().iter();
         stateless.map(|(id, record)| ReplicaReport {
             group: *id,
             replica: record.replica,
@@ -150,7 +150,7 @@ impl<L: OrderedStore> Node<L> {
                 self.reporting.lease_granted_at = Some(lease_granted_at.max(ack.sent_at));
             }
             // Pending reads may be waiting for the lease.
-            self.dirty.extend(self.clients.read_groups());
+            self.dirty.mark_all(self.clients.read_groups());
         }
     }
 }

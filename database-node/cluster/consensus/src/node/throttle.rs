@@ -77,10 +77,14 @@ pub(super) struct Throttle {
     /// The part of its calibrated rate that the node has failed to reach, as a moving average.
     shortfall: Option<f64>,
     /// The rate at which the node fetches.
-    pub(super) bytes_per_second: u64,
+    bytes_per_second: u64,
 }
 
 impl Throttle {
+    pub(super) fn bytes_per_second(&self) -> u64 {
+        self.bytes_per_second
+    }
+
     fn shortfall(&self) -> f64 {
         self.shortfall.unwrap_or(INITIAL_SHORTFALL)
     }
@@ -157,12 +161,15 @@ impl<L: OrderedStore> Node<L> {
     }
 
     fn calibrated_rate(&self) -> f64 {
-        self.usage.usage.send_rate.map_or(FULL_RATE, |rate| rate as f64)
+        self.usage
+            .measured()
+            .send_rate
+            .map_or(FULL_RATE, |rate| rate as f64)
     }
 
     /// The rate at which this node can expect to move a shard, including the replay of the writes made meanwhile.
     pub(super) fn expected_move_rate(&self) -> Option<u64> {
-        let usage = &self.usage.usage;
+        let usage = self.usage.measured();
         Some(
             (usage.send_rate? as f64 * (1.0 - self.throttle.shortfall()) * (1.0 - usage.apply_load.min(0.5)))
                 as u64,
@@ -235,7 +242,7 @@ impl<L: OrderedStore> Node<L> {
         let seconds = now
             .since(mem::replace(&mut self.throttle.ticked, now))
             .as_secs_f64();
-        if self.usage.usage.send_rate.is_some()
+        if self.usage.measured().send_rate.is_some()
             && self
                 .snapshots
                 .outgoing()

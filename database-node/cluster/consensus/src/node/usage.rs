@@ -30,19 +30,39 @@ pub struct Usage {
 
 #[derive(Default)]
 pub(super) struct UsageReporter {
-    pub(super) usage: Usage,
+    measured: Usage,
+    free_space_level: FreeSpaceLevel,
     /// The meta term in which the sizes were last sent.
     term: u64,
     reports_until_sizes: u32,
 }
 
+impl UsageReporter {
+    pub(super) fn measured(&self) -> &Usage {
+        &self.measured
+    }
+
+    #[cfg(test)]
+    pub(super) fn measured_mut(&mut self) -> &mut Usage {
+        &mut self.measured
+    }
+
+    pub(super) fn free_space_level(&self) -> FreeSpaceLevel {
+        self.free_space_level
+    }
+
+    pub(super) fn set_free_space_level(&mut self, level: FreeSpaceLevel) {
+        self.free_space_level = level;
+    }
+}
+
 impl<L: OrderedStore> Node<L> {
     /// Records new measurements for the planner.
     pub fn set_usage(&mut self, usage: Usage) {
-        if usage.sizes != self.usage.usage.sizes {
+        if usage.sizes != self.usage.measured.sizes {
             self.usage.reports_until_sizes = 0;
         }
-        self.usage.usage = usage;
+        self.usage.measured = usage;
     }
 
     /// The databases' groups that this node leads, each with a counter of the command bytes that it has applied.
@@ -68,7 +88,7 @@ impl<L: OrderedStore> Node<L> {
             (reporter.term, reporter.reports_until_sizes) = (term, REPEAT_SIZES);
             sizes.extend(
                 reporter
-                    .usage
+                    .measured
                     .sizes
                     .iter()
                     .map(|(group, size)| (*group, size.bytes)),
@@ -76,13 +96,13 @@ impl<L: OrderedStore> Node<L> {
         }
         reporter.reports_until_sizes -= 1;
         let report = UsageReport {
-            free_bytes: match self.free_space_level {
-                FreeSpaceLevel::Sufficient => reporter.usage.free_bytes,
+            free_bytes: match reporter.free_space_level {
+                FreeSpaceLevel::Sufficient => reporter.measured.free_bytes,
                 FreeSpaceLevel::Low | FreeSpaceLevel::Exhausted => Some(0),
             },
             sizes,
             transfers: self.active_transfers(),
-            bytes_per_second: self.throttle.bytes_per_second,
+            bytes_per_second: self.throttle.bytes_per_second(),
         };
         match self.expected_move_rate() {
             Some(rate) if self.id() == Some(leader) => self.handle_move_rate(leader, rate),

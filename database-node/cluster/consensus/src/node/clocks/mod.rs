@@ -11,8 +11,9 @@ use std::time::Duration;
 
 use pliantdb_storage::store::OrderedStore;
 
-use super::Node;
+use super::{Event, Node};
 use crate::ids::NodeId;
+use crate::meta::META;
 use crate::seeded_bugs::{SeededBug, has};
 use crate::timing::{Instant, Now, Timing};
 use crate::wire::raft::{Body, RaftMessage};
@@ -195,6 +196,23 @@ impl<L: OrderedStore> Node<L> {
     #[must_use]
     pub fn trusts_clock_of(&self, node: NodeId, now: Now) -> bool {
         self.clocks.trusts(node, now.monotonic)
+    }
+
+    /// Records a clock sample of another node, and reports newly detected drift.
+    pub(super) fn record_clock_sample(&mut self, node: NodeId, sample: Option<Sample>) {
+        if let Some(ppm) = sample.and_then(|sample| self.clocks.record(node, sample)) {
+            self.event(Event::ClockDrift { node, ppm });
+        }
+    }
+
+    /// Whether this node's clock agrees with those of a quorum of the meta group, counting itself.
+    pub(super) fn is_clock_trusted_by_quorum(&self, now: Now) -> bool {
+        let is_trusted = |node: NodeId| self.id() == Some(node) || self.clocks.trusts(node, now.monotonic);
+        let meta = self.groups.get(&META);
+        meta.is_some_and(|meta| {
+            let members = &meta.config().members;
+            members.has_quorum(|replica| is_trusted(replica.node()))
+        })
     }
 }
 

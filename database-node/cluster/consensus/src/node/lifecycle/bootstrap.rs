@@ -1,5 +1,5 @@
-//! Builds the initial log of a bootstrap node whose cluster starts with databases: either empty ones, or those of the
-//! standalone storage in its directory.
+//! Bootstraps a cluster. An open [`Node`] starts one without databases. [`BootstrapNode`] builds the initial log of a
+//! cluster that starts with databases: either empty ones, or those of the standalone storage in its directory.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,14 +7,56 @@ use std::sync::Arc;
 use pliantdb_core::{DatabaseName, SlotCount, Timestamp};
 use pliantdb_storage::group::Position;
 use pliantdb_storage::node::{BootstrapData, StandaloneContents};
-use pliantdb_storage::store::{Batch, StoreError};
+use pliantdb_storage::store::{Batch, OrderedStore, StoreError};
 
 use crate::group::config::{GroupConfig, Members};
 use crate::ids::{Epoch, Incarnation, NodeId, ReplicaId};
 use crate::log::{self, Identity};
 use crate::meta::{META, Meta, MetaRejection, NodeRecord, NodeState};
-use crate::node::Checkpoint;
 use crate::node::replicas::{INITIAL_ENTRY, encode_config, initial_config, new_record};
+use crate::node::{Checkpoint, Node};
+use crate::timing::Now;
+
+/// Why a node could not bootstrap a cluster.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum BootstrapError {
+    #[error(
+        "this data directory already belongs to node {node} of cluster {cluster:032x}; use an empty \
+         directory to create a new cluster"
+    )]
+    IsMember {
+        node: NodeId,
+        /// The id of its cluster.
+        cluster: u128,
+    },
+    /// The log cannot be written.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+impl<L: OrderedStore> Node<L> {
+    /// Bootstraps a single-node cluster.
+    ///
+    /// # Errors
+    /// [`BootstrapError`]. The node is unchanged.
+    pub fn bootstrap(&mut self, cluster: u128, token: u128, now: Now) -> Result<(), BootstrapError> {
+        if let Some(Identity { cluster, node }) = self.join_state.identity() {
+            return Err(BootstrapError::IsMember { node, cluster });
+        }
+        let node = NodeId::FIRST;
+        let first_node = NodeRecord {
+            name: self.settings.name.clone(),
+            token,
+            attributes: self.settings.attributes.clone(),
+            state: NodeState::Active,
+            apply_version: self.announced_version(),
+        };
+        let meta = Meta::bootstrap(cluster, first_node);
+        let identity = Identity { cluster, node };
+        self.become_member(identity)?;
+        Ok(self.bootstrap_meta(meta, now)?)
+    }
+}
 
 /// The first node of a new cluster.
 #[derive(Debug, Clone)]

@@ -1,12 +1,11 @@
 //! Joining a cluster: a node repeats its join request until it is assigned an id.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use pliantdb_storage::store::OrderedStore;
+use pliantdb_storage::store::{OrderedStore, StoreError};
 
 use crate::ids::{EntryId, NodeId};
-use crate::log::Identity;
+use crate::log::{self, Identity};
 use crate::meta::{META, MetaCommand, MetaOutcome, MetaRejection};
 use crate::node::{Event, Node};
 use crate::timing::{Instant, Now};
@@ -14,33 +13,60 @@ use crate::wire::{Join, Message, Peer};
 
 const JOIN_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The state of a node that is trying to join.
+/// The cluster that this node belongs to, or its attempt to join one.
 pub(in crate::node) struct JoinState {
+    identity: Option<Identity>,
+    request: Option<JoinRequest>,
+}
+
+/// The request that a node repeats until it is admitted.
+struct JoinRequest {
     token: u128,
     seeds: Vec<Peer>,
     requested_at: Option<Instant>,
 }
 
 impl JoinState {
-    pub(in crate::node) fn new(token: u128, seeds: Vec<Peer>) -> Self {
+    pub(in crate::node) fn new(identity: Option<Identity>) -> Self {
         Self {
-            token,
-            seeds,
-            requested_at: None,
+            identity,
+            request: None,
         }
     }
 
-    pub(in crate::node) fn token(&self) -> u128 {
-        self.token
+    pub(in crate::node) fn identity(&self) -> Option<Identity> {
+        self.identity
+    }
+
+    /// The sender address of this node's envelopes.
+    pub(in crate::node) fn address(&self) -> Option<Peer> {
+        let joiner = || self.request.as_ref().map(|request| Peer::Joiner(request.token));
+        self.identity
+            .map(|identity| Peer::Node(identity.node))
+            .or_else(joiner)
     }
 }
 
-/// The joining nodes whose `AddNode` is proposed, by log index.
-pub(in crate::node) type Joiners = BTreeMap<u64, Peer>;
-
 impl<L: OrderedStore> Node<L> {
+    /// Sends join requests to the seed nodes until the node is admitted.
+    pub fn join(&mut self, token: u128, seeds: Vec<Peer>) {
+        self.join_state.request = Some(JoinRequest {
+            token,
+            seeds,
+            requested_at: None,
+        });
+    }
+
+    /// Persists this node's identity.
+    pub(super) fn become_member(&mut self, identity: Identity) -> Result<(), StoreError> {
+        log::put_identity(self.batch(), identity)?;
+        self.join_state.identity = Some(identity);
+        self.event(Event::Joined(identity.node));
+        Ok(())
+    }
+
     pub(in crate::node) fn tick_joining(&mut self, now: Now) {
-        let Some(joining) = self.joining.as_mut().filter(|_| self.identity.is_none()) else {
+        let (None, Some(joining)) = (self.join_state.identity, &mut self.join_state.request) else {
             return;
         };
         if joining
@@ -91,15 +117,13 @@ impl<L: OrderedStore> Node<L> {
             attributes: join.attributes,
             apply_version: join.apply_version,
         };
-        if let Some(at) = self.propose_change(command)
-            && let Some(supervisor) = &mut self.supervisor
-        {
-            supervisor.joiners.insert(at.index, joiner);
+        if let Some(at) = self.propose_change(command) {
+            self.supervision.add_joiner(at.index, joiner);
         }
     }
 
     fn reply_to_join(&mut self, joiner: Peer, node: Result<NodeId, String>) {
-        let Some(cluster) = self.identity.map(|identity| identity.cluster) else {
+        let Some(cluster) = self.cluster() else {
             return;
         };
         self.send_to(joiner, Message::Joined { cluster, node });
@@ -111,11 +135,7 @@ impl<L: OrderedStore> Node<L> {
         at: EntryId,
         outcome: &Result<MetaOutcome, MetaRejection>,
     ) {
-        let joiner = self
-            .supervisor
-            .as_mut()
-            .and_then(|supervisor| supervisor.joiners.remove(&at.index));
-        let Some(joiner) = joiner else {
+        let Some(joiner) = self.supervision.take_joiner(at.index) else {
             return;
         };
         match outcome {
@@ -127,7 +147,7 @@ impl<L: OrderedStore> Node<L> {
     }
 
     pub(in crate::node) fn handle_join_response(&mut self, cluster: u128, node: Result<NodeId, String>) {
-        if self.identity.is_some() || self.joining.is_none() {
+        if self.join_state.identity.is_some() || self.join_state.request.is_none() {
             return;
         }
         match node {
@@ -135,7 +155,7 @@ impl<L: OrderedStore> Node<L> {
                 if let Err(error) = self.become_member(Identity { cluster, node }) {
                     self.log_failed(&error);
                 }
-                self.joining = None;
+                self.join_state.request = None;
             }
             Err(reason) => self.event(Event::CannotJoin(reason)),
         }

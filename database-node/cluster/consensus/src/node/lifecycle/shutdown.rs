@@ -122,7 +122,7 @@ impl<L: OrderedStore> Node<L> {
     /// Whether a node's clock has been shown to be accurate enough for the lease that automatic failover needs.
     #[must_use]
     pub fn can_hold_lease(&self, node: NodeId) -> bool {
-        self.clocks.trusts(node, self.last_tick)
+        self.clocks.trusts(node, self.ticker.last_tick())
     }
 
     pub(in crate::node) fn handle_transfer_leadership(&mut self, now: Now, token: u64, timeout: Duration) {
@@ -145,7 +145,7 @@ impl<L: OrderedStore> Node<L> {
             if let Some(group) = self.groups.get_mut(&id) {
                 group.request_confirmation();
             }
-            self.dirty.insert(id);
+            self.dirty.mark(id);
         }
     }
 
@@ -206,9 +206,7 @@ impl<L: OrderedStore> Node<L> {
         {
             self.promote_before_stop(now);
         }
-        let is_due = self
-            .ticks
-            .is_multiple_of(u64::from(self.settings.timing.heartbeat_ticks));
+        let is_due = self.ticker.is_due(self.settings.timing.heartbeat_ticks);
         if self.shutdown.local.is_some() && is_due {
             self.announce_shutdown(now);
         }
@@ -222,7 +220,7 @@ impl<L: OrderedStore> Node<L> {
         };
         if local.promotion.is_some_and(|at| at.index <= applied) {
             local.promotion = None;
-            self.dirty.insert(META);
+            self.dirty.mark(META);
         }
         if let Some(local) = &self.shutdown.local
             && !local.tokens.is_empty()

@@ -221,7 +221,7 @@ impl<L: OrderedStore> Node<L> {
         let proposed = self.propose_write(now, id, Proposal::Shard(ShardOperation::Repack(operation)));
         if let (Ok(at), Some(local)) = (proposed, self.repacks.groups.get_mut(&id)) {
             local.proposed = Some((at, now.monotonic));
-            self.dirty.insert(id);
+            self.dirty.mark(id);
         }
     }
 
@@ -234,7 +234,7 @@ impl<L: OrderedStore> Node<L> {
             return None;
         }
         let abort = local.segments.repack.as_ref().map(|_| RepackOperation::Abort);
-        let has_space = self.free_space_level == FreeSpaceLevel::Sufficient
+        let has_space = self.usage.free_space_level() == FreeSpaceLevel::Sufficient
             && local.recent_acks(now.monotonic).all(|ack| ack.has_space);
         let can_run = has_space && local.failure(now.monotonic).is_none();
         let Some(wanted) = wanted(meta, id, &local.segments).filter(|_| can_run) else {
@@ -245,7 +245,7 @@ impl<L: OrderedStore> Node<L> {
         let is_lagging = local.recent_acks(now.monotonic).any(|ack| ack.applied < needed);
         let is_within_wait = |at: Instant| now.monotonic.since(at) < STALL_WAIT;
         // An overloaded voter may report late.
-        let is_near_write_stall = self.usage.usage.is_near_write_stall
+        let is_near_write_stall = self.usage.measured().is_near_write_stall
             || local
                 .acks
                 .values()
@@ -303,8 +303,8 @@ impl<L: OrderedStore> Node<L> {
             let ack = RepackAck {
                 group: id,
                 applied: self.groups.get(&id).map_or(0, Group::applied),
-                has_space: self.free_space_level == FreeSpaceLevel::Sufficient,
-                is_near_write_stall: self.usage.usage.is_near_write_stall,
+                has_space: self.usage.free_space_level() == FreeSpaceLevel::Sufficient,
+                is_near_write_stall: self.usage.measured().is_near_write_stall,
             };
             self.send_to(Peer::Node(leader), Message::RepackAck(ack));
         }
@@ -325,7 +325,7 @@ impl<L: OrderedStore> Node<L> {
             return;
         };
         let awaited: BTreeSet<GroupId> = meta.repack_candidates().collect();
-        let (sizes, mut reports) = (&self.usage.usage.sizes, Vec::new());
+        let (sizes, mut reports) = (&self.usage.measured().sizes, Vec::new());
         for (id, local) in &mut self.repacks.groups {
             let is_known = local
                 .reported

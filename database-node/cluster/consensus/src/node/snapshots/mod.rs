@@ -16,8 +16,6 @@ use pliantdb_storage::group::{Chunk, Position, Staged};
 use pliantdb_storage::store::OrderedStore;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::replicas::Unreconciled;
-
 use super::{Checkpoint, Event, Node};
 use crate::applier::Task;
 use crate::group::{Group, Halt};
@@ -115,7 +113,7 @@ impl<L: OrderedStore> Node<L> {
     ///
     /// A stalled transfer is left out, so that the meta leader rolls its move back.
     pub(super) fn active_transfers(&self) -> Vec<(GroupId, u64)> {
-        let is_recent = |at: Instant| self.last_tick.since(at) < FETCH_TIMEOUT;
+        let is_recent = |at: Instant| self.ticker.last_tick().since(at) < FETCH_TIMEOUT;
         let active = self.snapshots.fetching.iter().filter(|(id, fetching)| {
             let is_installing = self.groups.get(id).is_some_and(Group::is_installing);
             let is_advancing = fetching.window.requested() == 0 || fetching.advanced.is_some_and(is_recent);
@@ -144,11 +142,7 @@ impl<L: OrderedStore> Node<L> {
             fetching.message = message;
             return None;
         }
-        let is_resumed = self
-            .recovered
-            .staged
-            .get(&id)
-            .is_some_and(|(staged, _)| staged.snapshot == snapshot);
+        let is_resumed = self.inventory.has_staged(id, snapshot);
         let phase = self
             .fetch_phase(now, id)
             .filter(|phase| *phase == Phase::Fetching || is_resumed);
@@ -164,7 +158,7 @@ impl<L: OrderedStore> Node<L> {
             }
             return None;
         };
-        let staged = self.recovered.staged.remove(&id).filter(|_| is_resumed);
+        let staged = self.inventory.take_staged(id).filter(|_| is_resumed);
         let fetching = IncomingSnapshot {
             from: message.from.node(),
             message,
@@ -351,7 +345,7 @@ impl<L: OrderedStore> Node<L> {
         if let Some(group) = self.groups.get_mut(&id) {
             // The delayed offer must not count towards a lease.
             group.receive(now, timing, message, false);
-            self.dirty.insert(id);
+            self.dirty.mark(id);
             if group.begin_install().is_some() {
                 return self.install(id);
             }
@@ -387,8 +381,7 @@ impl<L: OrderedStore> Node<L> {
         };
         checkpoint.config.incarnation = checkpoint.config.incarnation.max(group.incarnation());
         group.installed(checkpoint.config.clone());
-        self.io.must_sync = true;
-        let put = log::put_checkpoint(&mut self.io.batch, checkpoint.record_version(), &checkpoint);
+        let put = log::put_checkpoint(self.batch(), checkpoint.record_version(), &checkpoint);
         if let Err(error) = put {
             return self.log_failed(&error);
         }
@@ -396,8 +389,8 @@ impl<L: OrderedStore> Node<L> {
         // The snapshot may or may not contain the pending writes.
         self.refuse_all(META, &super::Refusal::OutcomeUnknown);
         self.meta = Some(checkpoint);
-        self.unreconciled = Unreconciled::All;
-        self.dirty.insert(META);
+        self.inventory.mark_all_unreconciled();
+        self.dirty.mark(META);
     }
 
     /// Runs the next installation step, unless the replica was destroyed meanwhile.
@@ -434,7 +427,7 @@ impl<L: OrderedStore> Node<L> {
             at,
             timestamp: position.timestamp,
         });
-        self.dirty.insert(id);
+        self.dirty.mark(id);
     }
 
     /// Retries chunk requests, and expires stalled transfers and unused offers.

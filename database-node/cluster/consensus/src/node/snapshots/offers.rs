@@ -69,8 +69,8 @@ impl<L: OrderedStore> Node<L> {
                 is_taken: false,
                 is_released: false,
                 index: 0,
-                since: self.last_tick,
-                free_bytes: self.usage.usage.free_bytes.unwrap_or(0),
+                since: self.ticker.last_tick(),
+                free_bytes: self.usage.measured().free_bytes.unwrap_or(0),
                 last_request: BTreeMap::new(),
             },
         );
@@ -307,12 +307,12 @@ impl<L: OrderedStore> Node<L> {
         let Some(offer) = self.snapshots.offers.get(&id).filter(|offer| offer.is_taken) else {
             return false;
         };
-        let usage = &self.usage.usage;
+        let usage = self.usage.measured();
         let size = usage.sizes.get(&id).map_or(0, |size| size.bytes);
         self.meta()
             .is_some_and(|meta| meta.rebalancing().suspended.contains_key(&id))
             && (self.apply.bytes_after(id, offer.index) > size.max(MIN_SUSPENDED_LOG)
-                || self.free_space_level != FreeSpaceLevel::Sufficient
+                || self.usage.free_space_level() != FreeSpaceLevel::Sufficient
                 || usage.free_bytes.is_some_and(|free| free < offer.free_bytes / 2))
     }
 
@@ -332,7 +332,7 @@ impl<L: OrderedStore> Node<L> {
                 if now.monotonic.since(requested_at) > 3 * CHUNK_TIMEOUT {
                     offer.last_request.remove(&replica);
                     group.snapshot_failed(replica);
-                    self.dirty.insert(id);
+                    self.dirty.mark(id);
                 }
             }
             let last = offer.last_request.values().copied().max().unwrap_or(offer.since);

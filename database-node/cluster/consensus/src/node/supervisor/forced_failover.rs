@@ -187,9 +187,11 @@ impl Supervisor {
 impl<L: OrderedStore> Node<L> {
     /// Arms automatic failover once the leader has applied the entry that requires it to hold a lease.
     pub(super) fn arm_failover(&mut self, now: Now, meta: &Meta) {
-        let (Some(supervisor), Some((leader, _)), Some(needed)) =
-            (&mut self.supervisor, meta.leased_leader(), meta.unarmed_since())
-        else {
+        let (Some(supervisor), Some((leader, _)), Some(needed)) = (
+            &mut self.supervision.supervisor,
+            meta.leased_leader(),
+            meta.unarmed_since(),
+        ) else {
             return;
         };
         let has_applied = supervisor
@@ -206,7 +208,7 @@ impl<L: OrderedStore> Node<L> {
     pub(super) fn fail_over(&mut self, now: Now, meta: &Meta) {
         // If a quorum disagrees with this node's clock, the lease may not have expired yet.
         let is_clock_trusted = self.is_clock_trusted_by_quorum(now);
-        let Some(supervisor) = &mut self.supervisor else {
+        let Some(supervisor) = &mut self.supervision.supervisor else {
             return;
         };
         let (Mode::OneLeader { leader }, Failover::Automatic { delay }) = (meta.mode(), meta.failover())
@@ -241,7 +243,7 @@ impl<L: OrderedStore> Node<L> {
     /// instead. That is safe because the new incarnation has acknowledged nothing yet.
     pub(super) fn confirm_forced(&mut self, now: Now, meta: &Meta) {
         let vote_suppression = self.settings.timing.vote_suppression();
-        let Some(supervisor) = &mut self.supervisor else {
+        let Some(supervisor) = &mut self.supervision.supervisor else {
             return;
         };
         if now.monotonic.since(supervisor.since) < UNREACHABLE_AFTER {
@@ -267,14 +269,14 @@ impl<L: OrderedStore> Node<L> {
     }
 
     fn set_pending_force(&mut self, at: Option<EntryId>) {
-        if let (Some(supervisor), Some(at)) = (&mut self.supervisor, at) {
+        if let (Some(supervisor), Some(at)) = (&mut self.supervision.supervisor, at) {
             supervisor.forcing = Some(at);
         }
     }
 
     /// Clears the pending `Force` entry once the log is applied up to it, even if it was rejected.
     pub(in crate::node) fn clear_pending_force(&mut self, at: EntryId) {
-        if let Some(supervisor) = &mut self.supervisor
+        if let Some(supervisor) = &mut self.supervision.supervisor
             && supervisor
                 .forcing
                 .is_some_and(|forcing| forcing.index <= at.index)
@@ -295,7 +297,7 @@ impl<L: OrderedStore> Node<L> {
             return self.refuse(token, Refusal::Invalid(reason));
         }
         let known_leader = self.leader(META);
-        let Some(supervisor) = &mut self.supervisor else {
+        let Some(supervisor) = &mut self.supervision.supervisor else {
             return self.refuse(token, Refusal::NotLeader { leader: known_leader });
         };
         if supervisor.force_request.is_some() {
@@ -306,7 +308,7 @@ impl<L: OrderedStore> Node<L> {
 
     /// Proposes a requested forced failover, once all reachable nodes have had time to report.
     pub(super) fn propose_requested_force(&mut self, now: Now, meta: &Meta) {
-        let Some(supervisor) = &mut self.supervisor else {
+        let Some(supervisor) = &mut self.supervision.supervisor else {
             return;
         };
         if supervisor.force_request.is_none() || now.monotonic.since(supervisor.since) < UNREACHABLE_AFTER {
@@ -364,14 +366,14 @@ impl<L: OrderedStore> Node<L> {
             return self.refuse(token, Refusal::Invalid(reason));
         }
         let incarnation = record.incarnation.next(node);
-        if let Some((earlier, _)) = self.pending_recovery.replace((token, consent)) {
+        if let Some((earlier, _)) = self.supervision.pending_recovery.replace((token, consent)) {
             self.refuse(
                 earlier,
                 Refusal::Busy("a newer recovery request replaced this one"),
             );
         }
         self.apply.force(META, incarnation, None);
-        self.dirty.insert(META);
+        self.dirty.mark(META);
     }
 
     /// Completes unsafe recovery. The local meta replica was forced, but the meta state still has the old incarnation.
@@ -383,7 +385,7 @@ impl<L: OrderedStore> Node<L> {
         };
         let may_propose =
             |supervisor: &mut Supervisor| supervisor.may_propose(Proposal::UnsafeRecovery, now.monotonic);
-        if !self.supervisor.as_mut().is_some_and(may_propose) {
+        if !self.supervision.supervisor.as_mut().is_some_and(may_propose) {
             return;
         }
         let mut survivors = BTreeMap::new();
@@ -398,7 +400,7 @@ impl<L: OrderedStore> Node<L> {
         if survivors.len() < meta.groups().len() {
             max_seen_epoch = max_seen_epoch.max(meta.epoch()).skip(UNSEEN_EPOCHS);
         }
-        let request = self.pending_recovery.take();
+        let request = self.supervision.pending_recovery.take();
         let force = Force {
             as_of: meta.epoch(),
             max_seen_epoch,

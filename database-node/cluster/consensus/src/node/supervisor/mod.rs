@@ -20,7 +20,6 @@ use std::time::Duration;
 use pliantdb_core::GroupId;
 use pliantdb_storage::store::OrderedStore;
 
-use super::lifecycle::join::Joiners;
 use super::{Node, Refusal};
 use crate::group::config::Members;
 use crate::group::{DesiredMembership, Group, Role};
@@ -40,9 +39,34 @@ const UNREACHABLE_AFTER: Duration = Duration::from_secs(3);
 /// reported by then.
 const FIRST_REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The supervisor, and the state that it needs from before this node became the meta leader.
+#[derive(Default)]
+pub(super) struct Supervision {
+    /// Present while this node is the meta leader.
+    supervisor: Option<Supervisor>,
+    /// The pending unsafe recovery request.
+    pending_recovery: Option<(u64, Consent)>,
+    /// Set only by tests.
+    switch_hold: Option<SwitchHold>,
+}
+
+impl Supervision {
+    /// Records that a joining node waits for the meta entry at `index`.
+    pub(super) fn add_joiner(&mut self, index: u64, joiner: Peer) {
+        if let Some(supervisor) = &mut self.supervisor {
+            supervisor.joiners.insert(index, joiner);
+        }
+    }
+
+    pub(super) fn take_joiner(&mut self, index: u64) -> Option<Peer> {
+        self.supervisor.as_mut()?.joiners.remove(&index)
+    }
+}
+
 /// The meta leader's volatile view of the cluster.
 pub(super) struct Supervisor {
-    pub(super) joiners: Joiners,
+    /// The joining nodes whose `AddNode` is proposed, by log index.
+    joiners: BTreeMap<u64, Peer>,
     since: Instant,
     /// When this supervisor first knew of each member.
     known: BTreeMap<NodeId, Instant>,
@@ -102,7 +126,7 @@ const PROPOSAL_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 impl Supervisor {
     fn new(now: Instant) -> Self {
         Self {
-            joiners: Joiners::new(),
+            joiners: BTreeMap::new(),
             since: now,
             known: BTreeMap::new(),
             nodes: BTreeMap::new(),
@@ -215,10 +239,11 @@ impl Supervisor {
 
 impl<L: OrderedStore> Node<L> {
     pub(super) fn update_supervisor(&mut self) {
-        match (self.is_supervisor(), &self.supervisor) {
-            (true, None) => self.supervisor = Some(Supervisor::new(self.last_tick)),
+        match (self.is_supervisor(), &self.supervision.supervisor) {
+            (true, None) => self.supervision.supervisor = Some(Supervisor::new(self.ticker.last_tick())),
             (false, Some(_)) => {
                 let force_request = self
+                    .supervision
                     .supervisor
                     .take()
                     .and_then(|supervisor| supervisor.force_request);
@@ -228,24 +253,24 @@ impl<L: OrderedStore> Node<L> {
             }
             _ => {}
         }
-        if let (Some(supervisor), Some(checkpoint)) = (&mut self.supervisor, &self.meta) {
+        if let (Some(supervisor), Some(checkpoint)) = (&mut self.supervision.supervisor, &self.meta) {
             let members = checkpoint.meta.nodes();
             supervisor.known.retain(|node, _| members.contains_key(node));
             for node in members.keys() {
-                supervisor.known.entry(*node).or_insert(self.last_tick);
+                supervisor.known.entry(*node).or_insert(self.ticker.last_tick());
             }
         }
     }
 
     /// Whether a node has reported recently.
     pub(super) fn is_reachable(&self, now: Now, node: NodeId) -> bool {
-        let supervisor = self.supervisor.as_ref();
+        let supervisor = self.supervision.supervisor.as_ref();
         supervisor.is_some_and(|supervisor| supervisor.is_reachable(node, now.monotonic))
     }
 
     /// Whether the supervisor started too recently to have reports from all reachable nodes.
     pub(super) fn is_new_supervisor(&self, now: Now) -> bool {
-        let supervisor = self.supervisor.as_ref();
+        let supervisor = self.supervision.supervisor.as_ref();
         supervisor.is_some_and(|supervisor| now.monotonic.since(supervisor.since) < UNREACHABLE_AFTER)
     }
 
@@ -254,12 +279,12 @@ impl<L: OrderedStore> Node<L> {
     /// it has been known.
     #[must_use]
     pub fn overview(&self) -> Option<BTreeMap<NodeId, (Duration, Vec<ReplicaReport>)>> {
-        let supervisor = self.supervisor.as_ref()?;
+        let supervisor = self.supervision.supervisor.as_ref()?;
         let since_contact = |node: &NodeId| match supervisor.nodes.get(node) {
-            Some(last_report) => Some(self.last_tick.since(last_report.at)),
+            Some(last_report) => Some(self.ticker.last_tick().since(last_report.at)),
             None => {
                 let known = supervisor.known.get(node)?;
-                Some(self.last_tick.since(*known))
+                Some(self.ticker.last_tick().since(*known))
                     .filter(|since_contact| *since_contact >= FIRST_REPORT_TIMEOUT)
             }
         };
@@ -277,7 +302,7 @@ impl<L: OrderedStore> Node<L> {
 
     /// Drops the state of deleted groups.
     pub(super) fn prune_deleted_groups(&mut self) {
-        if let (Some(supervisor), Some(checkpoint)) = (&mut self.supervisor, &self.meta) {
+        if let (Some(supervisor), Some(checkpoint)) = (&mut self.supervision.supervisor, &self.meta) {
             let exists = |group: GroupId| !checkpoint.meta.is_deleted(group);
             supervisor.replicas.retain(|(group, _), _| exists(*group));
             supervisor.stopped_since.retain(|group, _| exists(*group));
@@ -304,7 +329,7 @@ impl<L: OrderedStore> Node<L> {
 
     /// Clears the pending proposals after a forced failover, because they refer to old incarnations.
     pub(super) fn clear_proposals(&mut self) {
-        if let Some(supervisor) = &mut self.supervisor {
+        if let Some(supervisor) = &mut self.supervision.supervisor {
             supervisor.proposed.clear();
             supervisor.forcing = None;
         }
@@ -313,7 +338,7 @@ impl<L: OrderedStore> Node<L> {
     pub(super) fn handle_report(&mut self, now: Now, from: NodeId, report: Report) {
         let meta = self.meta.as_ref().map(|checkpoint| &checkpoint.meta);
         let meta = meta.filter(|meta| meta.nodes().contains_key(&from));
-        let (Some(meta), Some(supervisor)) = (meta, self.supervisor.as_mut()) else {
+        let (Some(meta), Some(supervisor)) = (meta, self.supervision.supervisor.as_mut()) else {
             return;
         };
         let before = supervisor.nodes.get(&from);
@@ -355,6 +380,7 @@ impl<L: OrderedStore> Node<L> {
         let timing = &self.settings.timing;
         let recent = 2 * timing.report_ticks * timing.tick;
         let lease_granted_at = self
+            .supervision
             .supervisor
             .as_ref()
             .and_then(|supervisor| supervisor.lease_granted_at.get(&node));
@@ -365,7 +391,7 @@ impl<L: OrderedStore> Node<L> {
             .filter(|_| is_target_leader && !has_lease)
         {
             group.request_confirmation();
-            self.dirty.insert(META);
+            self.dirty.mark(META);
         }
     }
 
@@ -375,7 +401,8 @@ impl<L: OrderedStore> Node<L> {
         // The lease is timed by this node's clock, or by that of a later meta leader.
         let is_clock_trusted = self.is_clock_trusted_by_quorum(now);
         let (local, clocks) = (self.id(), &self.clocks);
-        let (Some(group), Some(supervisor)) = (self.groups.get(&META), &mut self.supervisor) else {
+        let (Some(group), Some(supervisor)) = (self.groups.get(&META), &mut self.supervision.supervisor)
+        else {
             return;
         };
         let Some(confirmed_since) = group
@@ -425,7 +452,10 @@ impl<L: OrderedStore> Node<L> {
 
     /// Runs one reconcile pass over all groups.
     pub(super) fn supervise(&mut self, now: Now) {
-        let checkpoint = self.meta.as_ref().filter(|_| self.supervisor.is_some());
+        let checkpoint = self
+            .meta
+            .as_ref()
+            .filter(|_| self.supervision.supervisor.is_some());
         let Some(meta) = checkpoint.map(|checkpoint| Arc::clone(&checkpoint.meta)) else {
             return;
         };
@@ -457,7 +487,7 @@ impl<L: OrderedStore> Node<L> {
     }
 
     fn send_desired_memberships(&mut self, now: Now, meta: &Meta) {
-        let Some(supervisor) = &self.supervisor else {
+        let Some(supervisor) = &self.supervision.supervisor else {
             return;
         };
         let mut requests = Vec::new();
@@ -512,7 +542,7 @@ impl<L: OrderedStore> Node<L> {
     }
 
     fn propose_settled(&mut self, now: Now, meta: &Meta) {
-        let Some(supervisor) = &mut self.supervisor else {
+        let Some(supervisor) = &mut self.supervision.supervisor else {
             return;
         };
         // Each epoch adds its own key, so expired ones must be pruned.
@@ -535,7 +565,7 @@ impl<L: OrderedStore> Node<L> {
     }
 
     fn replace_halted(&mut self, now: Now, meta: &Meta) {
-        let Some(supervisor) = &mut self.supervisor else {
+        let Some(supervisor) = &mut self.supervision.supervisor else {
             return;
         };
         let mut halted = Vec::new();
@@ -560,7 +590,7 @@ impl<L: OrderedStore> Node<L> {
     }
 
     fn propose_apply_versions(&mut self, now: Now, meta: &Meta) {
-        let Some(supervisor) = &mut self.supervisor else {
+        let Some(supervisor) = &mut self.supervision.supervisor else {
             return;
         };
         let mut changed = Vec::new();

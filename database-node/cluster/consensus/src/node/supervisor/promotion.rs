@@ -67,9 +67,11 @@ impl<L: OrderedStore> Node<L> {
 
     /// Promotes another node if the leader of one-leader mode rejects writes for lack of space, under automatic failover.
     pub(super) fn promote_from_full_disk(&mut self, now: Now, meta: &Meta) {
-        if let (Some(supervisor), Some((leader, _)), Some(record)) =
-            (&self.supervisor, meta.leased_leader(), meta.group(META))
-            && supervisor.has_full_disk(leader, now.monotonic)
+        if let (Some(supervisor), Some((leader, _)), Some(record)) = (
+            &self.supervision.supervisor,
+            meta.leased_leader(),
+            meta.group(META),
+        ) && supervisor.has_full_disk(leader, now.monotonic)
             && !self.is_shutting_down(leader)
             && let Some(candidates) = supervisor.majority_with_space(record, now.monotonic)
         {
@@ -88,7 +90,7 @@ impl<L: OrderedStore> Node<L> {
             let is_trusted = local == Some(node) || self.clocks.trusts(node, now.monotonic);
             is_trusted && is_candidate(node) && !self.shutdown.is_stopping(node, local)
         };
-        let (meta, supervisor) = (&self.meta.as_ref()?.meta, self.supervisor.as_mut()?);
+        let (meta, supervisor) = (&self.meta.as_ref()?.meta, self.supervision.supervisor.as_mut()?);
         let (leader, _) = meta.leased_leader()?;
         let is_settled = meta.switch().is_none() && meta.groups().values().all(GroupRecord::is_settled);
         let next = supervisor

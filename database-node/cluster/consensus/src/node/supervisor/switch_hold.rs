@@ -18,10 +18,10 @@ pub enum SwitchHold {
 impl<L: OrderedStore> Node<L> {
     /// For tests: holds switches while this node is the meta leader, or releases them. A restart also releases them.
     pub fn hold_switches(&mut self, hold: Option<SwitchHold>) {
-        self.switch_hold = hold;
+        self.supervision.switch_hold = hold;
     }
 
     pub(super) fn active_switch_hold(&self, meta: &Meta) -> Option<SwitchHold> {
-        self.switch_hold.filter(|_| meta.switch().is_some())
+        self.supervision.switch_hold.filter(|_| meta.switch().is_some())
     }
 }

@@ -201,7 +201,7 @@ impl Supervisor {
 
 impl<L: OrderedStore> Node<L> {
     pub(in crate::node) fn handle_slot_reports(&mut self, now: Now, reports: Vec<SlotReport>) {
-        let (Some(meta), Some(supervisor)) = (self.shared_meta(), &mut self.supervisor) else {
+        let (Some(meta), Some(supervisor)) = (self.shared_meta(), &mut self.supervision.supervisor) else {
             return;
         };
         let keyed = reports
@@ -215,7 +215,12 @@ impl<L: OrderedStore> Node<L> {
     }
 
     pub(super) fn advance_transfers(&mut self, now: Now, meta: &Meta) {
-        let Some(supervisor) = self.supervisor.as_mut().filter(|_| meta.is_upgraded()) else {
+        let Some(supervisor) = self
+            .supervision
+            .supervisor
+            .as_mut()
+            .filter(|_| meta.is_upgraded())
+        else {
             return;
         };
         let transfers = &meta.resharding().transfers;

@@ -9,9 +9,9 @@ use pliantdb_core::{
 use pliantdb_storage::store::{Durability, MemoryStore};
 
 use super::super::*;
-use crate::applier::Applier;
+use crate::applier::{Applier, Task};
 use crate::meta::{MetaCommand, MetaOutcome};
-use crate::timing::Timing;
+use crate::timing::{Instant, Timing};
 
 /// A single-node cluster with a minimal driver.
 struct SingleNode {

@@ -1,6 +1,7 @@
 //! Forced failover, including failures while it is in progress.
 
 use super::*;
+use crate::applier::TaskResult;
 use crate::meta::{Consent, Failover, Forced};
 
 /// A five-node cluster in quorum mode, and the hosts of the group's voters, leader first.
@@ -403,7 +404,7 @@ fn replica_superseded_during_install_resets_its_log() {
         // The replica can still be forced.
         let next = config.incarnation.next(node(follower));
         cluster.node_mut(follower).apply.force(GROUP, next, None);
-        cluster.node_mut(follower).dirty.insert(GROUP);
+        cluster.node_mut(follower).dirty.mark(GROUP);
         cluster.step(follower, Input::Tick);
         let group = &cluster.node(follower).groups[&GROUP];
         assert_eq!((group.incarnation(), group.last().index), (next, at.index));

@@ -30,8 +30,10 @@ use pliantdb_core::{
 use pliantdb_storage::store::{Durability, MemoryStore, OrderedStore};
 
 use super::*;
+use crate::applier::Task;
 use crate::meta::{MetaCommand, Mode};
-use crate::timing::Timing;
+use crate::timing::{Instant, Timing};
+use crate::wire::{Envelope, Message, Peer};
 use crate::{Applier, EntryId};
 
 const TICK: Duration = Duration::from_millis(100);

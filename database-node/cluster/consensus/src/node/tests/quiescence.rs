@@ -306,15 +306,15 @@ fn changed_node_heartbeat_wakes_all_its_groups() {
 fn losing_quiesced_group_changes_node_heartbeat() {
     let mut cluster = Cluster::quiescent(3, 1, true);
     let old = cluster.leader(GROUP).unwrap();
-    let before = cluster.node(old).quiescence.heartbeat;
+    let before = cluster.node(old).quiescence.heartbeat();
     cluster.isolate(old);
     cluster.advance(30);
     cluster.blocked_links.clear();
     // Leadership may be transferred back immediately.
     cluster.until(60, |cluster| {
-        cluster.node(old).quiescence.heartbeat.lost_leaderships == before.lost_leaderships + 1
+        cluster.node(old).quiescence.heartbeat().lost_leaderships == before.lost_leaderships + 1
     });
-    assert_eq!(cluster.node(old).quiescence.heartbeat.process, before.process);
+    assert_eq!(cluster.node(old).quiescence.heartbeat().process, before.process);
     assert!(!cluster.is_quiescent(old, GROUP));
 }
 

@@ -635,7 +635,7 @@ fn a_suspended_copy_is_removed_after_eight_days() {
 fn the_estimate_follows_the_senders_measured_rate() {
     let mut cluster = Cluster::with_one_planned_move();
     for host in 0..3 {
-        cluster.node_mut(host).usage.usage.send_rate = Some(BANDWIDTH / 4);
+        cluster.node_mut(host).usage.measured_mut().send_rate = Some(BANDWIDTH / 4);
     }
     cluster.advance(20);
     let step = &cluster.plan().unwrap().steps[0];
@@ -656,7 +656,7 @@ fn the_estimate_follows_the_senders_measured_rate() {
 fn a_sender_that_needs_minutes_for_one_document_keeps_its_receiver() {
     let mut cluster = Cluster::with_one_planned_move();
     for host in 0..3 {
-        cluster.node_mut(host).usage.usage.send_rate = Some(10);
+        cluster.node_mut(host).usage.measured_mut().send_rate = Some(10);
     }
     cluster.permit(0, None);
     cluster.advance(600);

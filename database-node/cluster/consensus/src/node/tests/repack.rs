@@ -37,7 +37,7 @@ impl Cluster {
 
     fn set_rate(&mut self, rate: u64) {
         for host in self.up().collect::<Vec<_>>() {
-            self.node_mut(host).usage.usage.send_rate = Some(rate);
+            self.node_mut(host).usage.measured_mut().send_rate = Some(rate);
         }
     }
 
@@ -209,7 +209,11 @@ fn plan_cuts_all_boundaries_at_once_and_resumes_in_the_next_window() {
 fn repack_slows_down_while_a_follower_is_near_a_write_stall() {
     let mut cluster = Cluster::filled();
     let follower = cluster.start_repack(false);
-    cluster.node_mut(follower).usage.usage.is_near_write_stall = true;
+    cluster
+        .node_mut(follower)
+        .usage
+        .measured_mut()
+        .is_near_write_stall = true;
     cluster.advance(320);
     assert!((RATE..4 * RATE).contains(&cluster.repacked().unwrap()));
 }
@@ -219,7 +223,11 @@ fn repack_pauses_for_a_write_stall_and_finishes_if_it_lasts() {
     for is_planned in [false, true] {
         let mut cluster = Cluster::filled();
         let follower = cluster.start_repack(is_planned);
-        cluster.node_mut(follower).usage.usage.is_near_write_stall = true;
+        cluster
+            .node_mut(follower)
+            .usage
+            .measured_mut()
+            .is_near_write_stall = true;
         cluster.advance(10);
         let copied = cluster.repacked();
         cluster.advance(80);
@@ -392,7 +400,7 @@ fn leader_waits_for_a_lagging_voter_but_not_for_a_stopped_one() {
 #[test]
 fn missing_space_refuses_a_split_and_blocks_a_plan() {
     let mut cluster = Cluster::filled();
-    cluster.node_mut(2).usage.usage.free_bytes = Some(SIZE);
+    cluster.node_mut(2).usage.measured_mut().free_bytes = Some(SIZE);
     cluster.require_shards(2);
     cluster.until(200, |cluster| cluster.progress().state == PlannerState::Blocked);
     for message in [

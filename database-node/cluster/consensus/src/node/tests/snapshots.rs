@@ -1,5 +1,7 @@
 //! Snapshot transfers to new nodes.
 
+use pliantdb_storage::store::Batch;
+
 use super::*;
 
 #[test]

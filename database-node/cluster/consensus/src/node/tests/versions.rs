@@ -109,7 +109,7 @@ fn undecodable_newer_command_reports_its_version() {
     assert!(postcard::from_bytes::<Command>(&newer).is_err());
     let group = cluster.node_mut(0).groups.get_mut(&GROUP).unwrap();
     group.propose(&Payload::Command(newer)).unwrap();
-    cluster.node_mut(0).dirty.insert(GROUP);
+    cluster.node_mut(0).dirty.mark(GROUP);
     cluster.until(50, |cluster| !halts(cluster).is_empty());
     let (_, group, reason) = halts(&cluster).remove(0);
     assert_eq!(group, GROUP);

@@ -287,7 +287,7 @@ impl<L: OrderedStore> Node<L> {
             let transfer = meta.as_ref().and_then(|meta| meta.transfer_of(group));
             transfer.is_some_and(|transfer| transfer.phase != TransferPhase::Preparing)
         };
-        if let Some(supervisor) = &mut self.supervisor {
+        if let Some(supervisor) = &mut self.supervision.supervisor {
             let this = &mut supervisor.rebalancer;
             for (group, bytes) in std::mem::take(&mut report.sizes) {
                 if !this.resized.contains_key(&group) && !is_changing(group) {
@@ -300,7 +300,7 @@ impl<L: OrderedStore> Node<L> {
     }
 
     pub(in crate::node) fn handle_move_rate(&mut self, from: NodeId, rate: u64) {
-        if let Some(supervisor) = &mut self.supervisor {
+        if let Some(supervisor) = &mut self.supervision.supervisor {
             supervisor.rebalancer.rates.senders.insert(from, rate);
         }
     }
@@ -308,12 +308,12 @@ impl<L: OrderedStore> Node<L> {
     pub(super) fn rebalance(&mut self, now: Now, meta: &Meta) {
         let applied = self.meta_applied();
         let is_active = meta.is_upgraded() && meta.is_planner_active();
-        let Some(supervisor) = self.supervisor.as_mut().filter(|_| is_active) else {
+        let Some(supervisor) = self.supervision.supervisor.as_mut().filter(|_| is_active) else {
             return;
         };
         for command in Rebalancer::next_commands(supervisor, meta, now, applied) {
             let at = self.propose_change(command);
-            if let (Some(at), Some(supervisor)) = (at, &mut self.supervisor) {
+            if let (Some(at), Some(supervisor)) = (at, &mut self.supervision.supervisor) {
                 supervisor.rebalancer.proposed = at.index;
             }
         }
@@ -325,7 +325,7 @@ impl<L: OrderedStore> Node<L> {
         let is_draining = true;
         meta.apply(&MetaCommand::SetDraining { node, is_draining }, 0)
             .ok()?;
-        let supervisor = self.supervisor.as_ref()?;
+        let supervisor = self.supervision.supervisor.as_ref()?;
         View {
             meta: &meta,
             supervisor,
@@ -345,7 +345,7 @@ impl<L: OrderedStore> Node<L> {
     /// The progress of rebalancing; `None` unless this node leads the meta group.
     #[must_use]
     pub fn rebalance_progress(&self, now: Now) -> Option<RebalanceProgress> {
-        let (meta, supervisor) = (self.meta()?, self.supervisor.as_ref()?);
+        let (meta, supervisor) = (self.meta()?, self.supervision.supervisor.as_ref()?);
         Some(
             View {
                 meta,

@@ -203,7 +203,7 @@ impl Supervisor {
 
 impl<L: OrderedStore> Node<L> {
     pub(in crate::node) fn handle_segment_reports(&mut self, reports: Vec<SegmentReport>) {
-        let (Some(meta), Some(supervisor)) = (self.shared_meta(), &mut self.supervisor) else {
+        let (Some(meta), Some(supervisor)) = (self.shared_meta(), &mut self.supervision.supervisor) else {
             return;
         };
         let (known, rates) = (
@@ -233,7 +233,7 @@ impl<L: OrderedStore> Node<L> {
         database: &DatabaseName,
         at: Subslot,
     ) -> Option<String> {
-        let (meta, supervisor) = (self.meta()?, self.supervisor.as_ref()?);
+        let (meta, supervisor) = (self.meta()?, self.supervision.supervisor.as_ref()?);
         let view = View {
             meta,
             supervisor,

@@ -33,7 +33,7 @@ impl<L: OrderedStore> Node<L> {
     /// The usage of every shard; `None` unless this node leads the meta group.
     #[must_use]
     pub fn shard_usage(&self, now: Now) -> Option<BTreeMap<GroupId, ShardUsage>> {
-        let (meta, supervisor) = (self.meta()?, self.supervisor.as_ref()?);
+        let (meta, supervisor) = (self.meta()?, self.supervision.supervisor.as_ref()?);
         let view = View {
             meta,
             supervisor,
