@@ -4,6 +4,7 @@
 //! [`Applier::run`] completes a task, including any sync. A driver that must not block uses [`Applier::start`], syncs the
 //! store on another thread, and then calls [`Applier::finish`].
 
+mod snapshots;
 mod task;
 
 use std::collections::BTreeMap;
@@ -14,12 +15,12 @@ use pliantdb_core::{Error, GroupId, Request, Response};
 use pliantdb_storage::StorageError;
 use pliantdb_storage::group::{
     GroupSnapshot, GroupState, Handover, HandoverCommand, Installation, LogEntry, Position, Receiver,
-    Released, Shard, Staged, discard_staged, hand_over, install, is_installing, recover, released_to,
+    Released, Shard, Staged, hand_over, install, is_installing, recover, released_to,
 };
 use pliantdb_storage::shard::Entry;
 use pliantdb_storage::store::{OrderedStore, StoreError};
 
-pub use task::{Task, TaskResult};
+pub use task::{ChunkRequest, Task, TaskResult};
 
 use crate::ids::EntryId;
 use crate::seeded_bugs::{SeededBug, has};
@@ -217,136 +218,38 @@ impl<S: OrderedStore> Applier<S> {
                 shard,
                 position,
                 is_packed,
-            } => {
-                let created = GroupState::create_for_cluster(&self.store, group, shard, position, is_packed);
-                let inserted = created.map(|state| self.insert_state(state));
-                inserted.err().map(|error| failed(group, error))
-            }
+            } => self.create(group, shard, position, is_packed),
             Task::Apply { group, entries } => Some(self.apply(group, &entries)),
             Task::HandOver {
                 group,
                 entry,
                 command,
-            } => Some(
-                self.hand_over(group, entry, &command)
-                    .unwrap_or_else(|error| failed(group, error)),
-            ),
+            } => {
+                let handed_over = self.hand_over(group, entry, &command);
+                Some(handed_over.unwrap_or_else(|error| failed(group, error)))
+            }
             Task::Read { group, read, request } => Some(self.read(group, read, &request)),
             Task::TakeSnapshot { group, snapshot } => self.take_snapshot(group, snapshot),
             Task::DropSnapshot { group, snapshot } => {
-                if self.snapshots.get(&group).is_some_and(|(id, _)| *id == snapshot) {
-                    self.snapshots.remove(&group);
-                }
+                self.drop_snapshot(group, snapshot);
                 None
             }
-            Task::ReadChunk {
-                group,
-                snapshot,
-                number,
-                after,
-                limit,
-                is_compressed,
-                to,
-            } => {
-                let held = self
-                    .snapshots
-                    .get(&group)
-                    .filter(|(id, _)| *id == snapshot)
-                    .cloned();
-                return self.bulk(None, move |_| {
-                    Some(
-                        match held.map(|(_, held)| held.chunk(&after, limit)).transpose() {
-                            Ok(chunk) => {
-                                let chunk =
-                                    chunk.map(|chunk| if is_compressed { chunk.compressed() } else { chunk });
-                                TaskResult::ChunkRead {
-                                    group,
-                                    snapshot,
-                                    number,
-                                    chunk,
-                                    to,
-                                }
-                            }
-                            Err(error) => failed(group, error),
-                        },
-                    )
-                });
-            }
+            Task::Install { group } => Some(self.begin_install(group)),
+            // The remaining tasks may need another thread or a sync.
+            Task::ReadChunk(request) => return self.read_chunk(request),
             Task::Stage {
                 group,
                 snapshot,
                 number,
                 chunk,
-            } => {
-                let new = || Arc::new(Mutex::new(Receiver::new(group)));
-                let receiver = Arc::clone(self.receivers.entry(group).or_insert_with(new));
-                return self.bulk(Some(group), move |store| {
-                    let mut receiver = receiver.lock();
-                    // A chunk that cannot be staged is dropped. The node requests it again.
-                    let _ = receiver.stage(store, snapshot, number, &chunk);
-                    let staged = receiver.progress(store).ok().flatten();
-                    Some(TaskResult::Staged { group, staged })
-                });
-            }
-            Task::Install { group } => Some(self.begin_install(group)),
-            Task::InstallChunk { group } => {
-                let slot = self.installing.get(&group).cloned().unwrap_or_default();
-                return self.bulk(Some(group), move |store| {
-                    let mut slot = slot.lock();
-                    let mut installation = slot.take()?;
-                    Some(match installation.write_next(store) {
-                        Ok(()) => TaskResult::Installing {
-                            group,
-                            is_written: slot.insert(installation).is_written(),
-                        },
-                        Err(error) => failed(group, error),
-                    })
-                });
-            }
-            Task::CompleteInstall { group } => {
-                let installation = self.installing.remove(&group).and_then(|slot| slot.lock().take());
-                match installation.map(|installation| installation.complete_buffered(&self.store)) {
-                    Some(Ok(state)) => return needs_sync(AfterSync::Installed(Box::new(state))),
-                    Some(Err(error)) => Some(failed(group, error)),
-                    None => None,
-                }
-            }
-            Task::Discard { group } => {
-                self.receivers.remove(&group);
-                return self.bulk(Some(group), move |store| {
-                    discard_staged(store, group)
-                        .err()
-                        .map(|error| failed(group, error))
-                });
-            }
-            Task::Destroy { group } => {
-                self.close(group);
-                self.installing.remove(&group);
-                self.receivers.remove(&group);
-                match GroupState::destroy(&self.store, group) {
-                    // Without the sync, the group's next replica could adopt the old state after a crash.
-                    Ok(_) => return needs_sync(AfterSync::Destroyed(group)),
-                    Err(error) => Some(failed(group, error)),
-                }
-            }
-            Task::Flush => match (self.positions(), has(SeededBug::TruncateUnflushed)) {
-                (durable, true) => Some(TaskResult::Flushed { durable }),
-                (durable, false) => return needs_sync(AfterSync::Flushed(durable)),
-            },
+            } => return self.stage_chunk(group, snapshot, number, chunk),
+            Task::InstallChunk { group } => return self.install_chunk(group),
+            Task::CompleteInstall { group } => return self.complete_install(group),
+            Task::Discard { group } => return self.discard(group),
+            Task::Destroy { group } => return self.destroy(group),
+            Task::Flush => return self.flush(),
         };
         Started::Finished(done)
-    }
-
-    fn bulk(
-        &self,
-        blocks: Option<GroupId>,
-        run: impl FnOnce(&S) -> Option<TaskResult> + Send + 'static,
-    ) -> Started<S> {
-        let store = Arc::clone(&self.store);
-        Started::Bulk(BulkJob {
-            blocks,
-            run: Box::new(move || run(&store)),
-        })
     }
 
     /// Completes a task with the result of its sync.
@@ -378,45 +281,35 @@ impl<S: OrderedStore> Applier<S> {
         self.states.get(&group).map(GroupState::snapshot)
     }
 
-    fn take_snapshot(&mut self, group: GroupId, snapshot: u128) -> Option<TaskResult> {
-        let taken = self.states.get(&group)?.snapshot();
-        let position = taken.position().clone();
-        self.snapshots.insert(group, (snapshot, Arc::new(taken)));
-        Some(TaskResult::SnapshotTaken {
-            group,
-            snapshot,
-            position,
-        })
+    fn create(
+        &mut self,
+        group: GroupId,
+        shard: Shard,
+        position: Position,
+        is_packed: bool,
+    ) -> Option<TaskResult> {
+        let created = GroupState::create_for_cluster(&self.store, group, shard, position, is_packed);
+        let inserted = created.map(|state| self.insert_state(state));
+        inserted.err().map(|error| failed(group, error))
     }
 
-    fn begin_install(&mut self, group: GroupId) -> TaskResult {
+    fn destroy(&mut self, group: GroupId) -> Started<S> {
         self.close(group);
-        #[cfg(feature = "mistakes")]
-        if has(SeededBug::SnapshotWithoutMarker) {
-            return match pliantdb_storage::group::install_unmarked(&self.store, group) {
-                Ok(state) => self.finish_install(state),
-                Err(error) => failed(group, error),
-            };
-        }
-        match Installation::begin(self.store.as_ref(), group) {
-            Ok(installation) => {
-                let is_written = installation.is_written();
-                self.installing
-                    .insert(group, Arc::new(Mutex::new(Some(installation))));
-                TaskResult::Installing { group, is_written }
-            }
-            Err(error) => failed(group, error),
+        self.installing.remove(&group);
+        self.receivers.remove(&group);
+        match GroupState::destroy(&self.store, group) {
+            // Without the sync, the group's next replica could adopt the old state after a crash.
+            Ok(_) => needs_sync(AfterSync::Destroyed(group)),
+            Err(error) => Started::Finished(Some(failed(group, error))),
         }
     }
 
-    fn finish_install(&mut self, state: GroupState<S>) -> TaskResult {
-        let (group, position, shard) = (state.group(), state.position().clone(), state.shard().clone());
-        self.insert_state(state);
-        TaskResult::Installed {
-            group,
-            position,
-            shard,
+    fn flush(&self) -> Started<S> {
+        let durable = self.positions();
+        if has(SeededBug::TruncateUnflushed) {
+            return Started::Finished(Some(TaskResult::Flushed { durable }));
         }
+        needs_sync(AfterSync::Flushed(durable))
     }
 
     fn insert_state(&mut self, state: GroupState<S>) {

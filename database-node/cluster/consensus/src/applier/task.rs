@@ -55,19 +55,7 @@ pub enum Task {
         snapshot: u128,
     },
     /// Reads a chunk of a snapshot.
-    ReadChunk {
-        group: GroupId,
-        snapshot: u128,
-        /// The number of the chunk.
-        number: u32,
-        /// The cursor after which the chunk starts.
-        after: Vec<u8>,
-        /// The approximate chunk size in bytes.
-        limit: usize,
-        is_compressed: bool,
-        /// The requesting node.
-        to: NodeId,
-    },
+    ReadChunk(ChunkRequest),
     /// Stores a chunk of an incoming snapshot.
     Stage {
         group: GroupId,
@@ -90,6 +78,22 @@ pub enum Task {
     Flush,
 }
 
+/// The chunk that [`Task::ReadChunk`] reads.
+#[derive(Debug, Clone)]
+pub struct ChunkRequest {
+    pub group: GroupId,
+    pub snapshot: u128,
+    /// The number of the chunk.
+    pub number: u32,
+    /// The cursor after which the chunk starts.
+    pub after: Vec<u8>,
+    /// The approximate chunk size in bytes.
+    pub limit: usize,
+    pub is_compressed: bool,
+    /// The requesting node.
+    pub to: NodeId,
+}
+
 impl Task {
     /// The group that the task belongs to; `None` for [`Task::Flush`].
     #[must_use]
@@ -101,7 +105,7 @@ impl Task {
             | Self::Read { group, .. }
             | Self::TakeSnapshot { group, .. }
             | Self::DropSnapshot { group, .. }
-            | Self::ReadChunk { group, .. }
+            | Self::ReadChunk(ChunkRequest { group, .. })
             | Self::Stage { group, .. }
             | Self::Install { group }
             | Self::InstallChunk { group }

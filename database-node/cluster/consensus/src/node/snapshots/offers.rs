@@ -9,7 +9,7 @@ use pliantdb_storage::store::OrderedStore;
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 use super::{CHUNK_TIMEOUT, append_checksum};
-use crate::applier::Task;
+use crate::applier::{ChunkRequest, Task};
 use crate::ids::{EntryId, NodeId, ReplicaId};
 use crate::meta::META;
 use crate::node::{FreeSpaceLevel, Node};
@@ -241,7 +241,7 @@ impl<L: OrderedStore> Node<L> {
                 break;
             };
             (stream.reading, stream.served_at) = (Some(reserved), now.monotonic);
-            let task = Task::ReadChunk {
+            let task = Task::ReadChunk(ChunkRequest {
                 group,
                 snapshot: stream.snapshot,
                 number: stream.number,
@@ -249,7 +249,7 @@ impl<L: OrderedStore> Node<L> {
                 limit: stream.chunk_bytes,
                 is_compressed: stream.is_compressed,
                 to,
-            };
+            });
             self.run(task);
         }
     }
