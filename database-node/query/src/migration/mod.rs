@@ -7,6 +7,7 @@ mod compile;
 mod constraints;
 mod conversion;
 mod omissions;
+mod step;
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
