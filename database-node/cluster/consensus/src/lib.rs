@@ -8,10 +8,11 @@
 //! Modules, from the bottom up:
 //! - [`ids`]: identifiers of nodes, replicas, incarnations and epochs
 //! - [`timing`]: clocks, timeouts and lease durations
+//! - [`membership`]: the voters and learners of a group
+//! - [`meta`]: the meta group's state machine
+//! - [`wire`]: messages between nodes, and the contents of log entries
 //! - [`log`]: the Raft logs of all groups, in one store
 //! - [`group`]: one Raft replica and its membership changes
-//! - [`meta`]: the meta group's state machine
-//! - [`wire`]: messages between nodes
 //! - [`applier`]: the state machines of a node's shards
 //! - [`node`]: a node, which combines all of the above
 //! - [`routing`]: where a request goes, and when it is retried
@@ -27,6 +28,7 @@ pub mod coordinator;
 pub mod group;
 pub mod ids;
 pub mod log;
+pub mod membership;
 pub mod meta;
 pub mod node;
 pub mod routing;

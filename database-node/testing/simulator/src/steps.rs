@@ -1,7 +1,7 @@
 //! The steps of switches, failovers, membership changes, snapshots and moves. A fault can be injected after each.
 
 use pliantdb_cluster::Meta;
-use pliantdb_cluster::group::config::GroupConfig;
+use pliantdb_cluster::membership::GroupConfig;
 use pliantdb_cluster::meta::{NodeState, TransferPhase};
 use pliantdb_core::GroupId;
 

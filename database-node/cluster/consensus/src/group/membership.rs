@@ -1,25 +1,11 @@
 //! Plans the steps from a group's current membership to its desired membership.
 
-use std::collections::BTreeSet;
-
-use serde::{Deserialize, Serialize};
-
-use super::config::{GroupConfig, MembershipChange};
 use crate::ids::{Epoch, ReplicaId};
+use crate::membership::{DesiredMembership, GroupConfig, MembershipChange};
 use crate::seeded_bugs::{SeededBug, has};
 
 /// The most entries by which the target of a leadership transfer may lag. Writes stop until it has caught up.
 const MAX_TRANSFER_LAG: u64 = 256;
-
-/// The membership and leader that the supervisor requests for a group.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DesiredMembership {
-    /// The epoch in which this was decided.
-    pub epoch: Epoch,
-    pub voters: BTreeSet<ReplicaId>,
-    pub learners: BTreeSet<ReplicaId>,
-    pub leader: ReplicaId,
-}
 
 /// A leader's next step towards the desired membership.
 #[derive(Debug, Clone, PartialEq, Eq)]

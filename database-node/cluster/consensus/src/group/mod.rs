@@ -1,12 +1,10 @@
 //! One replica of a Raft group, built on the `raft` crate's `RawNode`.
 
 mod committed_queue;
-pub mod config;
 mod guard;
 mod leadership;
 mod lease;
 mod membership;
-pub mod payload;
 mod quiescence;
 mod ready;
 mod snapshots;
@@ -27,14 +25,14 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::ids::{EntryId, Epoch, Incarnation, ReplicaId};
 use crate::log::{GroupLog, LogRecord};
+use crate::membership::{DesiredMembership, GroupConfig, MembershipChange, Role};
 use crate::seeded_bugs::{SeededBug, has};
 use crate::timing::{Instant, Now, Timing};
+use crate::wire::payload::{InvalidPayload, Payload};
 use crate::wire::raft::{Body, LeaseStamp, RaftMessage};
 use committed_queue::CommittedQueue;
-use config::{GroupConfig, MembershipChange};
 pub(crate) use leadership::Leadership;
-pub(crate) use membership::{DesiredMembership, Step};
-use payload::{InvalidPayload, Payload};
+pub(crate) use membership::Step;
 pub(crate) use successor::StoppingNodes;
 
 /// The maximum size of the entries in one message, unless a single entry is larger.
@@ -70,17 +68,6 @@ pub enum Halt {
     /// The `raft` crate rejected an operation that must succeed.
     #[error("consensus failed: {0}")]
     Consensus(String),
-}
-
-/// The current role of a replica.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub enum Role {
-    /// Accepts writes.
-    Leader,
-    /// A follower or candidate.
-    Follower,
-    /// Replicates the log but does not vote.
-    Learner,
 }
 
 /// A committed entry.

@@ -7,8 +7,9 @@
 use pliantdb_storage::store::OrderedStore;
 use raft::{ProgressState, StateRole};
 
-use super::{Group, Role, StoppingNodes};
+use super::{Group, StoppingNodes};
 use crate::ids::{EntryId, ReplicaId};
+use crate::membership::Role;
 use crate::timing::{Instant, Now, Timing};
 use crate::wire::raft::{Body, RaftMessage};
 

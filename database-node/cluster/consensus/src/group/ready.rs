@@ -5,12 +5,12 @@ use raft::StateRole;
 use raft::eraftpb::{ConfChangeV2, Entry, EntryType, HardState, MessageType};
 
 use super::committed_queue::payload_size;
-use super::config::{Members, MembershipChange};
-use super::payload::Payload;
 use super::{Committed, Group, Halt, PendingIo, PendingReady};
 use crate::ids::{EntryId, Epoch, ReplicaId};
+use crate::membership::{Members, MembershipChange};
 use crate::seeded_bugs::{SeededBug, has};
 use crate::timing::Now;
+use crate::wire::payload::Payload;
 use crate::wire::raft::{LeaseStamp, RaftMessage};
 
 impl<L: OrderedStore> Group<L> {

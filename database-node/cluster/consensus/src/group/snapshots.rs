@@ -4,10 +4,10 @@ use pliantdb_storage::store::OrderedStore;
 use raft::eraftpb::MessageType;
 use raft::{ProgressState, SnapshotStatus};
 
-use super::config::{GroupConfig, Members};
 use super::{Group, Halt, PendingIo, PendingReady};
 use crate::ids::{EntryId, ReplicaId};
 use crate::log::AvailableSnapshot;
+use crate::membership::{GroupConfig, Members};
 use crate::wire::raft::raft_snapshot;
 
 impl<L: OrderedStore> Group<L> {

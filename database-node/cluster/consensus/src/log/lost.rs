@@ -10,8 +10,8 @@ use pliantdb_storage::store::{Batch, Cursor as _, KeyRange, OrderedStore, Snapsh
 use raft::eraftpb::{Entry, EntryType};
 
 use super::keys;
-use crate::group::payload::Payload;
 use crate::ids::Incarnation;
+use crate::wire::payload::Payload;
 
 /// Identifies a lost write on a node by group, incarnation and log index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -18,8 +18,8 @@ use pliantdb_storage::store::{Batch, Cursor, OrderedStore, Snapshot as _, StoreE
 use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 
-use crate::group::config::Members;
 use crate::ids::{EntryId, ReplicaId};
+use crate::membership::Members;
 use crate::wire::raft::WireEntry;
 pub(crate) use lost::save_lost;
 pub use lost::{InvalidLostWriteId, LostWriteId, discard_lost, read_lost};

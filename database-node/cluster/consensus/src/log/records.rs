@@ -4,8 +4,8 @@ use pliantdb_storage::store::{Batch, StoreError};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::group::config::GroupConfig;
 use crate::ids::{EntryId, Epoch, Incarnation, NodeId, ReplicaId};
+use crate::membership::GroupConfig;
 use crate::wire::encode_exact;
 use crate::wire::raft::WireEntry;
 

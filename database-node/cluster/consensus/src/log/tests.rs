@@ -6,9 +6,9 @@ use proptest::prelude::*;
 use raft::eraftpb::EntryType;
 
 use super::*;
-use crate::group::config::{GroupConfig, MembershipChange};
-use crate::group::payload::Payload;
 use crate::ids::{Epoch, Incarnation, NodeId};
+use crate::membership::{GroupConfig, MembershipChange};
+use crate::wire::payload::Payload;
 
 const GROUP: GroupId = GroupId::new(1);
 

@@ -11,8 +11,8 @@ use super::{
     Consent, Failover, Force, GroupRecord, Layout, META, Meta, MetaCommand, MetaOutcome, MetaRejection, Mode,
     NodeRecord, NodeState, Switch,
 };
-use crate::group::config::Members;
 use crate::ids::{EntryId, Epoch, Incarnation, NodeId, ReplicaId};
+use crate::membership::Members;
 use crate::seeded_bugs::{SeededBug, has};
 
 type Outcome = Result<MetaOutcome, MetaRejection>;

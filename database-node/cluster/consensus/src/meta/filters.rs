@@ -10,8 +10,8 @@ use std::collections::BTreeSet;
 use pliantdb_core::DatabaseName;
 
 use super::{GroupRecord, Meta, Mode, Policy, Rule};
-use crate::group::config::Members;
 use crate::ids::{NodeId, ReplicaId};
+use crate::membership::Members;
 
 /// Encloses a filter that is packed into [`Rule::prefer`]. No valid expression starts with it.
 const DELIMITER: char = '\0';

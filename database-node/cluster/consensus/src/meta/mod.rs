@@ -46,8 +46,8 @@ pub use resharding::{
 pub use shards::{InvalidLayout, Layout, MAX_SHARDED_SLOTS, MAX_SHARDS, ShardMap};
 pub use upgrade_gate::UpgradePending;
 
-use crate::group::config::Members;
 use crate::ids::{EntryId, Epoch, Incarnation, NodeId, ReplicaId};
+use crate::membership::Members;
 
 pub const META: GroupId = GroupId::new(0);
 

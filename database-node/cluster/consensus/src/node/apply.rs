@@ -13,14 +13,14 @@ use pliantdb_storage::store::OrderedStore;
 use super::replicas::encode_config;
 use super::{Checkpoint, Event, FreeSpaceLevel, LogPosition, Node, NodeResponse, Refusal, SwitchPhase};
 use crate::applier::Task;
-use crate::group::config::GroupConfig;
-use crate::group::payload::Payload;
 use crate::group::{Committed, Group, Halt};
 use crate::ids::{EntryId, Epoch, Incarnation};
 use crate::log;
+use crate::membership::GroupConfig;
 use crate::meta::{Forced, META, MetaCommand};
 use crate::seeded_bugs::{SeededBug, has};
 use crate::timing::Now;
+use crate::wire::payload::Payload;
 
 /// The apply progress of all groups.
 #[derive(Default)]

@@ -9,8 +9,8 @@ use serde::ser::{SerializeTuple, Serializer};
 use serde::{Deserialize, Serialize};
 
 use super::Node;
-use crate::group::config::GroupConfig;
 use crate::ids::EntryId;
+use crate::membership::GroupConfig;
 use crate::meta::{Meta, Resharding};
 
 /// The meta group's state at a log position.

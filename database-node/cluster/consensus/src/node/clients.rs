@@ -10,12 +10,12 @@ use pliantdb_storage::store::OrderedStore;
 use super::proposal::Proposal;
 use super::{Freshness, LogPosition, Node, NodeRequest, NodeResponse, Refusal};
 use crate::applier::Task;
-use crate::group::payload::Payload;
 use crate::group::{Group, Halt};
 use crate::ids::EntryId;
 use crate::meta::{META, Meta, MetaCommand, MetaOutcome, MetaRejection, Mode, ReshardCommand, TransferPhase};
 use crate::seeded_bugs::{SeededBug, has};
 use crate::timing::{Instant, Now};
+use crate::wire::payload::Payload;
 
 /// How long a deposed leader waits for the outcome of its pending writes.
 const ORPHANED_WRITE_TIMEOUT: Duration = Duration::from_secs(5);

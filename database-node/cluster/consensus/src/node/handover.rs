@@ -18,11 +18,11 @@ use pliantdb_storage::store::OrderedStore;
 
 use super::Node;
 use crate::applier::{RecoveredState, Task};
-use crate::group::payload::Payload;
 use crate::ids::EntryId;
 use crate::meta::{META, TransferPhase};
 use crate::seeded_bugs::{SeededBug, has};
 use crate::timing::{Instant, Now};
+use crate::wire::payload::Payload;
 use crate::wire::raft::{Body, RaftMessage};
 use crate::wire::{Message, Peer, SlotReport};
 

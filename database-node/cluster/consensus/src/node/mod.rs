@@ -49,10 +49,10 @@ use pliantdb_storage::group::Position;
 use pliantdb_storage::store::{OrderedStore, StoreError};
 
 use crate::applier::RecoveredState;
-use crate::group::config::GroupConfig;
 use crate::group::{Group, Halt};
 use crate::ids::NodeId;
 use crate::log;
+use crate::membership::GroupConfig;
 use crate::meta::{META, Meta};
 use crate::timing::Now;
 use apply::ApplyState;

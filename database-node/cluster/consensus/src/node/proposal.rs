@@ -4,7 +4,7 @@ use pliantdb_core::{Clock, Command, Operation, Timestamp};
 use pliantdb_storage::shard::{RecoveryOperation, ShardCommand, ShardOperation};
 
 use super::FreeSpaceLevel;
-use crate::group::payload::Payload;
+use crate::wire::payload::Payload;
 
 /// The maximum size of a command, which is replicated in one piece: the largest write (64 MiB) plus overhead.
 pub const MAX_COMMAND: usize = 72 << 20;

@@ -10,10 +10,10 @@ use raft::eraftpb::Entry;
 
 use super::{Checkpoint, Event, Node};
 use crate::applier::{RecoveredState, Task};
-use crate::group::config::{GroupConfig, Members};
 use crate::group::{Group, GroupOptions, Halt};
 use crate::ids::{EntryId, Epoch, Incarnation, ReplicaId};
 use crate::log::{self, GroupLog, LogRecord, Tombstone};
+use crate::membership::{GroupConfig, Members};
 use crate::meta::{Forced, GroupRecord, META, Meta};
 use crate::seeded_bugs::{SeededBug, has};
 use crate::timing::Now;

@@ -6,8 +6,9 @@ use pliantdb_core::GroupId;
 use pliantdb_storage::store::OrderedStore;
 
 use super::Node;
-use crate::group::{Group, Halt, Role};
+use crate::group::{Group, Halt};
 use crate::ids::{EntryId, NodeId, ReplicaId};
+use crate::membership::Role;
 use crate::meta::{META, Meta, Mode};
 use crate::timing::{Instant, Now};
 use crate::wire::{Message, Peer, ReplicaReport, Report, ReportAck};

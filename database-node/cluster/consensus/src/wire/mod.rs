@@ -1,5 +1,6 @@
 //! Messages between nodes. Every message is versioned and bounded in size, and its contents are validated before use.
 
+pub mod payload;
 pub mod raft;
 #[cfg(test)]
 mod tests;
@@ -14,9 +15,8 @@ use pliantdb_storage::recovery::shared_bytes;
 use pliantdb_storage::shard::SegmentStatus;
 use serde::{Deserialize, Serialize};
 
-use crate::group::config::GroupConfig;
-use crate::group::{DesiredMembership, Role};
 use crate::ids::{EntryId, Incarnation, NodeId, ReplicaId};
+use crate::membership::{DesiredMembership, GroupConfig, Role};
 use crate::timing::Instant;
 use raft::RaftMessage;
 

@@ -6,8 +6,8 @@ use pliantdb_core::GroupId;
 use raft::eraftpb::{self, EntryType, MessageType};
 use serde::{Deserialize, Serialize};
 
-use crate::group::config::Members;
 use crate::ids::{EntryId, Incarnation, ReplicaId};
+use crate::membership::Members;
 use crate::timing::Instant;
 
 /// A message between two replicas of a group.
@@ -118,7 +118,7 @@ pub struct WireEntry {
     pub term: u64,
     /// Whether it changes the members of the group.
     pub is_membership: bool,
-    /// An encoded [`crate::group::payload::Payload`]; empty for the first entry of a leader.
+    /// An encoded [`crate::wire::payload::Payload`]; empty for the first entry of a leader.
     #[serde(with = "pliantdb_storage::recovery::shared_bytes")]
     pub payload: Bytes,
 }

@@ -7,9 +7,9 @@ use pliantdb_fuzzing::{Input, RUNS, bytes, lines};
 
 use super::raft::{Body, LeaseStamp, Rejected, WireEntry, raft_snapshot};
 use super::*;
-use crate::group::config::{Members, MembershipChange};
-use crate::group::payload::Payload;
 use crate::ids::Epoch;
+use crate::membership::{Members, MembershipChange};
+use crate::wire::payload::Payload;
 
 fn replica(node: u32) -> ReplicaId {
     ReplicaId::new(NodeId::new(node), 2)

@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use pliantdb_cluster::group::Role;
-use pliantdb_cluster::group::config::Members;
+use pliantdb_cluster::membership::Members;
+use pliantdb_cluster::membership::Role;
 use pliantdb_cluster::meta::GroupRecord;
 use pliantdb_cluster::wire::ReplicaReport;
 use pliantdb_cluster::{Epoch, META, Meta, Mode, NodeId, ReplicaId};

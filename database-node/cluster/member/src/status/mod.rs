@@ -175,7 +175,7 @@ type Replica = pliantdb_cluster::wire::ReplicaReport;
 
 fn is_leader(meta: &Meta, replica: &Replica) -> bool {
     let record = meta.group(replica.group);
-    replica.role == pliantdb_cluster::group::Role::Leader
+    replica.role == pliantdb_cluster::membership::Role::Leader
         && replica.halted.is_none()
         && record.is_some_and(|record| record.incarnation == replica.incarnation)
 }
@@ -214,8 +214,8 @@ fn lag(meta: &Meta, reports: Option<&[NodeReport]>, node: NodeId, reported: &[&R
 pub(crate) mod tests {
     use std::collections::BTreeMap;
 
-    use pliantdb_cluster::group::Role;
-    use pliantdb_cluster::group::config::{GroupConfig, Members};
+    use pliantdb_cluster::membership::Role;
+    use pliantdb_cluster::membership::{GroupConfig, Members};
     use pliantdb_cluster::meta::{MetaCommand, NodeRecord};
     use pliantdb_cluster::{EntryId, Epoch, Incarnation, ReplicaId};
     use pliantdb_core::SlotCount;

@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
-use pliantdb_cluster::group::Role;
+use pliantdb_cluster::membership::Role;
 use pliantdb_cluster::wire::ReplicaReport;
 use pliantdb_cluster::{META, Meta, NodeId};
 use pliantdb_cluster_member::group_health;

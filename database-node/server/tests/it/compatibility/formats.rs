@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use pliantdb_cluster::group::payload::Payload;
+use pliantdb_cluster::wire::payload::Payload;
 use pliantdb_cluster::wire::raft::WireEntry;
 use pliantdb_core::Order;
 use pliantdb_storage::memory::MemoryPlan;

@@ -1,7 +1,7 @@
 //! The published guarantee holds: while it is `Majority`, every group can survive the loss of a voter.
 
 use pliantdb_cluster::META;
-use pliantdb_cluster::group::Role;
+use pliantdb_cluster::membership::Role;
 use pliantdb_cluster::meta::Guarantee;
 
 use super::Evidence;

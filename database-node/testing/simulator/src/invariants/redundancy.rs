@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use pliantdb_cluster::group::config::GroupConfig;
+use pliantdb_cluster::membership::GroupConfig;
 use pliantdb_cluster::meta::GroupRecord;
 use pliantdb_cluster::wire::ReplicaReport;
 use pliantdb_cluster::{Incarnation, META, Meta, NodeId, ReplicaId};

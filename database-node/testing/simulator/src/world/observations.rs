@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use pliantdb_cluster::applier::{Task, TaskResult};
-use pliantdb_cluster::group::Role;
-use pliantdb_cluster::group::config::GroupConfig;
+use pliantdb_cluster::membership::GroupConfig;
+use pliantdb_cluster::membership::Role;
 use pliantdb_cluster::node::Event;
 use pliantdb_cluster::wire::raft::Body;
 use pliantdb_cluster::wire::{Envelope, Message};

@@ -1,8 +1,10 @@
+use std::collections::BTreeSet;
+
 use proptest::prelude::*;
 
-use super::super::config::Members;
 use super::*;
 use crate::ids::{Incarnation, NodeId};
+use crate::membership::Members;
 
 fn replica(node: u32) -> ReplicaId {
     ReplicaId::new(NodeId::new(node), 1)

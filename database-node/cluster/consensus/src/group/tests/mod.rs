@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use pliantdb_storage::store::{Durability, MemoryStore};
 
-use super::config::Members;
 use super::*;
 use crate::ids::NodeId;
+use crate::membership::Members;
 use crate::wire::raft::{Rejected, WireEntry};
 
 const GROUP: GroupId = GroupId::new(1);

@@ -3,8 +3,8 @@
 use pliantdb_core::GroupId;
 use pliantdb_storage::store::OrderedStore;
 
-use crate::group::DesiredMembership;
 use crate::ids::Incarnation;
+use crate::membership::DesiredMembership;
 use crate::meta::META;
 use crate::node::Node;
 use crate::node::clocks::Sample;

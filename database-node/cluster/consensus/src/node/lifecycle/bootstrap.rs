@@ -9,9 +9,9 @@ use pliantdb_storage::group::Position;
 use pliantdb_storage::node::{BootstrapData, StandaloneContents};
 use pliantdb_storage::store::{Batch, OrderedStore, StoreError};
 
-use crate::group::config::{GroupConfig, Members};
 use crate::ids::{Epoch, Incarnation, NodeId, ReplicaId};
 use crate::log::{self, Identity};
+use crate::membership::{GroupConfig, Members};
 use crate::meta::{META, Meta, MetaRejection, NodeRecord, NodeState};
 use crate::node::replicas::{INITIAL_ENTRY, encode_config, initial_config, new_record};
 use crate::node::{Checkpoint, Node};

@@ -9,8 +9,9 @@ use pliantdb_storage::store::OrderedStore;
 
 use super::super::{Node, Refusal};
 use super::{Proposal, Supervisor, UNREACHABLE_AFTER};
-use crate::group::{Group, Role};
+use crate::group::Group;
 use crate::ids::{EntryId, Epoch, NodeId, ReplicaId};
+use crate::membership::Role;
 use crate::meta::{
     Consent, Failover, Force, Forced, GroupRecord, META, Meta, MetaCommand, Mode, TransferPhase,
 };

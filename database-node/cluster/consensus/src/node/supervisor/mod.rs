@@ -21,9 +21,9 @@ use pliantdb_core::GroupId;
 use pliantdb_storage::store::OrderedStore;
 
 use super::{Node, Refusal};
-use crate::group::config::Members;
-use crate::group::{DesiredMembership, Group, Role};
+use crate::group::Group;
 use crate::ids::{EntryId, Epoch, Incarnation, NodeId, ReplicaId};
+use crate::membership::{DesiredMembership, Members, Role};
 use crate::meta::{Consent, GroupRecord, META, Meta, MetaCommand, Mode, TransferPhase};
 use crate::timing::{Instant, Now};
 use crate::wire::{Message, Peer, ReplicaReport, Report, ReportAck};

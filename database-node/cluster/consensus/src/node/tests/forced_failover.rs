@@ -198,7 +198,7 @@ fn meta_entry(cluster: &Cluster, host: usize, command: MetaCommand) -> crate::gr
     let index = cluster.node(host).meta_applied();
     crate::group::Committed {
         at: EntryId { index, term: 1 },
-        payload: Some(crate::group::payload::Payload::Meta(command)),
+        payload: Some(crate::wire::payload::Payload::Meta(command)),
         shard_command: None,
         config: None,
     }

@@ -100,14 +100,14 @@ fn replica_is_replaced_if_installation_fails_at_startup() {
         Arc::clone(&cluster.hosts[2].state),
     );
     let mut batch = Batch::default();
-    let members = crate::group::config::Members::default();
+    let members = crate::membership::Members::default();
     let empty = crate::log::GroupLog::create(Arc::clone(&log), GROUP, record, members);
     let mut cleared = empty;
     cleared
         .reset(
             &mut batch,
             EntryId::default(),
-            crate::group::config::Members::default(),
+            crate::membership::Members::default(),
         )
         .unwrap();
     log.write(&batch, Durability::Synced).unwrap();

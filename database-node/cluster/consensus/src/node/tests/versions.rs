@@ -3,7 +3,7 @@
 use pliantdb_core::{Command, Timestamp};
 
 use super::*;
-use crate::group::payload::Payload;
+use crate::wire::payload::Payload;
 
 pub(super) fn upgrade(cluster: &mut Cluster, host: usize, apply_version: u16) {
     cluster.stop(host);

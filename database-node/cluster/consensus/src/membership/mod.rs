@@ -1,4 +1,4 @@
-//! The membership of a group, as recorded in its own log.
+//! The membership of a group, as recorded in its own log, and as the supervisor requests it.
 
 use std::collections::BTreeSet;
 
@@ -17,6 +17,27 @@ pub struct Members {
     pub outgoing: BTreeSet<ReplicaId>,
     /// The outgoing voters that become learners when joint consensus ends.
     pub learners_next: BTreeSet<ReplicaId>,
+}
+
+/// The current role of a replica.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Role {
+    /// Accepts writes.
+    Leader,
+    /// A follower or candidate.
+    Follower,
+    /// Replicates the log but does not vote.
+    Learner,
+}
+
+/// The membership and leader that the supervisor requests for a group.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DesiredMembership {
+    /// The epoch in which this was decided.
+    pub epoch: Epoch,
+    pub voters: BTreeSet<ReplicaId>,
+    pub learners: BTreeSet<ReplicaId>,
+    pub leader: ReplicaId,
 }
 
 fn ids(replicas: &BTreeSet<ReplicaId>) -> Vec<u64> {

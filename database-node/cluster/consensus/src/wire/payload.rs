@@ -4,8 +4,8 @@ use bytes::Bytes;
 use pliantdb_storage::group::HandoverCommand;
 use serde::{Deserialize, Serialize};
 
-use super::config::MembershipChange;
 use crate::ids::Epoch;
+use crate::membership::MembershipChange;
 use crate::meta::MetaCommand;
 
 /// The contents of a log entry. Add new variants at the end: their order is the encoding.
