@@ -141,13 +141,15 @@ impl Databases {
         options: RequestOptions,
     ) -> Result<Served, Error> {
         match self {
-            Self::Standalone(standalone) => Ok((
-                standalone
-                    .executor
-                    .run(&standalone.find(database)?, work, options.id)
-                    .await?,
-                None,
-            )),
+            Self::Standalone(standalone) => {
+                let database = &standalone.find(database)?;
+                match work {
+                    Work::Declared(DeclaredWork::Call(call)) if call.is_write() => {
+                        boxed(|| standalone.write_call(database, call)).await
+                    }
+                    _ => Ok((standalone.executor.run(database, work, options.id).await?, None)),
+                }
+            }
             Self::Clustered(cluster, _) => boxed(|| cluster.execute(database, work, options)).await,
             Self::Remote(remote) => boxed(|| remote.execute(database, work, options)).await,
         }

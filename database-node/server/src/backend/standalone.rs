@@ -2,21 +2,26 @@
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use pliantdb_cluster::meta::Layout;
 use pliantdb_core::access::AccountsChange;
 use pliantdb_core::protocol::DatabaseHandle;
-use pliantdb_core::{DatabaseName, Error, StorageConnection};
+use pliantdb_core::{Change, DatabaseName, Error, Position, Request, StorageConnection};
+use pliantdb_query::{Call, CombinedWrites};
 use pliantdb_storage::backup::{self, PreparedBackup};
 use pliantdb_storage::{AsyncDatabase, AsyncStorage, Operation, Storage};
 
 use crate::backend::queue::Broker;
 use crate::backup_place::backup_error;
 use crate::execution::executor::Executor;
+use crate::execution::work::Served;
+use crate::execution::write_calls::{CallTarget, WriteCalls};
 use crate::security::accounts_lease::GrantedLeases;
 
 pub(crate) struct Standalone {
     storage: AsyncStorage,
     pub(super) executor: Arc<Executor>,
+    write_calls: Arc<WriteCalls>,
     pub(super) broker: Arc<Broker>,
     pub(super) granted_leases: GrantedLeases,
 }
@@ -27,6 +32,7 @@ impl Standalone {
             storage: AsyncStorage::from(storage),
             broker: Arc::new(Broker::new(executor.metrics.queue.clone())),
             executor,
+            write_calls: Arc::default(),
             granted_leases: GrantedLeases::default(),
         }
     }
@@ -46,6 +52,14 @@ impl Standalone {
             Some(number) if number != database.number() => Err(Error::UnknownDatabase(handle.name.clone())),
             _ => Ok(database),
         }
+    }
+
+    pub(super) async fn write_call(&self, database: &AsyncDatabase, call: Call) -> Result<Served, Error> {
+        let target = LocalTarget {
+            executor: Arc::clone(&self.executor),
+            database: database.clone(),
+        };
+        self.write_calls.run(database, Arc::new(target), call).await
     }
 
     pub(super) async fn create(&self, name: &DatabaseName, layout: Layout) -> Result<(), Error> {
@@ -81,5 +95,26 @@ impl Standalone {
     ) -> Result<T, Error> {
         let run = move |storage: &Storage| consume(&backup::prepare(storage).map_err(backup_error)?);
         self.storage.run(run).await
+    }
+}
+
+struct LocalTarget {
+    executor: Arc<Executor>,
+    database: AsyncDatabase,
+}
+
+impl CallTarget for LocalTarget {
+    fn plan(&self, calls: Vec<Call>) -> BoxFuture<'_, Result<CombinedWrites, Error>> {
+        Box::pin(self.executor.plan_calls(&self.database, calls))
+    }
+
+    fn commit(&self, changes: Vec<Change>) -> BoxFuture<'_, Result<Option<Position>, Error>> {
+        Box::pin(async move {
+            let request = Request::Transact(changes);
+            self.executor
+                .execute(&self.database, request, None)
+                .await
+                .map(|_| None)
+        })
     }
 }

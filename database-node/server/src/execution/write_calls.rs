@@ -1,7 +1,7 @@
-//! Executes the calls of endpoints that write.
+//! Executes the calls of endpoints that write, in three steps: queue, plan, commit.
 //!
-//! A call computes its changes from documents that it has read, so concurrent calls on one document would conflict. They
-//! queue instead. The calls that wait are computed one after another and commit together, so a contended document costs one
+//! A call plans its changes from documents that it has read, so concurrent calls on one document would conflict. They
+//! queue instead. The calls that wait are planned one after another and commit together, so a contended document costs one
 //! commit per round trip, however many callers it has.
 
 use std::collections::{HashMap, VecDeque};
@@ -11,25 +11,30 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use pliantdb_core::backoff::Backoff;
 use pliantdb_core::sync::Mutex;
-use pliantdb_core::{Body, Change, Error, Position, Precondition, Rejection};
-use pliantdb_query::{Call, CombinedWrites, Conflicts};
+use pliantdb_core::{Body, Change, Error, Position, Precondition, Rejection, Response};
+use pliantdb_query::{Call, CombinedWrites, Conflicts, Schema};
+use pliantdb_storage::AsyncDatabase;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
+
+use crate::execution::work::{Output, Served};
 
 /// How long a call waits for its turn, or is repeated while other writers change its documents.
 const TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_COMBINED_CALLS: usize = 64;
 
-/// The database of a call.
+/// The database that calls run on: that of a standalone node, or one that a cluster node reaches through its router.
 pub(crate) trait CallTarget: Send + Sync {
+    /// Computes one transaction for the first of the calls. It writes nothing.
     fn plan(&self, calls: Vec<Call>) -> BoxFuture<'_, Result<CombinedWrites, Error>>;
 
+    /// Commits a planned transaction. It is rejected if anything that the plan has read has changed.
     fn commit(&self, changes: Vec<Change>) -> BoxFuture<'_, Result<Option<Position>, Error>>;
 }
 
 type CallResult = Result<(Body, Option<Position>), Error>;
 
-/// A database's number, and a [`pliantdb_query::Schema::contention_key`].
+/// A database's number, and a [`Schema::contention_key`].
 type Key = (u32, Vec<u8>);
 
 struct Waiter {
@@ -44,59 +49,69 @@ struct Waiter {
 pub(crate) struct WriteCalls(Mutex<HashMap<Key, VecDeque<Waiter>>>);
 
 impl WriteCalls {
+    /// Runs a call, and again after each conflict. `local` must have the current schema, and may be one shard of `target`.
     pub(crate) async fn run(
         self: &Arc<Self>,
+        local: &AsyncDatabase,
         target: Arc<dyn CallTarget>,
-        (database, mut key): (u32, Option<Vec<u8>>),
         call: Call,
-    ) -> CallResult {
-        let deadline = Instant::now() + TIMEOUT;
+    ) -> Result<Served, Error> {
+        let (mut key, deadline) = (contention_key(local, &call)?, Instant::now() + TIMEOUT);
         let mut backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(50));
         let mut conflicts = Conflicts::of(&call);
+        let stopped = || Error::UnknownOutcome("the node stopped while it ran the call".to_owned());
         loop {
             let result = match key.clone() {
-                None => execute(target.as_ref(), vec![call.clone()], &[]).await.pop(),
+                None => plan_and_commit(target.as_ref(), vec![call.clone()], &[])
+                    .await
+                    .pop(),
                 Some(key) => {
-                    let (result, received) = oneshot::channel();
-                    self.push(
-                        (database, key),
-                        Waiter {
-                            target: Arc::clone(&target),
-                            call: call.clone(),
-                            deadline,
-                            result,
-                        },
-                    );
-                    received.await.ok()
+                    let queued =
+                        self.enqueue((local.number(), key), Arc::clone(&target), call.clone(), deadline);
+                    queued.await.ok()
                 }
             };
-            match result
-                .ok_or_else(|| Error::UnknownOutcome("the node stopped while it ran the call".to_owned()))?
-            {
+            match result.ok_or_else(stopped)? {
+                Ok((body, position)) => return Ok((Output::Response(Response::Called(Ok(body))), position)),
                 Err(Error::Rejected(rejection)) if conflicts.should_retry(&rejection) => {
                     // The contended document need not be the call's first.
                     if let Rejection::PreconditionFailed { id, .. } = rejection {
                         key = Some(id.as_str().into());
                     }
                 }
-                result => return result,
+                Err(error) => return Err(error),
             }
             sleep(backoff.next_delay().mul_f64(rand::random())).await;
         }
     }
 
-    fn push(self: &Arc<Self>, key: Key, waiter: Waiter) {
+    fn enqueue(
+        self: &Arc<Self>,
+        key: Key,
+        target: Arc<dyn CallTarget>,
+        call: Call,
+        deadline: Instant,
+    ) -> oneshot::Receiver<CallResult> {
+        let (result, received) = oneshot::channel();
+        let waiter = Waiter {
+            target,
+            call,
+            deadline,
+            result,
+        };
         let mut queues = self.0.lock();
         if let Some(queue) = queues.get_mut(&key) {
-            return queue.push_back(waiter);
+            queue.push_back(waiter);
+        } else {
+            queues.insert(key.clone(), [waiter].into());
+            tokio::spawn(Arc::clone(self).serve(key));
         }
-        queues.insert(key.clone(), [waiter].into());
-        tokio::spawn(Arc::clone(self).serve(key));
+        received
     }
 
     async fn serve(self: Arc<Self>, key: Key) {
         while let Some((target, calls)) = self.next_calls(&key) {
-            let results = execute(target.as_ref(), calls, &key.1).await;
+            let results = plan_and_commit(target.as_ref(), calls, &key.1).await;
             if let Some(queue) = self.0.lock().get_mut(&key) {
                 for (waiter, result) in queue.drain(..results.len()).zip(results) {
                     // Fails only if the caller has stopped waiting.
@@ -125,8 +140,18 @@ impl WriteCalls {
     }
 }
 
-/// Returns the results of the first calls: at least one.
-async fn execute(target: &dyn CallTarget, mut calls: Vec<Call>, queue: &[u8]) -> Vec<CallResult> {
+/// `None` for a call that overwrites no document, and so needs no queue.
+fn contention_key(local: &AsyncDatabase, call: &Call) -> Result<Option<Vec<u8>>, Error> {
+    let schema = local.blocking().declared_schema()?;
+    let schema = schema
+        .filter(|schema| schema.generation() == call.generation())
+        .ok_or_else(Schema::moved)?;
+    Ok(schema.contention_key(call))
+}
+
+/// Returns the results of the first calls: at least one. If one call may have failed the transaction of all, it tries the
+/// first half.
+async fn plan_and_commit(target: &dyn CallTarget, mut calls: Vec<Call>, queue: &[u8]) -> Vec<CallResult> {
     loop {
         let (count, error) = match target.plan(calls.clone()).await {
             Ok(CombinedWrites { changes, responses }) => {

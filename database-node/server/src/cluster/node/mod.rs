@@ -5,6 +5,7 @@
 //! - `accounts`: renews the lease on this node's copy of the accounts
 //! - `replicas`: opens each local replica as a database
 //! - `rpc_handler`: serves requests from other nodes
+//! - `write_calls`: queues, plans and commits the calls of endpoints that write
 //! - `pubsub`: delivers messages to subscribers on every node; `sessions`: shares logins between nodes
 //! - `feed`: keeps change feed cursors within one history
 //! - `maintenance`: background work on views and expiry
@@ -24,6 +25,7 @@ mod replicas;
 mod rpc_handler;
 mod sessions;
 mod shard_leaders;
+mod write_calls;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -46,9 +48,11 @@ use tokio_util::sync::CancellationToken;
 
 use crate::cluster::admin::{Cluster, FINGERPRINT, HTTP, QUIC};
 use crate::cluster::router::{Catalog, Router, SnapshotRegistry};
+use crate::execution::boxing::boxed;
 use crate::execution::executor::Executor;
 use crate::execution::schemas::Schemas;
-use crate::execution::work::{Output, RequestOptions, Served, Work};
+use crate::execution::work::{DeclaredWork, Output, RequestOptions, Served, Work};
+use crate::execution::write_calls::WriteCalls;
 use crate::security::accounts_lease::GrantedLeases;
 use crate::security::login_sessions::Sessions;
 
@@ -64,6 +68,7 @@ const MAX_ARCHIVE_READS: usize = 4;
 pub(crate) struct ClusterNode {
     pub(crate) router: Arc<Router>,
     pub(crate) cluster: Arc<Cluster>,
+    write_calls: Arc<WriteCalls>,
     broker: QueueHandler,
     schemas: Arc<Schemas>,
     pub(crate) granted_leases: GrantedLeases,
@@ -108,6 +113,7 @@ impl ClusterNode {
         let clustered = Arc::new(Self {
             router: Arc::new(router),
             cluster,
+            write_calls: Arc::default(),
             broker,
             schemas: Arc::clone(&context.schemas),
             granted_leases: GrantedLeases::default(),
@@ -243,16 +249,17 @@ impl ClusterNode {
     ) -> Result<Served, Error> {
         let access = work.access(options.id);
         let _running = self.deletions.admit(first, &database.name, access)?;
-        self.router
-            .execute(first, work, options)
-            .await
-            .or_else(|failure| match failure {
-                routing::Failure::Rejected(error) => Err(error),
-                _ if self.catalog()?.shard(first).is_none() => {
-                    Err(Error::UnknownDatabase(database.name.clone()))
-                }
-                failure => Err(failure.into()),
-            })
+        let served = match work {
+            Work::Declared(DeclaredWork::Call(call)) if call.is_write() => {
+                boxed(|| self.write_call(first, call, options.consistency)).await
+            }
+            _ => self.router.execute(first, work, options).await,
+        };
+        served.or_else(|failure| match failure {
+            routing::Failure::Rejected(error) => Err(error),
+            _ if self.catalog()?.shard(first).is_none() => Err(Error::UnknownDatabase(database.name.clone())),
+            failure => Err(failure.into()),
+        })
     }
 
     /// Reads one document unless its body exceeds `max_bytes`.

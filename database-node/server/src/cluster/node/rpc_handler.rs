@@ -9,8 +9,9 @@ use tokio::time::timeout;
 
 use super::ClusterNode;
 use crate::cluster::router::{rpc, serve_batch};
+use crate::execution::boxing::boxed;
 use crate::execution::executor::read_snapshot;
-use crate::execution::work::Output;
+use crate::execution::work::{DeclaredWork, Output, Work};
 
 /// How long a request waits for this node to apply the meta log.
 const AWAIT_META_TIMEOUT: Duration = Duration::from_secs(4);
@@ -92,9 +93,16 @@ impl ClusterNode {
                 // The sender may already know that the version has risen.
                 self.check_upgraded().map_err(|error| Failure::Retryable(error.to_string()))?;
                 let group = self.router.groups.get(group);
-                let mut replica = self.router.replica(&group);
-                replica.is_batched = is_batched;
-                replica.execute(work, options).await?
+                match work {
+                    Work::Declared(DeclaredWork::Call(call)) if call.is_write() => {
+                        boxed(|| self.queue_call(group, call, options.consistency)).await?
+                    }
+                    _ => {
+                        let mut replica = self.router.replica(&group);
+                        replica.is_batched = is_batched;
+                        replica.execute(work, options).await?
+                    }
+                }
             },
         }
     }

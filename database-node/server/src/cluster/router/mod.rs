@@ -46,7 +46,7 @@ use crate::cluster::admin::Cluster;
 use crate::execution::detach;
 use crate::execution::executor::Executor;
 use crate::execution::patch::Patch;
-use crate::execution::work::{DeclaredWork, Output, RequestOptions, Served, Work};
+use crate::execution::work::{Output, RequestOptions, Served, Work};
 use crate::security::accounts_lease::AccountsLease;
 pub(crate) use batch::serve_batch;
 pub(crate) use catalog::Catalog;
@@ -243,7 +243,8 @@ impl Router {
         hints.leaders
     }
 
-    /// Executes work on a replica that can serve it. `first` is the database's first group.
+    /// Executes work on a replica that can serve it. `first` is the database's first group. A call that writes takes
+    /// [`Router::route_call`] instead.
     pub(crate) async fn execute(
         self: &Arc<Self>,
         first: GroupId,
@@ -257,16 +258,9 @@ impl Router {
                 .id
                 .unwrap_or_else(|| *generated.get_or_init(|| new_request_id(&self.groups.get(first))))
         };
-        let home = match &work {
-            Work::Declared(DeclaredWork::Call(call)) if call.is_write() => self.home_of(first, call).await?,
-            _ => None,
-        };
         let choose = |catalog: &Catalog| {
             let map = catalog.map_of(first)?;
-            Some(home.map_or_else(
-                || target::group_for(map, &self.partitioner(map), &work, request_id),
-                |slot| map.group_of(slot),
-            ))
+            Some(target::group_for(map, &self.partitioner(map), &work, request_id))
         };
         let attempt = |group: Arc<Group>, attempt: Attempt, catalog: &Catalog| {
             let (original, options) = (

@@ -67,9 +67,6 @@ impl Replica<'_> {
                 Box::pin(self.confirm_leadership(options.consistency)).await?;
                 match work {
                     Work::Patch(patch) => return self.router.patch(self.group.id, patch, options.id).await,
-                    Work::Declared(DeclaredWork::Call(call)) => {
-                        return Box::pin(self.write_call(&database, call)).await;
-                    }
                     work @ Work::Define(_) => Box::pin(self.run(&database, work)).await,
                     work => {
                         if let Work::Declared(DeclaredWork::Command { command, .. }) = &work {

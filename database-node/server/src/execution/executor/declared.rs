@@ -2,17 +2,15 @@
 
 use std::sync::Arc;
 
-use futures::future::BoxFuture;
-use pliantdb_core::{Body, Change, Error, Position, Request, Response};
+use pliantdb_core::{Body, Error, Request, Response};
 use pliantdb_query::admin::{SCHEMA_API, Stored};
-use pliantdb_query::{Call, CombinedWrites, Schema};
+use pliantdb_query::{Call, CombinedWrites};
 use pliantdb_storage::{AsyncDatabase, Database};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::Executor;
 use crate::execution::boxing::boxed;
-use crate::execution::work::{DeclaredWork, Output, Served};
-use crate::execution::write_calls::CallTarget;
+use crate::execution::work::{DeclaredWork, Output};
 
 /// Limits the blocking threads. Schema commands and related reads wait for other shards, which need such threads too, so the
 /// pool must never fill with them.
@@ -78,16 +76,12 @@ async fn run_blocking<T: Send + 'static>(
 
 impl Executor {
     pub(super) async fn run_declared(
-        self: &Arc<Self>,
+        &self,
         database: &AsyncDatabase,
         work: DeclaredWork,
     ) -> Result<Output, Error> {
         let permits = match &work {
             DeclaredWork::Fetch { .. } => return execute(database.blocking(), work),
-            DeclaredWork::Call(call) if call.is_write() => {
-                let target = Arc::new(LocalTarget(Arc::clone(self), database.clone()));
-                return Ok(boxed(|| self.write_call(database, target, call.clone())).await?.0);
-            }
             DeclaredWork::Call(call) => match database.blocking().try_run_endpoint(call) {
                 Some(body) => return Ok(Output::Response(Response::Called(Ok(body)))),
                 None => &self.permits.queries,
@@ -97,22 +91,6 @@ impl Executor {
             DeclaredWork::Command { .. } => &self.permits.commands,
         };
         boxed(|| run_blocking(permits, database, |database| execute(database, work))).await
-    }
-
-    /// Executes a call that writes. `database` must have the current schema, and may be one of the shards of `target`.
-    pub(crate) async fn write_call(
-        &self,
-        database: &AsyncDatabase,
-        target: Arc<dyn CallTarget>,
-        call: Call,
-    ) -> Result<Served, Error> {
-        let schema = database.blocking().declared_schema()?;
-        let schema = schema
-            .filter(|schema| schema.generation() == call.generation())
-            .ok_or_else(Schema::moved)?;
-        let key = (database.number(), schema.contention_key(&call));
-        let (body, position) = self.write_calls.run(target, key, call).await?;
-        Ok((Output::Response(Response::Called(Ok(body))), position))
     }
 
     /// Plans calls on a database that has all slots.
@@ -125,23 +103,6 @@ impl Executor {
             database.plan_endpoints(&calls)
         })
         .await
-    }
-}
-
-struct LocalTarget(Arc<Executor>, AsyncDatabase);
-
-impl CallTarget for LocalTarget {
-    fn plan(&self, calls: Vec<Call>) -> BoxFuture<'_, Result<CombinedWrites, Error>> {
-        Box::pin(self.0.plan_calls(&self.1, calls))
-    }
-
-    fn commit(&self, changes: Vec<Change>) -> BoxFuture<'_, Result<Option<Position>, Error>> {
-        Box::pin(async {
-            self.0
-                .execute(&self.1, Request::Transact(changes), None)
-                .await
-                .map(|_| None)
-        })
     }
 }
 

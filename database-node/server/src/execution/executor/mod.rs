@@ -1,4 +1,4 @@
-//! Executes work on a local database. On a standalone node, this is the whole request path.
+//! Executes work on a local database: that of a standalone node, or a cluster node's replica.
 
 mod declared;
 
@@ -14,7 +14,6 @@ use crate::execution::boxing::boxed;
 use crate::execution::patch::{Patch, Patcher};
 use crate::execution::schemas::Schemas;
 use crate::execution::work::{Output, Work};
-use crate::execution::write_calls::WriteCalls;
 use crate::telemetry::metrics::Metrics;
 
 /// The maximum size of the documents in one response. Longer listings are paginated.
@@ -28,7 +27,6 @@ pub(crate) struct Executor {
     /// Cancelled on shutdown, which ends long polls for changes.
     stopping: CancellationToken,
     pub(crate) patcher: Patcher,
-    write_calls: Arc<WriteCalls>,
     pub(crate) permits: declared::Permits,
 }
 
@@ -40,7 +38,6 @@ impl Executor {
             writes: Arc::new(Semaphore::new(pliantdb_storage::QUEUE_CAPACITY)),
             stopping,
             patcher: Patcher::new(),
-            write_calls: Arc::default(),
             permits: declared::Permits::new(),
         }
     }
@@ -49,9 +46,10 @@ impl Executor {
         self.stopping.is_cancelled()
     }
 
-    /// Executes work. A write with an id is applied at most once.
+    /// Executes work. A write with an id is applied at most once. A call that writes goes to
+    /// [`crate::execution::write_calls::WriteCalls`] instead.
     pub(crate) async fn run(
-        self: &Arc<Self>,
+        &self,
         database: &AsyncDatabase,
         work: Work,
         id: Option<RequestId>,
@@ -77,7 +75,7 @@ impl Executor {
         })
     }
 
-    async fn execute(
+    pub(crate) async fn execute(
         &self,
         database: &AsyncDatabase,
         request: Request,

@@ -42,7 +42,7 @@ pub(super) async fn wait_for_status(
 }
 
 impl Replica<'_> {
-    pub(in crate::cluster::router) fn shard_map(self) -> Result<Arc<ShardMap>, Failure> {
+    pub(crate) fn shard_map(self) -> Result<Arc<ShardMap>, Failure> {
         self.router
             .catalog()?
             .map_of(self.group.id)

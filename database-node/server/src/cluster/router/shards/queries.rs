@@ -40,7 +40,7 @@ impl Router {
                 Ok((Output::Response(Response::Called(Ok(body?))), position))
             }
             DeclaredWork::Plan(call) => {
-                let writes = Box::pin(self.plan_calls(first, vec![call], None)).await?;
+                let writes = Box::pin(self.plan_across_shards(first, vec![call], None)).await?;
                 Ok((Output::Planned(writes.into_single()?), None))
             }
             DeclaredWork::Find(request) => Box::pin(self.find_in_shards(first, &request, consistency)).await,
