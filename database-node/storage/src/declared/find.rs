@@ -13,7 +13,7 @@ impl Database {
     #[doc(hidden)]
     pub fn run_find(&self, request: &FindRequest) -> Result<Body, Error> {
         let schema = self.declared_schema()?;
-        let reader = self.engine.reader(self.name(), None, None)?;
-        request.run(schema.as_deref(), self.now_ms(), reader.as_ref())
+        let reader = self.engine.reader(self.name())?;
+        request.run(schema.as_deref(), self.now_ms(), &reader)
     }
 }

@@ -6,11 +6,13 @@ use std::time::{Duration, Instant};
 
 use pliantdb_core::access::administrator;
 use pliantdb_core::backoff::Backoff;
-use pliantdb_core::{ApiName, Body, CollectionName, DocumentId, Error, Rejection, Request, Response};
+use pliantdb_core::{
+    ApiName, Body, CollectionName, Error, Operation, Rejection, Request, RequestId, Response,
+};
 use pliantdb_query::admin::{self, Command, Failure, Host, Report, SCHEMA_API, Status};
 use pliantdb_query::{
-    Call, CombinedWrites, Conflicts, CursorKey, CursorSeal, Parameters, Partial, Read, Reader, Schema, User,
-    Writes,
+    Additions, Call, CombinedWrites, Conflicts, CursorKey, CursorSeal, Parameters, Partial, Read, Reader,
+    Schema, User, Writes,
 };
 
 use super::local_reader::InlineReader;
@@ -117,10 +119,12 @@ impl Database {
     /// As [`Database::call_endpoint`], and [`Rejection::SchemaMoved`] if the call is for another generation of the schema.
     #[doc(hidden)]
     pub fn run_endpoint(&self, call: &Call) -> Result<Body, Error> {
-        // A handle with a router outlives its replica, but the schema is read from the replica.
-        let schema = self.declared_schema()?.ok_or_else(Schema::moved)?;
         if !call.is_write() {
-            return schema.run_read(call, self.reader(schema.documents_of(call))?.as_ref());
+            let local = || {
+                let schema = self.declared_schema()?.ok_or_else(Schema::moved)?;
+                schema.run_read(call, &self.engine.reader(self.name())?)
+            };
+            return self.serve(local, |router| router.run_read(call));
         }
         let write = || {
             let writes = self.plan_endpoint(call)?;
@@ -139,18 +143,41 @@ impl Database {
     /// As [`Database::run_endpoint`].
     #[doc(hidden)]
     pub fn plan_endpoint(&self, call: &Call) -> Result<Writes, Error> {
-        self.plan_endpoints(std::slice::from_ref(call))?.into_single()
+        self.serve(
+            || self.plan_endpoints(std::slice::from_ref(call))?.into_single(),
+            |router| router.plan(call),
+        )
     }
 
     /// Like [`Database::plan_endpoint`], for as many of the calls as can commit together.
     ///
     /// # Errors
-    /// Those that concern all calls.
+    /// Those that concern all calls, and [`Error::Closed`] on one of several shards.
     #[doc(hidden)]
     pub fn plan_endpoints(&self, calls: &[Call]) -> Result<CombinedWrites, Error> {
         let schema = self.declared_schema()?.ok_or_else(Schema::moved)?;
-        let (reader, version) = (self.reader(None)?, self.engine.apply_version());
-        Ok(schema.plan_writes(calls, (reader.as_ref(), version), &|_| generate_document_id()))
+        let (reader, version) = (self.engine.reader(self.name())?, self.engine.apply_version());
+        Ok(schema.plan_writes(calls, (&reader, version), &|_| generate_document_id()))
+    }
+
+    /// Prepares a write on one of several shards, with a reader of all. Equal `id_seed`s generate equal document ids.
+    ///
+    /// # Errors
+    /// As [`crate::AsyncDatabase::prepare`], and the errors of `reader`.
+    #[doc(hidden)]
+    pub fn prepare_with(
+        &self,
+        request: Request,
+        id: Option<RequestId>,
+        reader: &dyn Reader,
+        id_seed: RequestId,
+    ) -> Result<(Operation, Additions), Error> {
+        let prepared = self
+            .engine
+            .prepare(self.name(), request, id, Some((reader, id_seed)), false);
+        // The replica may have closed meanwhile.
+        self.entry()?;
+        prepared
     }
 
     /// Runs a short read without blocking, if its data is in memory. After `None`, call [`Database::run_endpoint`], which
@@ -169,16 +196,6 @@ impl Database {
             schema.report_long(call);
         }
         body
-    }
-
-    fn reader(
-        &self,
-        documents: Option<(CollectionName, Vec<DocumentId>)>,
-    ) -> Result<Box<dyn Reader + '_>, Error> {
-        self.serve(
-            || self.engine.reader(self.name(), None, None),
-            |router| router.reader(documents).map(|reader| reader as _),
-        )
     }
 
     /// Calls a custom API, and never an endpoint or a built-in API, which a server must authorize differently.
@@ -251,7 +268,10 @@ impl Host for Admin<'_> {
     }
 
     fn read(&self, read: &Read) -> Result<Vec<Partial>, Error> {
-        self.0.reader(None)?.read(read)
+        self.0.serve(
+            || self.0.engine.reader(self.0.name())?.read(read),
+            |router| router.read(read),
+        )
     }
 
     fn apply_version(&self) -> u16 {

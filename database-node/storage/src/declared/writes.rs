@@ -1,33 +1,16 @@
 //! Prepares writes by the database's Rust schema and its declared schema.
 
 use pliantdb_core::{
-    Change, CollectionName, DatabaseName, DocumentId, Error, Operation, Rejection, Request, RequestId,
-    ViewName,
+    Change, CollectionName, DatabaseName, Error, Operation, Rejection, Request, RequestId, ViewName,
 };
 use pliantdb_query::{Additions, CORRECTED_SCHEMA_VERSION, Reader};
 
-use super::local_reader::LocalReader;
 use crate::embedded::storage::generate_document_id;
 use crate::engine::{self, Engine};
 use crate::layout::catalog::DatabaseMetadata;
-use crate::sharding::cross_shard::ShardRouter;
 use crate::store::OrderedStore;
 
 impl<S: OrderedStore> Engine<S> {
-    /// A snapshot of the whole database, or at least of `documents`.
-    pub(crate) fn reader<'e>(
-        &'e self,
-        name: &DatabaseName,
-        router: Option<&dyn ShardRouter>,
-        documents: Option<(CollectionName, Vec<DocumentId>)>,
-    ) -> Result<Box<dyn Reader + 'e>, Error> {
-        match router {
-            _ if self.is_whole(name)? => Ok(Box::new(LocalReader::new(self, name)?)),
-            Some(router) => router.reader(documents),
-            None => Err(Error::Closed),
-        }
-    }
-
     /// Whether preparing a write reads other documents. After a conflict, it always does.
     pub(crate) fn prepare_reads(&self, name: &DatabaseName, request: &Request, has_conflicted: bool) -> bool {
         let Request::Transact(changes) = request else {
@@ -54,13 +37,14 @@ impl<S: OrderedStore> Engine<S> {
             .collect()
     }
 
-    /// Converts a write request into an operation. It blocks if [`Engine::prepare_reads`].
+    /// Converts a write request into an operation. It blocks if [`Engine::prepare_reads`]. One of several shards then needs
+    /// `all_shards`: a reader, and the seed of the ids that a write without a request id generates.
     pub(crate) fn prepare(
         &self,
         name: &DatabaseName,
         request: Request,
         id: Option<RequestId>,
-        router: Option<&dyn ShardRouter>,
+        all_shards: Option<(&dyn Reader, RequestId)>,
         has_conflicted: bool,
     ) -> Result<(Operation, Additions), Error> {
         let (state, schematic) = self.state_and_schematic(name)?;
@@ -74,18 +58,21 @@ impl<S: OrderedStore> Engine<S> {
                     return Err(Rejection::RequestExpired { id, now }.into());
                 }
                 let failed = self.failed_unique_indexes(&state.makeup, &changes);
-                let reader = match (has_conflicted || !failed.is_empty() || schema.needs_reader(&changes))
-                    .then(|| self.reader(name, router, None))
-                {
-                    // The schema changed after the caller had decided that it needs no router.
-                    Some(Err(Error::Closed)) if router.is_none() && self.check_open().is_ok() => {
+                let needs_reader = has_conflicted || !failed.is_empty() || schema.needs_reader(&changes);
+                let local = match (needs_reader && all_shards.is_none()).then(|| self.reader(name)) {
+                    // The schema changed after the caller had decided that it needs no other shard.
+                    Some(Err(Error::Closed)) if self.check_open().is_ok() => {
                         return Err(pliantdb_query::Schema::moved());
                     }
-                    reader => reader.transpose()?,
+                    local => local.transpose()?,
                 };
-                let new_id = |position| id.map_or_else(generate_document_id, |id| id.document_id(position));
-                let (changes, additions) =
-                    schema.rewrite_with_failed(changes, &new_id, reader.as_deref(), &failed)?;
+                let (reader, seed) = match all_shards {
+                    Some((reader, seed)) => (Some(reader), id.or(Some(seed))),
+                    None => (local.as_ref().map(|local| local as &dyn Reader), id),
+                };
+                let new_id =
+                    |position| seed.map_or_else(generate_document_id, |seed| seed.document_id(position));
+                let (changes, additions) = schema.rewrite_with_failed(changes, &new_id, reader, &failed)?;
                 (Request::Transact(changes), additions)
             }
             (request, _) => (request, Additions::default()),

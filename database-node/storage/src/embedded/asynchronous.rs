@@ -315,7 +315,7 @@ impl AsyncDatabase {
         }
     }
 
-    /// Whether [`AsyncDatabase::prepare`] reads other documents, for which a shard needs a router.
+    /// Whether [`AsyncDatabase::prepare`] reads other documents, for which a shard needs [`Database::prepare_with`].
     #[doc(hidden)]
     #[must_use]
     pub fn prepare_reads(&self, request: &Request, retry: &Retry<'_>) -> bool {
@@ -340,13 +340,9 @@ impl AsyncDatabase {
         let is_large = matches!(&request, Request::Transact(changes) if !is_small(changes) && engine.has_eager_views(name)?);
         let operation = if is_large || self.prepare_reads(&request, retry) {
             self.run(move |database| {
-                database.engine.prepare(
-                    database.name(),
-                    request,
-                    id,
-                    database.router.as_deref(),
-                    has_conflicted,
-                )
+                database
+                    .engine
+                    .prepare(database.name(), request, id, None, has_conflicted)
             })
             .await
         } else {

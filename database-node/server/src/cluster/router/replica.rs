@@ -106,22 +106,22 @@ impl Replica<'_> {
         let _waiting = self.router.executor.metrics.track_write();
         let mut retry = database.view_retry();
         loop {
-            let prepared =
-                if !shard_of(database.blocking())?.is_whole() && database.prepare_reads(&request, &retry) {
-                    // The reads may wait for a transaction of the same batch.
-                    if self.is_batched {
-                        return Err(batch::send_alone());
-                    }
-                    let _permit = self.router.executor.permits.related_reads().await?;
-                    self.whole_database(database)?
-                        .prepare(request.clone(), id, &retry)
-                        .await
-                } else {
-                    if database.prepare_reads(&request, &retry) {
-                        self.wait_for_inherited_intents().await?;
-                    }
-                    database.prepare(request.clone(), id, &retry).await
-                };
+            let reads_related = database.prepare_reads(&request, &retry);
+            let prepared = if reads_related && !shard_of(database.blocking())?.is_whole() {
+                // The reads may wait for a transaction of the same batch.
+                if self.is_batched {
+                    return Err(batch::send_alone());
+                }
+                let first = self.shard_map()?.first;
+                self.router
+                    .prepare_across_shards(first, database, request.clone(), id)
+                    .await
+            } else {
+                if reads_related {
+                    self.wait_for_inherited_intents().await?;
+                }
+                database.prepare(request.clone(), id, &retry).await
+            };
             let (additions, outcome) = match prepared {
                 Ok((operation, additions)) => match self.propose(operation).await? {
                     Err(building @ Rejection::ViewBuilding { .. }) if self.is_batched => {

@@ -12,11 +12,11 @@ use super::Executor;
 use crate::execution::boxing::boxed;
 use crate::execution::work::{DeclaredWork, Output};
 
-/// Limits the blocking threads. Schema commands and related reads wait for other shards, which need such threads too, so the
-/// pool must never fill with them.
+/// Limits the blocking threads, and the snapshots of several shards.
 pub(crate) struct Permits {
+    /// A schema command holds its thread while it waits for other shards. Those need threads too, so commands must never
+    /// fill the pool.
     commands: Arc<Semaphore>,
-    related_reads: Arc<Semaphore>,
     queries: Arc<Semaphore>,
     /// Apart from the queries, so that slow scans do not delay writes.
     plans: Arc<Semaphore>,
@@ -26,11 +26,10 @@ pub(crate) struct Permits {
 
 impl Permits {
     pub(super) fn new() -> Self {
-        let [commands, related_reads, queries, plans, finds] =
-            [4, 8, 16, 16, 4].map(|permits| Arc::new(Semaphore::new(permits)));
+        let [commands, queries, plans, finds] =
+            [4, 16, 16, 4].map(|permits| Arc::new(Semaphore::new(permits)));
         Self {
             commands,
-            related_reads,
             queries,
             plans,
             finds,
@@ -49,11 +48,6 @@ impl Permits {
 
     pub(crate) async fn find(&self) -> Result<OwnedSemaphorePermit, Error> {
         acquire(&self.finds).await
-    }
-
-    /// For preparing a write that reads other shards.
-    pub(crate) async fn related_reads(&self) -> Result<OwnedSemaphorePermit, Error> {
-        acquire(&self.related_reads).await
     }
 }
 

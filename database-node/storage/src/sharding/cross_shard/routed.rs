@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use pliantdb_core::{CollectionName, Document, DocumentId, Error, Request, RequestId, Response};
+use pliantdb_core::{Body, CollectionName, Document, DocumentId, Error, Request, RequestId, Response};
+use pliantdb_query::{Call, Partial, Read, Writes};
 
 use crate::error::StorageError;
 use crate::reads::feed_history::FeedHistory;
@@ -23,11 +24,14 @@ pub trait ShardRouter: Send + Sync {
     /// The database's history when the router was created.
     fn feed_history(&self) -> FeedHistory;
 
-    /// A snapshot for declared queries, of all shards or of those that have `documents`.
-    fn reader(
-        &self,
-        documents: Option<(CollectionName, Vec<DocumentId>)>,
-    ) -> Result<Box<dyn pliantdb_query::Reader>, Error>;
+    /// Runs the call of an endpoint that only reads.
+    fn run_read(&self, call: &Call) -> Result<Body, Error>;
+
+    /// Computes the transaction of a call, without committing it.
+    fn plan(&self, call: &Call) -> Result<Writes, Error>;
+
+    /// Executes one read of a schema command on a snapshot of all shards.
+    fn read(&self, read: &Read) -> Result<Vec<Partial>, Error>;
 }
 
 /// Reads documents by id with `execute`. Returns `None` if their bodies exceed `max_bytes` in total.

@@ -1,19 +1,19 @@
-//! Gives blocking code, such as a custom API handler, a database that reaches all shards.
+//! The blocking bridge: gives custom API handlers and schema commands a database that reaches all shards.
 
 use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
 
-use futures::future::try_join_all;
 use pliantdb_cluster::routing::Failure;
-use pliantdb_core::{CollectionName, Consistency, DocumentId, Error, GroupId, Request, RequestId, Response};
-use pliantdb_query::{Partial, Read, Reader};
-use pliantdb_storage::shard::{RoutedSnapshot, ShardRead, ShardResponse, ShardRouter};
+use pliantdb_core::{Body, CollectionName, Consistency, Error, GroupId, Request, RequestId, Response};
+use pliantdb_query::{Call, Partial, Read, Writes};
+use pliantdb_storage::shard::{RoutedSnapshot, ShardRouter};
 use pliantdb_storage::{AsyncDatabase, FeedHistory};
 use tokio::runtime::Handle;
 
-use super::{ClusterSnapshot, Purpose};
+use super::Purpose;
+use super::session::Session;
 use crate::cluster::router::{Replica, Router};
-use crate::execution::work::{Output, RequestOptions, Work};
+use crate::execution::work::{DeclaredWork, Output, RequestOptions, Work};
 
 struct BlockingRouter {
     router: Arc<Router>,
@@ -100,40 +100,27 @@ impl ShardRouter for BlockingRouter {
         self.history
     }
 
-    fn reader(&self, documents: Option<(CollectionName, Vec<DocumentId>)>) -> Result<Box<dyn Reader>, Error> {
-        let (router, first) = (Arc::clone(&self.router), self.first);
-        let snapshot = wait(&self.runtime, async move {
-            router
-                .snapshot_for_queries(first, documents, Consistency::default())
-                .await
-        })?;
-        Ok(Box::new(ShardsReader {
-            snapshot: Arc::new(snapshot),
-            runtime: self.runtime.clone(),
-        }))
-    }
-}
-
-struct ShardsReader {
-    snapshot: Arc<ClusterSnapshot>,
-    runtime: Handle,
-}
-
-impl Reader for ShardsReader {
-    fn read(&self, read: &Read) -> Result<Vec<Partial>, Error> {
-        let (snapshot, read) = (Arc::clone(&self.snapshot), ShardRead::Declared(read.clone()));
-        let reading = async move {
-            try_join_all(
-                snapshot
-                    .groups()
-                    .map(|group| snapshot.read_part(group, read.clone())),
-            )
-            .await
-        };
-        let partial = |response| match response {
-            ShardResponse::Declared(partial) => Ok(partial),
+    fn run_read(&self, call: &Call) -> Result<Body, Error> {
+        match self.run(Work::Declared(DeclaredWork::Call(call.clone())), None)? {
+            Output::Response(Response::Called(Ok(body))) => Ok(body),
             _ => Err(Error::unexpected_response()),
-        };
-        wait(&self.runtime, reading)?.into_iter().map(partial).collect()
+        }
+    }
+
+    fn plan(&self, call: &Call) -> Result<Writes, Error> {
+        match self.run(Work::Declared(DeclaredWork::Plan(call.clone())), None)? {
+            Output::Planned(writes) => Ok(writes),
+            _ => Err(Error::unexpected_response()),
+        }
+    }
+
+    fn read(&self, read: &Read) -> Result<Vec<Partial>, Error> {
+        let (router, first, read) = (Arc::clone(&self.router), self.first, read.clone());
+        wait(&self.runtime, async move {
+            let snapshot = router
+                .snapshot_for_queries(first, None, Consistency::default())
+                .await?;
+            Session::Snapshot(&snapshot).read_all(&read).await
+        })
     }
 }

@@ -11,8 +11,10 @@
 //! - `session`, `snapshot`: reads from several shards at one timestamp; `reads`: those of plain requests
 //! - `observer`, `observed`: the two ends of a short read
 //! - `declared`, `queries`, `write_calls`: the calls of endpoints; `find`: ad-hoc reads
+//! - `related_reads`: writes that must read other documents first
+//! - `replay`: the loop that fetches the reads of calls, of `find` and of those writes
 //! - `ordering`: positions, and the waits that keep reads and acknowledgements in order
-//! - `handler`: the database that custom API handlers get
+//! - `handler`: the blocking database that custom API handlers and schema commands get
 
 mod coordinator;
 mod declared;
@@ -26,6 +28,8 @@ mod ordering;
 mod queries;
 mod reads;
 mod recovery;
+mod related_reads;
+mod replay;
 mod session;
 mod snapshot;
 pub(super) mod target;

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use pliantdb_cluster::routing::Failure;
-use pliantdb_core::{Consistency, DocumentId, Error, GroupId, Position, Response, ViewId};
+use pliantdb_core::{Consistency, DocumentId, GroupId, Position, Response, ViewId};
 use pliantdb_query::{Call, Location, Partial, Read, Replay, Schema};
-use pliantdb_storage::shard::{INLINE_BYTES, Partitioner, ShardRead, ShardResponse, owner_slot};
-use tokio::task::spawn_blocking;
+use pliantdb_storage::shard::{Partitioner, ShardRead, ShardResponse, owner_slot};
 
 use super::declared::{CachedPartitioner, Declared};
 use super::ordering::position;
+use super::replay::Computation;
 use super::session::Session;
 use super::work::unexpected;
 use crate::cluster::router::Router;
@@ -20,9 +20,6 @@ use crate::execution::work::{DeclaredWork, Output, Served};
 const OBSERVING_ATTEMPTS: usize = 2;
 /// An expression can cost the size of the parameters for each row, so larger ones need a blocking thread.
 const INLINE_PARAMETER_BYTES: usize = 4 << 10;
-
-/// Computes a result from the reads so far. It must ask for the same reads whenever it is given the same results.
-type Computation<T> = Arc<dyn Fn(&Schema, &Replay) -> T + Send + Sync>;
 
 impl Router {
     /// Executes a call that reads, or plans one that writes.
@@ -35,7 +32,7 @@ impl Router {
         match work {
             DeclaredWork::Call(call) => {
                 let copy = call.clone();
-                let run = Arc::new(move |schema: &Schema, reads: &Replay| schema.run_read(&copy, reads));
+                let run = move |schema: &Schema, reads: &Replay| schema.run_read(&copy, reads);
                 let (body, position) = self.compute(first, &call, consistency, run).await?;
                 Ok((Output::Response(Response::Called(Ok(body?))), position))
             }
@@ -54,13 +51,16 @@ impl Router {
         first: GroupId,
         call: &Call,
         consistency: Consistency,
-        computation: Computation<T>,
+        run: impl Fn(&Schema, &Replay) -> T + Send + Sync + 'static,
     ) -> Result<(T, Option<Position>), Failure> {
         let declared = self.declared(first, call.generation(), consistency).await?;
+        let schema = Arc::clone(&declared.schema);
+        let mut computation = Computation::new(move |reads: &Replay| run(schema.as_ref(), reads));
+        computation.is_cheap = call.parameters().len() <= INLINE_PARAMETER_BYTES;
         let is_short = !declared.schema.may_scan(call);
         for _ in 0..if is_short { OBSERVING_ATTEMPTS } else { 0 } {
             let mut session = Session::observing(self, first, consistency)?;
-            let result = session.compute(&declared, call, &computation).await;
+            let result = session.replay(&computation, Some(&declared)).await;
             if let Some(computed) = session.finish(result).await? {
                 return Ok(computed);
             }
@@ -70,39 +70,19 @@ impl Router {
             Box::pin(self.snapshot_for_queries(first, declared.schema.documents_of(call), consistency))
                 .await?;
         let result = Session::Snapshot(&snapshot)
-            .compute(&declared, call, &computation)
+            .replay(&computation, Some(&declared))
             .await?;
         Ok((result, Some(position(&snapshot.map, snapshot.bounds.last_write))))
     }
 }
 
 impl Session<'_> {
-    async fn compute<T: Send + 'static>(
+    /// Sends a read to the shards that can have its documents.
+    pub(super) async fn select(
         &mut self,
         declared: &Arc<Declared>,
-        call: &Call,
-        computation: &Computation<T>,
-    ) -> Result<T, Failure> {
-        let mut replay = Replay::default();
-        loop {
-            let result;
-            (result, replay) =
-                if replay.bytes() <= INLINE_BYTES && call.parameters().len() <= INLINE_PARAMETER_BYTES {
-                    (computation(&declared.schema, &replay), replay)
-                } else {
-                    let (declared, computation) = (Arc::clone(declared), Arc::clone(computation));
-                    spawn_blocking(move || (computation(&declared.schema, &replay), replay))
-                        .await
-                        .map_err(|_| Error::Closed)?
-                };
-            let Some(read) = replay.take_missing() else {
-                return Ok(result);
-            };
-            replay.insert(&read, self.select(declared, read.clone()).await?);
-        }
-    }
-
-    async fn select(&mut self, declared: &Arc<Declared>, mut read: Read) -> Result<Vec<Partial>, Failure> {
+        mut read: Read,
+    ) -> Result<Vec<Partial>, Failure> {
         let map = Arc::clone(self.map());
         let partitioner = CachedPartitioner {
             entry: map.entry,
@@ -136,18 +116,7 @@ impl Session<'_> {
             Location::Anywhere => None,
         };
         let groups = groups.unwrap_or_else(|| map.groups().collect());
-        let reads = groups
-            .into_iter()
-            .map(|group| (group, ShardRead::Declared(read.clone())));
-        let partial = |response| match response {
-            ShardResponse::Declared(partial) => Ok(partial),
-            _ => Err(unexpected()),
-        };
-        self.read(reads.collect())
-            .await?
-            .into_iter()
-            .map(partial)
-            .collect()
+        self.read_groups(Vec::from_iter(groups), &read).await
     }
 
     /// The documents that have these keys of a unique index; `None` if it is not built.

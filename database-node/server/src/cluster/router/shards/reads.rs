@@ -174,7 +174,7 @@ impl Router {
             .0)
     }
 
-    /// Takes a snapshot for the reads of one declared call: of all shards, or of those that have `documents`.
+    /// Takes a snapshot for the reads of one declared call or write: of all shards, or of those that have `documents`.
     pub(super) async fn snapshot_for_queries(
         self: &Arc<Self>,
         first: GroupId,

@@ -114,7 +114,7 @@ impl Router {
         let home = home.map(|slots| (self.groups.get(map.group_of(slots.start)), slots));
         let (ids, id_slots) = (Mutex::new(HashMap::new()), OnceLock::new());
         let version = self.catalog()?.meta.apply_version();
-        let plan = Arc::new(move |schema: &Schema, reads: &Replay| {
+        let plan = move |schema: &Schema, reads: &Replay| {
             let choose_slots = || {
                 let (group, slots) = home.as_ref()?;
                 let is_spread = |call| {
@@ -136,7 +136,7 @@ impl Router {
                     .clone()
             };
             schema.plan_writes(&calls, (reads, version), &new_id)
-        });
+        };
         Ok(self.compute(first, &call, Consistency::default(), plan).await?.0)
     }
 }
