@@ -18,13 +18,14 @@ mod peer;
 mod peers;
 mod remote_snapshot;
 mod replica;
+mod request;
 mod revocation;
 pub(crate) mod rpc;
 mod shards;
 mod snapshot_registry;
 
 use std::convert::identity;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use futures::FutureExt;
@@ -56,6 +57,7 @@ use peer::Peer;
 pub(crate) use peers::Peers;
 pub(crate) use remote_snapshot::RemoteSnapshot;
 use replica::Replica;
+use request::RoutedRequest;
 pub(crate) use revocation::Admission;
 pub(crate) use shards::target::moved;
 pub(crate) use shards::{ClusterSnapshot, OpenSnapshot, Purpose, ShardWork, shard_of};
@@ -251,67 +253,23 @@ impl Router {
         work: Work,
         options: RequestOptions,
     ) -> Result<Served, Failure> {
-        let (access, generated) = (work.access(options.id), OnceLock::new());
-        let admission = &self.admission();
-        let request_id = || {
-            options
-                .id
-                .unwrap_or_else(|| *generated.get_or_init(|| new_request_id(&self.groups.get(first))))
-        };
-        let choose = |catalog: &Catalog| {
-            let map = catalog.map_of(first)?;
-            Some(target::group_for(map, &self.partitioner(map), &work, request_id))
-        };
+        let request = &RoutedRequest::new(self, first, &work, options);
+        let choose = |catalog: &Catalog| request.choose_group(catalog);
         let attempt = |group: Arc<Group>, attempt: Attempt, catalog: &Catalog| {
-            let (original, options) = (
-                &work,
-                RequestOptions {
-                    id: attempt.id,
-                    ..options
-                },
-            );
-            let sharded = catalog.map_of(first).filter(|map| map.is_sharded());
-            let partitioner = sharded.map(|map| self.partitioner(map));
-            async move {
-                if access != Access::Read {
-                    self.check_accounts_before_write(admission, attempt.target)
-                        .await?;
-                }
-                let mut work = original.clone();
-                if let Some(partitioner) = &partitioner {
-                    if target::reads_several(&work) {
-                        return self.read_shards(first, work, options.consistency).await;
-                    }
-                    target::assign_ids(&mut work, partitioner, request_id);
-                }
-                match (
-                    self.shard(&group, attempt).execute(work, options).await,
-                    &partitioner,
-                ) {
-                    (Err(failure), Some(used)) if target::depends_on_shard_by(original) => Err(Box::pin(
-                        self.correct_partitioner(first, used, options.consistency, failure),
-                    )
-                    .await),
-                    (result, _) => result,
-                }
-            }
+            request.attempt(group, attempt, request.partitioner(catalog))
         };
-        let group = || Some(self.groups.get(choose(self.catalog().ok()?.as_ref())?));
         let served = match self
-            .run_anywhere(access, identity, request_id, choose, attempt)
+            .run_anywhere(request.access, identity, || request.id(), choose, attempt)
             .await
         {
-            // The leader's response is too large to forward, so the lagging local replica has to serve the read.
-            Err(Failure::Rejected(Error::AnswerTooLarge { .. }))
-                if access == Access::Read
-                    && let Some(group) = group().filter(|group| group.serves(&work)) =>
-            {
-                Box::pin(self.replica(&group).read_when_caught_up(work.clone())).await
+            Ok(served) => served,
+            Err(failure) => {
+                let group = request.local_fallback(&failure).ok_or(failure)?;
+                Box::pin(self.replica(&group).read_when_caught_up(work.clone())).await?
             }
-            result => result,
-        }?;
-        if access == Access::Read {
-            self.check_accounts_after_read(admission, options.consistency, choose)
+        };
+        if request.access == Access::Read {
+            self.check_accounts_after_read(&request.admission, options.consistency, choose)
                 .await?;
         }
         Ok(served)

@@ -38,7 +38,7 @@ mod write_calls;
 
 pub(crate) use crate::execution::shard_work::{Purpose, ShardOutput, ShardWork};
 pub(super) use coordinator::{Coordinating, SchemaChange};
-pub(super) use declared::DeclaredCache;
+pub(super) use declared::{CachedPartitioner, DeclaredCache};
 pub(super) use generated_ids::RecentKeys;
 pub(crate) use snapshot::{ClusterSnapshot, OpenSnapshot};
 pub(crate) use work::shard_of;
