@@ -1,7 +1,6 @@
 //! Authorizes and executes the calls of declared endpoints, for every protocol.
 
 use std::borrow::Cow;
-use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use pliantdb_core::access::{Action, Need, Resource, administrator};
@@ -15,7 +14,7 @@ use pliantdb_queue::{State, Task};
 use super::{Dispatcher, Outcome};
 use crate::access::{Caller, network};
 use crate::dispatch::idempotency::IdempotencyKey;
-use crate::dispatch::response_cache::{CacheReport, Cacheable, Fetched};
+use crate::dispatch::response_cache::CacheReport;
 use crate::execution::boxing::boxed;
 
 /// How often a call is checked again because the schema changed, and the pause in between.
@@ -155,95 +154,6 @@ impl Dispatcher {
             schema = boxed(|| self.declared_schema(database, *consistency)).await?;
         }
         Err(Error::Busy.into())
-    }
-
-    /// Runs an authorized call, or takes its response from the cache.
-    async fn run_call(
-        &self,
-        caller: &Caller,
-        request: &EndpointRequest,
-        (schema, endpoint): (&Schema, &Endpoint),
-        call: Call,
-    ) -> Result<Called, NotCalled> {
-        let (database, consistency) = (&request.database, request.consistency);
-        let call = self.open_cursor(database, endpoint, call).await?;
-        let collections = |is_read: bool| {
-            let actions = endpoint.actions().into_iter();
-            actions
-                .filter(|(action, _)| (*action == Action::Read) == is_read)
-                .map(|(_, name)| name.clone())
-                .collect()
-        };
-        let is_queued = endpoint.definition().is_queued();
-        // The cache passes only an `Error` through.
-        let unsuccessful = &OnceLock::new();
-        let run = |call| async move {
-            if is_queued {
-                let mut task = boxed(|| self.submit(caller, request, schema, endpoint)).await?;
-                let body = task.result.take().ok_or_else(|| {
-                    // Concurrent callers of a cached endpoint get this error. The task is not theirs.
-                    match &unsuccessful.get_or_init(|| Box::new(task)).error {
-                        Some(error @ Error::Invalid(_)) => error.clone(),
-                        _ => Error::Unavailable(
-                            "this call shared the task of an identical one, which has no result; retry"
-                                .to_owned(),
-                        ),
-                    }
-                })?;
-                return Ok(Fetched { body, position: None });
-            }
-            if let Some(key) = &request.key {
-                return boxed(|| self.call_once(caller, request, key, endpoint, call)).await;
-            }
-            self.execute_call(database, endpoint, call, consistency).await
-        };
-        let refusal = |error| {
-            unsuccessful
-                .get()
-                .map_or(NotCalled::Failed(error), |task| NotCalled::Task(task.clone()))
-        };
-        let max_age = endpoint.definition().cache.map(|period| period.0);
-        // A repeated key returns an old result, and an asynchronous caller must not wait for another's call.
-        let needs_own_task = is_queued && (request.key.is_some() || request.wait.is_some());
-        let uses_cache =
-            !request.bypasses_cache && !needs_own_task && consistency == Consistency::Linearizable;
-        let (Fetched { body, position }, cache) = if let Some(max_age) = max_age.filter(|_| uses_cache) {
-            let cacheable = Cacheable {
-                key: endpoint.cache_key(&call),
-                generation: schema.generation(),
-                collections: collections(true),
-                max_age,
-            };
-            // Boxed only on a miss, because the future is large.
-            let read = async { boxed(|| run(call)).await };
-            let (fetched, report) = self
-                .responses
-                .get(&database.name, cacheable, read)
-                .await
-                .map_err(refusal)?;
-            (fetched, Some(report))
-        } else {
-            // The task queue has its own limit.
-            let needs_admission = endpoint.is_write() && !is_queued;
-            let admitted = needs_admission
-                .then(|| self.admission.admit(&database.name))
-                .transpose()?;
-            let _invalidation = (endpoint.is_write() && !is_queued).then(|| {
-                self.responses
-                    .invalidate_after(&database.name, || Some(collections(false)))
-            });
-            let fetched = run(call).await.map_err(refusal)?;
-            if let Some(admitted) = admitted {
-                admitted.succeed();
-            }
-            let report = max_age.map(|max_age| self.responses.bypassed(&fetched.body, max_age));
-            (fetched, report)
-        };
-        Ok(Called {
-            body,
-            position,
-            cache,
-        })
     }
 
     pub(super) fn check_call<'s>(

@@ -1,6 +1,7 @@
 //! Authorizes and executes requests, for every protocol.
 
 mod attempt;
+mod authorized_call;
 mod collections;
 mod creation;
 mod cursors;
