@@ -12,10 +12,11 @@ use pliantdb_core::protocol::{
     PROTOCOL_VERSION, Reply, RequestEnvelope, ServerRequest, Welcome, decode, encode,
 };
 use pliantdb_core::sync::{Mutex, MutexGuard};
-use pliantdb_core::{DatabaseName, Error, Request};
+use pliantdb_core::{DatabaseName, Error, Request, TopicPattern};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::AbortHandle;
-use tracing::Instrument;
+use tokio::time::timeout;
+use tracing::{Instrument, Span};
 
 use crate::VERSION;
 use crate::access::Caller;
@@ -321,106 +322,47 @@ impl Session {
         envelope: RequestEnvelope,
         memory: Reserved,
     ) -> impl Future<Output = Result<Outcome, Error>> + Send + 'static {
-        let (app, caller, protocol) = (Arc::clone(&self.app), self.caller.clone(), self.protocol);
-        let (operations, out) = (Arc::clone(&self.operations), self.out.clone());
+        let context = RequestContext {
+            app: Arc::clone(&self.app),
+            caller: self.caller.clone(),
+            protocol: self.protocol,
+            operations: Arc::clone(&self.operations),
+            out: self.out.clone(),
+            number: envelope.number,
+            options: RequestOptions {
+                id: envelope.request_id,
+                consistency: envelope.consistency,
+            },
+        };
+        let RequestEnvelope {
+            deadline,
+            ask: command,
+            ..
+        } = envelope;
         async move {
-            let RequestEnvelope {
-                number,
-                deadline,
-                request_id,
-                consistency,
-                ask: command,
-            } = envelope;
             // A long poll for changes is small and must not hold memory that other requests need.
-            let mut memory = match &command {
-                ServerRequest::Request {
-                    request: Request::Changes { .. },
-                    ..
-                } => None,
-                _ => Some(memory),
+            let mut memory = if is_long_poll(&command) {
+                None
+            } else {
+                Some(memory)
             };
-            let operation = metrics::operation(&command);
-            let tracker = app.metrics.track_operation(protocol, operation);
-            // The span is free when neither the log nor a collector enables it.
-            let span = tracing::debug_span!(
-                "question",
-                id = %request_id.map_or_else(|| uuid::Uuid::now_v7().to_string(), |id| id.to_string()),
-                door = protocol.name(),
-                operation,
-                database = database(&command).map(DatabaseName::as_str),
-                caller = caller.name(),
-                result = tracing::field::Empty,
-            );
-            let dispatcher = app.dispatcher();
-            let creates_handle = matches!(
-                command,
-                ServerRequest::Subscribe { .. } | ServerRequest::Snapshot { .. }
-            );
-            let execution = async {
-                caller.await_accounts().await?;
-                match command {
-                    ServerRequest::Subscribe { database, patterns } => {
-                        lock(&operations).begin(number, Audience::of(&caller))?;
-                        let subscription = Arc::new(dispatcher.subscribe(&caller, database, patterns).await?);
-                        let mut held = lock(&operations);
-                        if held.creating.remove(&number) {
-                            held.subscriptions.insert(number, Arc::clone(&subscription));
-                            tokio::spawn(forward(number, subscription, out, Arc::clone(&operations)));
-                        }
-                        Ok(Reply::Done.into())
-                    }
-                    ServerRequest::Snapshot { database } => {
-                        lock(&operations).begin(number, Audience::of(&caller))?;
-                        let snapshot = dispatcher
-                            .snapshot(&caller, database.clone(), consistency)
-                            .await?;
-                        let mut held = lock(&operations);
-                        if held.creating.remove(&number) {
-                            let expiry = expire(Arc::downgrade(&operations), number, app.snapshot_lifetime);
-                            let snapshot = HeldSnapshot {
-                                database,
-                                snapshot: Some(snapshot),
-                                expiry: tokio::spawn(expiry).abort_handle(),
-                            };
-                            held.snapshots.insert(number, snapshot);
-                        }
-                        Ok(Reply::Done.into())
-                    }
-                    ServerRequest::RequestAt { snapshot, request } => {
-                        let (database, snapshot) =
-                            lock(&operations).snapshot(snapshot, app.snapshot_lifetime)?;
-                        let answer = dispatcher
-                            .read_snapshot(&caller, database, &snapshot, request)
-                            .await;
-                        answer.map(|response| Reply::Response(response).into())
-                    }
-                    command => {
-                        let id = request_id;
-                        let terms = RequestOptions { id, consistency };
-                        dispatcher
-                            .dispatch_with_memory(&caller, command, terms, memory.take())
-                            .await
-                    }
-                }
-            };
-            let execution = execution.instrument(span.clone());
+            let tracker = context
+                .app
+                .metrics
+                .track_operation(context.protocol, metrics::operation(&command));
+            let (span, creates_handle) = (context.span(&command), creates_handle(&command));
+            let execution = context.run(command, &mut memory).instrument(span.clone());
             let result = match deadline {
                 None => execution.await,
-                Some(deadline) => with_timeout(deadline, execution).await,
+                Some(deadline) => timeout(deadline, execution).await.unwrap_or(Err(Error::TimedOut)),
             };
             if creates_handle {
                 // Also after a failure or a timeout.
-                lock(&operations).creating.remove(&number);
+                lock(&context.operations).creating.remove(&context.number);
             }
             let result = span.in_scope(|| result.map_err(dispatch::sanitize_error));
             drop(memory);
-            if !span.is_disabled() {
-                let kind = result.as_ref().err().map_or("ok", metrics::error_kind);
-                span.record("result", kind);
-                if result.as_ref().is_err_and(is_server_error) {
-                    traces::mark_failed(&span, kind);
-                }
-            }
+            record_result(&span, result.as_ref().err());
             tracker.finish(result.as_ref().err());
             result
         }
@@ -445,6 +387,129 @@ impl Session {
             subscription.close();
         }
         operations.snapshots.remove(&number);
+    }
+}
+
+/// What one request needs of its session. The request's task owns it.
+struct RequestContext {
+    app: Arc<App>,
+    caller: Caller,
+    protocol: Protocol,
+    operations: Arc<Mutex<Operations>>,
+    out: Sender,
+    number: u64,
+    options: RequestOptions,
+}
+
+impl RequestContext {
+    /// The span is free when neither the log nor a collector enables it.
+    fn span(&self, command: &ServerRequest) -> Span {
+        tracing::debug_span!(
+            "question",
+            id = %self.options.id.map_or_else(|| uuid::Uuid::now_v7().to_string(), |id| id.to_string()),
+            door = self.protocol.name(),
+            operation = metrics::operation(command),
+            database = database(command).map(DatabaseName::as_str),
+            caller = self.caller.name(),
+            result = tracing::field::Empty,
+        )
+    }
+
+    /// Subscriptions and snapshots belong to the connection. Any other request goes to the dispatcher, which takes `memory`.
+    async fn run(&self, command: ServerRequest, memory: &mut Option<Reserved>) -> Result<Outcome, Error> {
+        self.caller.await_accounts().await?;
+        match command {
+            ServerRequest::Subscribe { database, patterns } => self.subscribe(database, patterns).await,
+            ServerRequest::Snapshot { database } => self.take_snapshot(database).await,
+            ServerRequest::RequestAt { snapshot, request } => self.read_snapshot(snapshot, request).await,
+            command => {
+                let dispatcher = self.app.dispatcher();
+                dispatcher
+                    .dispatch_with_memory(&self.caller, command, self.options, memory.take())
+                    .await
+            }
+        }
+    }
+
+    async fn subscribe(
+        &self,
+        database: DatabaseHandle,
+        patterns: Vec<TopicPattern>,
+    ) -> Result<Outcome, Error> {
+        let (number, dispatcher) = (self.number, self.app.dispatcher());
+        lock(&self.operations).begin(number, Audience::of(&self.caller))?;
+        let subscription = Arc::new(dispatcher.subscribe(&self.caller, database, patterns).await?);
+        let mut held = lock(&self.operations);
+        if held.creating.remove(&number) {
+            held.subscriptions.insert(number, Arc::clone(&subscription));
+            tokio::spawn(forward(
+                number,
+                subscription,
+                self.out.clone(),
+                Arc::clone(&self.operations),
+            ));
+        }
+        Ok(Reply::Done.into())
+    }
+
+    async fn take_snapshot(&self, database: DatabaseHandle) -> Result<Outcome, Error> {
+        let (number, dispatcher) = (self.number, self.app.dispatcher());
+        lock(&self.operations).begin(number, Audience::of(&self.caller))?;
+        let snapshot = dispatcher
+            .snapshot(&self.caller, database.clone(), self.options.consistency)
+            .await?;
+        let mut held = lock(&self.operations);
+        if held.creating.remove(&number) {
+            let expiry = expire(
+                Arc::downgrade(&self.operations),
+                number,
+                self.app.snapshot_lifetime,
+            );
+            let snapshot = HeldSnapshot {
+                database,
+                snapshot: Some(snapshot),
+                expiry: tokio::spawn(expiry).abort_handle(),
+            };
+            held.snapshots.insert(number, snapshot);
+        }
+        Ok(Reply::Done.into())
+    }
+
+    async fn read_snapshot(&self, snapshot: u64, request: Request) -> Result<Outcome, Error> {
+        let (database, snapshot) = lock(&self.operations).snapshot(snapshot, self.app.snapshot_lifetime)?;
+        let dispatcher = self.app.dispatcher();
+        let response = dispatcher
+            .read_snapshot(&self.caller, database, &snapshot, request)
+            .await?;
+        Ok(Reply::Response(response).into())
+    }
+}
+
+fn is_long_poll(command: &ServerRequest) -> bool {
+    matches!(
+        command,
+        ServerRequest::Request {
+            request: Request::Changes { .. },
+            ..
+        }
+    )
+}
+
+fn creates_handle(command: &ServerRequest) -> bool {
+    matches!(
+        command,
+        ServerRequest::Subscribe { .. } | ServerRequest::Snapshot { .. }
+    )
+}
+
+fn record_result(span: &Span, error: Option<&Error>) {
+    if span.is_disabled() {
+        return;
+    }
+    let kind = error.map_or("ok", metrics::error_kind);
+    span.record("result", kind);
+    if error.is_some_and(is_server_error) {
+        traces::mark_failed(span, kind);
     }
 }
 
@@ -591,15 +656,6 @@ fn encode_message(message: &FromServer) -> Option<Vec<u8>> {
 /// Notifies the client that the server is shutting down.
 pub(crate) async fn notify_shutdown(out: &Sender) {
     send_ordered(out, FromServer::Leaving).await;
-}
-
-async fn with_timeout<T>(
-    deadline: Duration,
-    work: impl Future<Output = Result<T, Error>>,
-) -> Result<T, Error> {
-    tokio::time::timeout(deadline, work)
-        .await
-        .unwrap_or(Err(Error::TimedOut))
 }
 
 fn lock(operations: &Mutex<Operations>) -> MutexGuard<'_, Operations> {
