@@ -8,10 +8,11 @@ use std::time::{Duration, Instant};
 use pliantdb_core::DatabaseName;
 use pliantdb_server::config::{Inputs, Settings};
 use pliantdb_server::{
-    Api, Connection, Database, Embedded, Error, PlacementNode, PlacementRule, Schema, Server,
+    Api, Builder, Connection, Database, Embedded, Error, PlacementNode, PlacementRule, Schema, Server,
     StorageConnection, Suitability,
 };
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 use tokio::time::sleep;
 
@@ -230,40 +231,106 @@ impl PlacementRule for AvoidNamesake {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_programs_placement_rule_applies_to_new_databases() {
-    let directory = tempfile::tempdir().unwrap();
+/// Starts the node a and the `others`, and switches them to quorum mode.
+async fn start_quorum(directory: &Path, others: &[&str], configure: fn(Builder) -> Builder) -> Vec<Embedded> {
     let start = async |inputs| {
         let builder = Server::builder(Settings::load(inputs, None).unwrap());
-        builder.placement_rule(AvoidNamesake).embed().await.unwrap()
+        configure(builder).embed().await.unwrap()
     };
-    let mut nodes = vec![start(node(directory.path(), "a")).await];
-    let admin = nodes[0].admin_address().unwrap();
-    let send = |method, path: &str, body: &str| {
-        http_request(&agent(), admin, method, &format!("{ADMIN}{path}"), &[], body).unwrap()
-    };
-    eventually(|| send("PUT", "/mode", r#"{"mode": "OneLeader"}"#), 200);
-    for name in ["b", "c", "d"] {
-        let join_token = eventually(|| send("POST", "/join-tokens", "{}"), 201).json();
-        let token = directory.path().join(format!("{name}.token"));
+    let mut nodes = vec![start(node(directory, "a")).await];
+    eventually(
+        || send(&nodes[0], "PUT", "/mode", r#"{"mode": "OneLeader"}"#),
+        200,
+    );
+    for name in others {
+        let join_token = eventually(|| send(&nodes[0], "POST", "/join-tokens", "{}"), 201).json();
+        let token = directory.join(format!("{name}.token"));
         std::fs::write(&token, join_token["token"].as_str().unwrap()).unwrap();
         let joining = Inputs {
             join: Some(vec![join_token["seeds"][0].as_str().unwrap().to_owned()]),
             join_token_file: Some(token),
-            ..node(directory.path(), name)
+            ..node(directory, name)
         };
         nodes.push(start(joining).await);
     }
     // The response is 200 once the switch has finished.
-    eventually(|| send("PUT", "/mode", r#"{"mode": "Quorum"}"#), 200);
+    eventually(|| send(&nodes[0], "PUT", "/mode", r#"{"mode": "Quorum"}"#), 200);
+    nodes
+}
+
+/// Sends a request to a node's admin API.
+fn send(node: &Embedded, method: &str, path: &str, body: &str) -> HttpResponse {
+    let admin = node.admin_address().unwrap();
+    http_request(&agent(), admin, method, &format!("{ADMIN}{path}"), &[], body).unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_programs_placement_rule_applies_to_new_databases() {
+    let directory = tempfile::tempdir().unwrap();
+    let with_rule = |builder: Builder| builder.placement_rule(AvoidNamesake);
+    let nodes = start_quorum(directory.path(), &["b", "c", "d"], with_rule).await;
     for name in ["a", "b", "c", "d"] {
         nodes[0].databases().create_database::<()>(name).await.unwrap();
-        let explanation = send("GET", &format!("/databases/{name}/placement"), "").json();
+        let explanation = send(&nodes[0], "GET", &format!("/databases/{name}/placement"), "").json();
         for node in explanation["nodes"].as_array().unwrap() {
             assert_eq!(node["hasReplica"], node["name"] != name, "{explanation:#}");
             assert_eq!(node["excluded"].is_string(), node["name"] == name);
         }
     }
+    futures::future::join_all(nodes.into_iter().map(Embedded::stop)).await;
+}
+
+const THREADS: &str = "
+version: 1
+collections:
+  comments: {fields: {parent: {type: string, references: comments, onDelete: Cascade}}}
+endpoints:
+  all: {from: comments}
+  post:
+    parameters: {id: {type: string, required: true}, parent: {type: string}}
+    write: [{upsert: comments, id: params.id, set: {parent: params.parent}}]
+  remove:
+    parameters: {id: {type: string, required: true}}
+    write: [{delete: comments, where: doc.id == params.id}]
+";
+
+/// Posts a chain of ten comments and removes the fourth. Returns the number of comments before and after the removal.
+#[derive(Serialize, Deserialize, Api)]
+#[api(name = "prune-thread", response = Vec<usize>, error = String)]
+struct PruneThread;
+
+fn prune_thread(database: &Database) -> Result<Vec<usize>, Box<dyn std::error::Error>> {
+    database.apply_schema(THREADS)?;
+    let began = Instant::now();
+    while json!(database.schema_status()?)["state"] != "Ready" {
+        assert!(began.elapsed() < TIMEOUT);
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    database.endpoint::<Value>("post", &json!({"id": "c0"}))?;
+    for number in 1..10 {
+        let comment = json!({"id": format!("c{number}"), "parent": format!("c{}", number - 1)});
+        database.endpoint::<Value>("post", &comment)?;
+    }
+    let before = database.endpoint::<Value>("all", &())?;
+    database.endpoint::<Value>("remove", &json!({"id": "c3"}))?;
+    let after = database.endpoint::<Value>("all", &())?;
+    Ok(vec![before.items.len(), after.items.len()])
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn custom_api_calls_endpoints_across_shards() {
+    let directory = tempfile::tempdir().unwrap();
+    let with_api = |builder: Builder| {
+        builder.api(|database: &Database, _: PruneThread| {
+            prune_thread(database).map_err(|error| error.to_string())
+        })
+    };
+    let nodes = start_quorum(directory.path(), &["b", "c"], with_api).await;
+    let create = "/databases/blog/placement?create=true&shards=4";
+    eventually(|| send(&nodes[0], "PUT", create, "{}"), 200);
+    let blog = nodes[1].databases().database::<()>("blog").await.unwrap();
+    assert_eq!(blog.call(&PruneThread).await.unwrap(), Ok(vec![10, 3]));
+    drop(blog);
     futures::future::join_all(nodes.into_iter().map(Embedded::stop)).await;
 }
 
