@@ -136,7 +136,7 @@ pub(crate) fn rotate_master_key(args: &RotateArgs, out: Output) -> Result<(), Fa
             format!("the current master key is required: pass --master-key-file or set {VARIABLE}")
         })?;
         let new = MasterKey::from_file(&args.new_master_key_file)?;
-        keys::rotate_master_key(&data.data, old.as_ref(), &new)?;
+        pliantdb_storage::rotate_master_key(&data.data, old.as_ref(), &new)?;
         anyhow::Ok(keys::KeyVault::key_id(&new))
     };
     let id = rotate()?;

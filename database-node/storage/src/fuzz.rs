@@ -9,8 +9,9 @@ use pliantdb_fuzzing::{Input, RUNS, bytes};
 use crate::error::StorageError;
 use crate::layout::catalog::{DatabaseEntry, DatabaseId};
 use crate::layout::segment::{Descriptor, Segment};
+use crate::layout::shard::{Position, Shard};
 use crate::layout::{inspect, keys, records};
-use crate::sharding::replica::{self, Chunk, GroupState, Position, Shard};
+use crate::sharding::replica::{self, Chunk, GroupState};
 use crate::store::{Batch, Durability, MemoryStore, OrderedStore, StoreError};
 
 /// Asserts that decoding fails only with `Corrupt` or `NewerRecord`.

@@ -57,6 +57,7 @@ mod engine;
 mod error;
 #[cfg(test)]
 mod fuzz;
+#[allow(missing_docs)]
 mod layout;
 pub mod machine;
 pub mod node;
@@ -67,7 +68,6 @@ mod repack;
 mod resources;
 mod sharding;
 pub mod store;
-mod upgrade;
 mod views;
 
 pub use embedded::{asynchronous, database, snapshot, storage};
@@ -76,22 +76,22 @@ pub use resources::{memory, open_files};
 pub use sharding::cross_shard as shard;
 pub use sharding::replica as group;
 
+pub use directory::disk_space::DiskSpace;
+pub use directory::key_file::rotate_master_key;
 pub use embedded::apis::Apis;
 pub use embedded::asynchronous::{AsyncDatabase, AsyncStorage, AsyncSubscription};
 pub use embedded::database::{Database, Subscription};
 pub use embedded::repack::RepackReport;
 pub use embedded::snapshot::{AsyncDatabaseSnapshot, DatabaseSnapshot};
-pub use embedded::storage::{
-    CHANGE_RETENTION, Commit, Options, StateStore, Stats, Storage, generate_document_id,
-};
-pub use engine::accounts::SharedAccounts;
+pub use embedded::storage::{CHANGE_RETENTION, Options, Stats, Storage, generate_document_id};
 pub use engine::broker::Broker;
 #[doc(hidden)]
 pub use engine::into_response;
 pub use engine::proposer::{Done, Proposer};
-pub use engine::writer::QUEUE_CAPACITY;
+pub use engine::writer::{Commit, QUEUE_CAPACITY};
 pub use engine::{MAX_CHANGES, MAX_WRITE_BYTES};
 pub use error::StorageError;
+pub use layout::accounts::SharedAccounts;
 pub use layout::catalog::{
     Catalog, DatabaseEntry, DatabaseId, DatabaseMetadata, DatabaseState, ViewRecord, ViewState,
 };
@@ -116,7 +116,7 @@ pub use pliantdb_query as query;
 #[doc(hidden)]
 pub use reads::feed_history::FeedHistory;
 pub use reads::reading::Found;
-pub use resources::disk_space::DiskSpace;
+pub use store::encrypted::StateStore;
 
 /// Runs the guide's code as doctests.
 #[cfg(doctest)]

@@ -8,9 +8,8 @@ use std::thread;
 use super::checksum::Hasher;
 use super::manifest::{BackupFile, BackupInfo};
 use super::{BackupError, BackupReport, BackupTarget, origin, upload_concurrently};
-use crate::directory::DataDirectory;
+use crate::directory::{DataDirectory, id, key_file};
 use crate::embedded::storage::Storage;
-use crate::encryption;
 use crate::error::StorageError;
 use crate::recovery::parallel;
 use crate::resources::time_slice;
@@ -38,10 +37,7 @@ pub fn prepare(storage: &Storage) -> Result<PreparedBackup<'_>, BackupError> {
         return Err(failed.into());
     }
     let checkpoint = Checkpoint::create(storage.directory())?;
-    origin::record(
-        &checkpoint.path(),
-        origin::directory_id(storage.directory().path())?,
-    )?;
+    origin::record(&checkpoint.path(), id::directory_id(storage.directory().path())?)?;
     origin::record_parent(&checkpoint.path(), storage.directory().path())?;
     let copied = storage.engine().store.inner().checkpoint(&checkpoint.state());
     copied.map_err(StorageError::from)?;
@@ -61,7 +57,7 @@ impl<'a> PreparedBackup<'a> {
         let files = parallel::map(threads, &checkpoint.files()?, |path| {
             describe(path.clone(), &root.join(path))
         })?;
-        let manifest = BackupInfo::new(id, encryption::master_key_of(&root)?, files);
+        let manifest = BackupInfo::new(id, key_file::master_key_of(&root)?, files);
         Ok(Self { checkpoint, manifest })
     }
 

@@ -35,7 +35,7 @@ pub use lock::Lock;
 pub(crate) use manifest::{BLOCKS_FORMAT, is_id};
 pub use manifest::{BackupFile, BackupInfo};
 pub use origin::Origins;
-pub(crate) use origin::{directory_id, origin_file};
+pub(crate) use origin::origin_file;
 pub use prune::{PruneReport, prune};
 pub use restore::{restore, verify};
 pub(crate) use reuse::Reuse;

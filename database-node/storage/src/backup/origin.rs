@@ -4,32 +4,17 @@
 //! release pulls the backup. A restored directory keeps that file, and its own backups name it as `PARENT.<id>`.
 //! Likewise, a restore names its backup in `RESTORED-FROM.<name>`, which later backups record as `PARENT-BACKUP.<name>`.
 
+use std::fs;
 use std::path::Path;
-use std::{fs, io};
 
 use super::{BackupError, BackupInfo, BackupTarget};
+use crate::directory::id::write_id;
 use crate::error::StorageError;
 
 pub(super) const FILE_PREFIX: &str = "ORIGIN.";
 const PARENT_PREFIX: &str = "PARENT.";
 pub(super) const RESTORED_PREFIX: &str = "RESTORED-FROM.";
 const PARENT_BACKUP_PREFIX: &str = "PARENT-BACKUP.";
-/// No backup contains this file, so a restored directory gets a new id.
-const DIRECTORY_ID_FILE: &str = "ID";
-
-/// The id of a standalone data directory, which its first backup or feed read assigns. The file is not synced, because a new
-/// id only exempts the earlier backups from retention, and expires the feed cursors.
-pub(crate) fn directory_id(directory: &Path) -> Result<u128, StorageError> {
-    let file = directory.join(DIRECTORY_ID_FILE);
-    let stored = match fs::read(&file) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-        read => read.map_err(|error| StorageError::io("read", &file, error))?,
-    };
-    u128::from_str_radix(String::from_utf8_lossy(&stored).trim(), 16).or_else(|_| {
-        let id = rand::random();
-        write_id(&file, id).map(|()| id)
-    })
-}
 
 /// The name and content of the file that records an origin.
 pub(crate) fn origin_file(id: &str) -> (String, Vec<u8>) {
@@ -56,10 +41,6 @@ pub(super) fn record_parent(checkpoint: &Path, directory: &Path) -> Result<(), S
         }
     }
     Ok(())
-}
-
-fn write_id(file: &Path, id: u128) -> Result<(), StorageError> {
-    fs::write(file, format!("{id:032x}\n")).map_err(|error| StorageError::io("write", file, error))
 }
 
 impl BackupInfo {

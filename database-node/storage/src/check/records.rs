@@ -8,11 +8,10 @@ use pliantdb_core::{Body, CollectionName, DatabaseName, DocumentId, KeyName, Nam
 
 use super::segments::Segments;
 use super::{CheckReport, CheckedDatabase, Fault};
-use crate::engine::accounts;
 use crate::layout::catalog::{DatabaseEntry, DatabaseState};
 use crate::layout::inspect::{self, ParsedKey};
-use crate::layout::keys::{self, Space};
-use crate::layout::{records, reserved};
+use crate::layout::{accounts, keys, records, reserved};
+use crate::store::key_prefixes::{self, Space};
 use crate::store::{EncryptedStore, OrderedStore, RocksStore};
 
 /// The state of the record scan. Records arrive in key order, so meta records come first.
@@ -41,7 +40,7 @@ impl<'a> RecordChecker<'a> {
 
     /// Checks one raw record.
     pub(super) fn visit(&mut self, key: &[u8], stored: &[u8]) {
-        if self.store.is_encrypted() && key.starts_with(&keys::DATA_KEYS) {
+        if self.store.is_encrypted() && key.starts_with(&key_prefixes::DATA_KEYS) {
             // Opening the store has already verified the data keys.
             return;
         }

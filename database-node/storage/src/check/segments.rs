@@ -3,12 +3,13 @@
 use pliantdb_core::Subslot;
 
 use crate::layout::catalog::{DatabaseEntry, DatabaseState};
-use crate::layout::keys::{self, Space};
+use crate::layout::keys;
+use crate::layout::location::LOCAL_OFFSET;
 use crate::layout::segment::Segment;
 use crate::layout::segment_map::SegmentMap;
 use crate::repack::{Owner, Progress, owner};
+use crate::store::key_prefixes::Space;
 use crate::store::{PointReader, Snapshot, SnapshotReader};
-use crate::views::location::LOCAL_OFFSET;
 
 /// The spaces in which a record's output depends on nothing that changes during a repack.
 const COMPARED: [Space; 3] = [Space::Documents, Space::Values, Space::Expiries];

@@ -5,14 +5,14 @@ use pliantdb_core::{DatabaseName, DocumentId, Order, ViewPolicy};
 use super::{CheckReport, Fault};
 use crate::error::StorageError;
 use crate::layout::catalog::{StoredDatabase, ViewRecord, ViewState};
-use crate::layout::inspect;
-use crate::layout::keys::{self, Space};
+use crate::layout::location::EntryLocation;
 use crate::layout::records::{self, corrupt};
 use crate::layout::segment::Segment;
 use crate::layout::segment_map::SegmentMap;
+use crate::layout::{inspect, keys};
 use crate::machine::views::numbered;
+use crate::store::key_prefixes::Space;
 use crate::store::{Cursor, KeyRange, Snapshot, StoreError};
-use crate::views::location::EntryLocation;
 
 /// Checks the views of all databases. Previous view versions are skipped, because they are not maintained.
 pub(super) fn check(snapshot: &impl Snapshot, report: &mut CheckReport) -> Result<(), StorageError> {

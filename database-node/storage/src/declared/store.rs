@@ -11,12 +11,13 @@ use super::limit::Limit;
 use super::part::Part;
 use crate::error::StorageError;
 use crate::layout::catalog::{StoredDatabase, ViewState};
-use crate::layout::keys::{self, Space};
+use crate::layout::extent::Extent;
+use crate::layout::keys;
 use crate::layout::records::{self, corrupt};
 use crate::layout::segment::Segment;
 use crate::reads::merge::MergedScan;
 use crate::reads::point_in_time::PointInTime;
-use crate::sharding::extent::Extent;
+use crate::store::key_prefixes::Space;
 use crate::store::{Cursor, KeyRange, Snapshot, StoreError};
 
 type Visit<'v> = &'v mut dyn FnMut(RawDocument<'_>) -> Result<bool, Error>;

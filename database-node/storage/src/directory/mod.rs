@@ -18,9 +18,13 @@
 //! loss and is never recreated. If it does not, no write was ever acknowledged, and an interrupted creation starts
 //! over.
 
+pub(crate) mod disk_space;
 mod format;
+pub(crate) mod id;
+pub(crate) mod key_file;
 pub(crate) mod permissions;
 mod restored;
+pub(crate) mod upgrade;
 
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, Read};
@@ -30,7 +34,6 @@ use std::path::{Path, PathBuf};
 pub(crate) use format::{DirectoryKind, Format};
 pub(crate) use restored::RestoredDirectory;
 
-use crate::encryption;
 use crate::error::StorageError;
 
 /// The newest format. A directory of format 1 gets it when its stores are opened for writing.
@@ -50,12 +53,7 @@ pub(crate) const PLAN_FILE: &str = "unpacking/PLAN";
 const ALLOWED_ENTRIES: [&str; 4] = [LOCK_FILE, NEW_FORMAT_FILE, "lost+found", "tls"];
 
 /// The entries that a creation makes after writing `FORMAT.new`.
-const PARTS: [&str; 4] = [
-    STATE_DIRECTORY,
-    LOG_DIRECTORY,
-    encryption::HEADER_FILE,
-    encryption::NEW_HEADER_FILE,
-];
+const PARTS: [&str; 4] = [STATE_DIRECTORY, LOG_DIRECTORY, key_file::FILE, key_file::NEW_FILE];
 
 /// An open data directory, locked exclusively until this is dropped.
 #[derive(Debug)]
@@ -166,8 +164,8 @@ impl DataDirectory {
         let (format, text) = (to.join(FORMAT_FILE), self.format.text());
         fs::write(&format, text).map_err(|error| StorageError::io("write", &format, error))?;
         if self.format.is_encrypted {
-            let header = self.path.join(encryption::HEADER_FILE);
-            let copied = fs::copy(&header, to.join(encryption::HEADER_FILE));
+            let header = self.path.join(key_file::FILE);
+            let copied = fs::copy(&header, to.join(key_file::FILE));
             copied.map_err(|error| StorageError::io("copy", &header, error))?;
         }
         Ok(())
@@ -365,7 +363,7 @@ fn check(path: &Path, format: &str) -> Result<Format, StorageError> {
     for folder in folders(format.kind) {
         check_store(path, folder)?;
     }
-    let header = path.join(encryption::HEADER_FILE);
+    let header = path.join(key_file::FILE);
     if format.is_encrypted && !header.is_file() {
         return Err(StorageError::Incomplete {
             path: path.to_owned(),

@@ -8,10 +8,11 @@ use pliantdb_core::Error;
 
 use crate::embedded::asynchronous::AsyncDatabase;
 use crate::embedded::database::Database;
-use crate::embedded::storage::StateStore;
 use crate::engine::standalone::Standalone;
-use crate::sharding::replica::{Shard, estimate_size};
+use crate::layout::shard::Shard;
+use crate::sharding::replica::estimate_size;
 use crate::store::OrderedStore;
+use crate::store::encrypted::StateStore;
 
 /// The delay of a step while compactions are behind.
 const STALL_BACKOFF: Duration = Duration::from_millis(100);

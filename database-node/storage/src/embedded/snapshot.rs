@@ -12,10 +12,10 @@ use self_cell::self_cell;
 
 use crate::embedded::asynchronous::{AsyncDatabase, Future, blocking};
 use crate::embedded::database::Database;
-use crate::embedded::storage::StateStore;
 use crate::reads::point_in_time::PointInTime;
 use crate::sharding::cross_shard::{self, RoutedSnapshot};
 use crate::store::OrderedStore;
+use crate::store::encrypted::StateStore;
 
 /// How long to wait for view builds. Those of a newly opened database usually finish quickly.
 const VIEW_BUILD_TIMEOUT: Duration = Duration::from_secs(1);

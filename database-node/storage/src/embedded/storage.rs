@@ -9,23 +9,24 @@ use pliantdb_core::{
     DatabaseName, DocumentId, Error, Operation, Outcome, Schema, SlotCount, StorageConnection,
 };
 
-use crate::backup::directory_id;
-use crate::directory::DataDirectory;
+use crate::directory::disk_space::DiskSpace;
+use crate::directory::id::directory_id;
+use crate::directory::{DataDirectory, key_file};
 use crate::embedded::apis::Apis;
 use crate::embedded::database::Database;
 use crate::embedded::tuner::Tuner;
-use crate::encryption::{self, KeyVault};
+use crate::encryption::KeyVault;
 use crate::engine::Engine;
-use crate::engine::accounts::SharedAccounts;
 use crate::engine::housekeeping::Housekeeper;
 use crate::engine::proposer::Proposer;
 use crate::engine::standalone::Standalone;
 pub use crate::engine::writer::Commit;
 use crate::error::StorageError;
+use crate::layout::accounts::SharedAccounts;
 use crate::layout::catalog::DatabaseId;
 use crate::reads::feed_history::FeedHistory;
-use crate::resources::disk_space::DiskSpace;
 use crate::resources::memory::{self, MemoryPlan};
+use crate::store::encrypted::StateStore;
 use crate::store::{EncryptedStore, OrderedStore, RocksStats, RocksStore, TornLog};
 
 /// The default retention of the change log.
@@ -62,9 +63,6 @@ pub struct Options {
 pub struct Storage {
     inner: Arc<Inner>,
 }
-
-/// The store type that holds a storage's databases or a node's shards.
-pub type StateStore = EncryptedStore<RocksStore>;
 
 pub(crate) struct Inner {
     pub(crate) engine: Arc<Engine<StateStore>>,
@@ -151,7 +149,7 @@ impl Storage {
     }
 
     pub(crate) fn start(mut directory: DataDirectory, options: Options) -> Result<Self, StorageError> {
-        let key = encryption::directory_key(&directory, options.encryption.as_deref())?;
+        let key = key_file::directory_key(&directory, options.encryption.as_deref())?;
         let memory = MemoryPlan::for_limit(options.memory_limit.unwrap_or_else(memory::limit));
         let memory = memory.on_disk(DiskSpace::total(directory.path())?);
         let store = if directory.is_new() {
@@ -159,7 +157,7 @@ impl Storage {
         } else {
             RocksStore::open(&directory.state(), memory)?
         };
-        crate::upgrade::raise_format(&mut directory)?;
+        crate::directory::upgrade::raise_format(&mut directory)?;
         let store = match key {
             Some(key) => EncryptedStore::open(store, key)?,
             None => EncryptedStore::plain(store),

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use pliantdb_core::sync::Mutex;
 
-use super::storage::StateStore;
+use crate::directory::disk_space::DiskSpace;
 use crate::error::StorageError;
-use crate::resources::disk_space::DiskSpace;
+use crate::store::encrypted::StateStore;
 use crate::store::{RocksStore, Workload};
 
 /// Long enough that a pause between two batches of an import does not end its bulk writes.

@@ -8,11 +8,11 @@
 
 use aws_lc_rs::aead::Aad;
 use aws_lc_rs::hmac;
+use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 use super::secret_key::{NONCE_LEN, OVERHEAD};
 use super::{KeyVault, SecretKey, VaultError};
-use crate::recovery::protocol::WrappedKey;
 
 /// Precedes the wrapped secret, so that a client cannot pass off a wrapped directory key as a backup key.
 const PURPOSE: &[u8] = b"backup 1";
@@ -126,6 +126,15 @@ impl BackupKey {
 fn failed(vault: &dyn KeyVault, reason: VaultError) -> KeyError {
     let key = vault.key_id();
     KeyError::Vault { key, reason }
+}
+
+/// The key that encrypts a cluster's stored objects, wrapped by a master key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WrappedKey {
+    /// The id of the master key.
+    pub master_key: String,
+    /// The key, encrypted by the master key.
+    pub wrapped: Vec<u8>,
 }
 
 #[cfg(test)]

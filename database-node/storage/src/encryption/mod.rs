@@ -9,16 +9,13 @@
 //! ```
 
 pub(crate) mod backup_key;
-mod header;
+mod error;
 #[doc(hidden)]
 pub mod key_source;
 mod master_key;
 mod secret_key;
 
-pub use header::{EncryptionError, rotate_master_key};
-pub(crate) use header::{
-    FILE as HEADER_FILE, NEW_FILE as NEW_HEADER_FILE, create_directory_key, directory_key, master_key_of,
-};
+pub use error::EncryptionError;
 pub use master_key::{KeyVault, MasterKey, MasterKeyError, VaultError};
 pub(crate) use secret_key::OVERHEAD;
 pub use secret_key::SecretKey;

@@ -48,7 +48,7 @@ impl SecretKey {
     }
 
     /// Builds a key from `bytes` and wipes them. Returns `None` if the length is wrong.
-    pub(super) fn take(bytes: &mut [u8]) -> Option<Self> {
+    pub(crate) fn take(bytes: &mut [u8]) -> Option<Self> {
         let taken = <[u8; KEY_LEN]>::try_from(&*bytes).map(|bytes| Box::new(Zeroizing::new(bytes)));
         bytes.zeroize();
         let bytes = taken.ok()?;
@@ -56,7 +56,7 @@ impl SecretKey {
         Some(Self { bytes, derive })
     }
 
-    pub(super) fn bytes(&self) -> &[u8; KEY_LEN] {
+    pub(crate) fn bytes(&self) -> &[u8; KEY_LEN] {
         &self.bytes
     }
 

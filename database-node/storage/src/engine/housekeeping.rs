@@ -226,10 +226,10 @@ mod tests {
     };
 
     use super::*;
+    use crate::directory::disk_space::DiskSpace;
     use crate::engine::standalone::Standalone;
     use crate::layout::records;
     use crate::machine::StateMachine;
-    use crate::resources::disk_space::DiskSpace;
     use crate::resources::memory::MemoryPlan;
     use crate::store::MemoryStore;
 

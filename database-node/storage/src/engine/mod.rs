@@ -6,7 +6,6 @@
 //! - `schemas`: registered view code; `accounts`: users, roles and API keys
 //! - `housekeeping`: background maintenance; `broker`: publish/subscribe
 
-pub(crate) mod accounts;
 pub(crate) mod broker;
 pub(crate) mod housekeeping;
 pub(crate) mod ingestion;

@@ -2,10 +2,10 @@
 
 use pliantdb_core::DatabaseName;
 
+use crate::directory::disk_space::DiskSpace;
 use crate::error::StorageError;
 use crate::machine::StateMachine;
 use crate::repack::{RepackOperation, RepackProgress, STEP_BYTES};
-use crate::resources::disk_space::DiskSpace;
 use crate::sharding::cross_shard::ShardOutcome;
 use crate::store::{OrderedStore, StoreError};
 

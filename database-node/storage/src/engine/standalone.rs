@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
-use crate::engine::accounts::SharedAccounts;
+use crate::directory::disk_space::DiskSpace;
 use crate::engine::progress::Progress;
 use crate::engine::writer::{Observer, OnFailure, Writer};
 use crate::engine::{Engine, EngineParts, ingestion};
 use crate::error::StorageError;
+use crate::layout::accounts::SharedAccounts;
 use crate::layout::catalog::SharedCatalog;
 use crate::machine::log_clock::LogClock;
 use crate::machine::{Scope, StateMachine};
-use crate::resources::disk_space::DiskSpace;
 use crate::store::{OrderedStore, StoreError};
 
 /// The engine and its components.

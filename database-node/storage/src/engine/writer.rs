@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use pliantdb_core::sync::{Mutex, RwLock};
 use pliantdb_core::{ChangeOutcome, Clock, Command, DatabaseName, KeyStatus, Operation, Outcome, Subslot};
 
+use crate::directory::disk_space::DiskSpace;
 use crate::engine::ingestion::{self, TableSource};
 use crate::engine::progress::Progress;
 use crate::engine::proposer::{Done, LocalWriter, Proposer};
@@ -17,7 +18,6 @@ use crate::error::StorageError;
 use crate::machine::log_clock::LogClock;
 use crate::machine::{CommandResult, StateMachine};
 use crate::repack::RepackProgress;
-use crate::resources::disk_space::DiskSpace;
 use crate::store::{Batch, OrderedStore, StoreError};
 
 /// How many writes can be queued for the writer. Further writes are rejected or block the caller.

@@ -13,10 +13,10 @@ use pliantdb_core::{
 use serde::{Deserialize, Serialize};
 
 use crate::error::StorageError;
+use crate::layout::partitioner::Partitioner;
 use crate::layout::segment::Segment;
 use crate::layout::segment_map::SegmentMap;
 use crate::layout::{counts, keys};
-use crate::sharding::partitioner::Partitioner;
 use crate::store::{OrderedStore, Snapshot, StoreError};
 
 /// A catalog shared between the state machine and readers.

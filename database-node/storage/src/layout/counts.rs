@@ -17,9 +17,9 @@ use serde::{Deserialize, Serialize};
 use crate::engine::Engine;
 use crate::error::StorageError;
 use crate::layout::catalog::DatabaseEntry;
-use crate::layout::keys::{self, Space};
-use crate::layout::records;
 use crate::layout::segment::Segment;
+use crate::layout::{keys, records};
+use crate::store::key_prefixes::{self, Space};
 use crate::store::{
     Batch, Cursor, KeyRange, OrderedStore, PointReader, Snapshot, SnapshotReader, StoreError,
 };
@@ -105,7 +105,7 @@ pub(crate) struct Tallies(BTreeMap<Vec<u8>, Tally>);
 impl Tallies {
     /// Ignores keys that are not those of documents.
     pub(crate) fn add(&mut self, key: &[u8], tally: Tally) {
-        let Some(prefix) = keys::collection_of(key) else {
+        let Some(prefix) = key_prefixes::collection_of(key) else {
             return;
         };
         match self.0.get_mut(prefix) {
@@ -203,7 +203,7 @@ impl<S: OrderedStore> Engine<S> {
             loop {
                 let cursor = snapshot.scan_bulk(rest.clone())?;
                 let Some((key, _)) = cursor.entry() else { break };
-                if let Some(prefix) = keys::collection_of(key)
+                if let Some(prefix) = key_prefixes::collection_of(key)
                     && read(&snapshot, prefix)?.is_none()
                 {
                     let Some(batch) = offset(&snapshot, prefix, keep_running)? else {

@@ -1,11 +1,12 @@
 //! Parses raw keys, for code that scans the whole store.
 
-use pliantdb_core::{DatabaseName, Order};
+use pliantdb_core::{DatabaseName, DocumentId, Order};
 
 use crate::error::StorageError;
 use crate::layout::catalog::DatabaseEntry;
-use crate::layout::keys::{self, Space};
-use crate::layout::records;
+use crate::layout::records::corrupt;
+use crate::layout::{keys, records};
+use crate::store::key_prefixes::Space;
 use crate::store::{Cursor, KeyRange, Snapshot, StoreError};
 
 /// A key split into its parts, which are not validated.
@@ -90,6 +91,12 @@ pub(crate) fn database(name: &[u8], record: &[u8]) -> Result<(DatabaseName, Data
         .parse()
         .map_err(|error| records::corrupt("database", error))?;
     Ok((name, records::decode_database(record)?))
+}
+
+/// Parses a document id from a key.
+pub(crate) fn parse_id(text: &[u8]) -> Result<DocumentId, StoreError> {
+    let text = str::from_utf8(text).map_err(|error| corrupt("entry", error))?;
+    text.parse().map_err(|error| corrupt("entry", error))
 }
 
 #[cfg(test)]

@@ -62,32 +62,10 @@ use pliantdb_core::{
 };
 
 use crate::layout::catalog::{DatabaseEntry, DatabaseId, DatabaseState, StoredDatabase};
+use crate::layout::partitioner::Partitioner;
 use crate::layout::segment::Segment;
-use crate::sharding::partitioner::Partitioner;
 use crate::store::KeyRange;
-
-/// The kind of data stored under a key.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[repr(u8)]
-pub(crate) enum Space {
-    Descriptor = 0,
-    Documents = 1,
-    Changes = 2,
-    Entries = 4,
-    Emitted = 5,
-    Owners = 6,
-    Partials = 7,
-    Stale = 8,
-    Values = 9,
-    Expiries = 10,
-    Requests = 11,
-    Intents = 12,
-    Decisions = 13,
-    Position = 14,
-    Archived = 15,
-    ArchiveHeader = 16,
-    Restore = 17,
-}
+use crate::store::key_prefixes::{Space, collection_of};
 
 /// The spaces whose keys start with a view id.
 const VIEW_SPACES: [Space; 5] = [
@@ -112,9 +90,6 @@ pub(crate) const DATABASES: [u8; 5] = [0, 0, 0, 0, 2];
 
 /// Prefix of group records.
 pub(crate) const GROUPS: [u8; 5] = [0, 0, 0, 0, 3];
-
-/// Prefix of wrapped data keys.
-pub(crate) const DATA_KEYS: [u8; 5] = [0, 0, 0, 0, 4];
 
 /// Prefix of database metadata records.
 pub(crate) const METADATA: [u8; 5] = [0, 0, 0, 0, 5];
@@ -320,12 +295,6 @@ pub(crate) fn collection(
     key
 }
 
-/// The [`collection`] prefix of a document's key. `None` for keys of other spaces.
-pub(crate) fn collection_of(key: &[u8]) -> Option<&[u8]> {
-    let name = key.get(6..)?.strip_prefix(&[Space::Documents as u8])?;
-    key.get(..8 + name.iter().position(|byte| *byte == 0)?)
-}
-
 /// The prefix that a key shares with similar records: those of its collection, view or space in the same segment.
 pub(crate) fn family(key: &[u8]) -> &[u8] {
     let has_view = is_in(key, &VIEW_SPACES);
@@ -441,20 +410,6 @@ pub(crate) fn split_entry(entry: &[u8]) -> Option<(&[u8], &[u8])> {
             id => id,
         },
     ))
-}
-
-/// The length of the prefix that [`view`] returns.
-pub(crate) const VIEW_PREFIX_BYTES: usize = 11;
-
-/// The part of an entry's full key that precedes the document id. `None` for keys of other spaces.
-///
-/// Table files have bloom filters of these prefixes, so a change needs a new `ENTRY_PREFIXES` name in the RocksDB options.
-pub(crate) fn entry_prefix(key: &[u8]) -> Option<&[u8]> {
-    let ([_, _, _, _, _, _, space, _, _, _, _], entry) = key.split_first_chunk()?;
-    if *space != Space::Entries as u8 {
-        return None;
-    }
-    key.get(..key.len() - entry.len() + pliantdb_core::key::encoded_length(entry)?)
 }
 
 pub(crate) fn slot_of_owner(database: &DatabaseState, view_id: ViewId, key: &[u8]) -> Subslot {

@@ -1,10 +1,10 @@
 //! The database names that a seed reserves for a restore. They last until the directory bootstraps a cluster.
 
 use pliantdb_core::{DatabaseName, Order};
+use serde::{Deserialize, Serialize};
 
 use super::keys;
 use super::records::{self, corrupt};
-use crate::recovery::protocol::Policy;
 use crate::store::{Batch, Cursor, KeyRange, Snapshot, StoreError};
 
 const KIND: &str = "reserved name";
@@ -35,4 +35,12 @@ pub(crate) fn decode(name: &[u8], value: &[u8]) -> Result<(DatabaseName, Policy)
     let (filter, settings): (Option<String>, &str) = records::decode(KIND, value)?;
     let settings = serde_json::from_str(settings).map_err(|error| corrupt(KIND, error))?;
     Ok((name, Policy { filter, settings }))
+}
+
+/// A database's placement rule and shard settings.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Policy {
+    pub filter: Option<String>,
+    /// The rest, which only nodes interpret.
+    pub settings: serde_json::Value,
 }

@@ -11,10 +11,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering, fence};
 use pliantdb_core::{Order, Subslot};
 
 use crate::layout::catalog::DatabaseId;
+use crate::layout::extent::Extent;
 use crate::layout::keys;
 use crate::layout::records::corrupt;
 use crate::layout::segment::{Descriptor, Segment};
-use crate::sharding::extent::Extent;
 use crate::store::{Cursor, Snapshot, StoreError};
 
 /// Assigns each subslot of an extent to its active segment. Clones share the map.

@@ -3,9 +3,8 @@
 use pliantdb_core::access::AccountsChange;
 
 use super::Applier;
-use crate::engine::accounts;
 use crate::error::StorageError;
-use crate::layout::keys;
+use crate::layout::{accounts, keys};
 use crate::store::OrderedStore;
 
 impl<S: OrderedStore> Applier<'_, S> {

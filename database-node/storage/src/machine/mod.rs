@@ -21,8 +21,9 @@ use std::sync::{Arc, RwLock};
 use pliantdb_core::access::Accounts;
 use pliantdb_core::{APPLY_VERSION, Command, DatabaseName, Operation, Outcome, Rejection, Timestamp};
 
-use crate::engine::accounts::{self, SharedAccounts};
+use crate::directory::upgrade;
 use crate::error::StorageError;
+use crate::layout::accounts::{self, SharedAccounts};
 use crate::layout::catalog::{Catalog, SharedCatalog, StoredDatabase};
 pub use crate::layout::records::Applied;
 use crate::layout::records::{self, corrupt};
@@ -31,7 +32,6 @@ use crate::layout::{counts, keys};
 use crate::repack::{self, RepackOperation, SegmentStatus, Transition};
 use crate::sharding::cross_shard::{Locks, ShardOutcome};
 use crate::store::{Batch, Cursor, Durability, KeyRange, OrderedStore, Snapshot};
-use crate::upgrade;
 pub(crate) use deduplication::DEDUP_WINDOW_MS;
 pub(crate) use pending::Pending;
 use recovery::RecoveryState;

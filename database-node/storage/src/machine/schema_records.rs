@@ -12,9 +12,10 @@ use super::{Applier, replay_rules};
 use crate::declared::record::{self, NAME};
 use crate::error::StorageError;
 use crate::layout::catalog::{DatabaseEntry, StoredDatabase};
-use crate::layout::keys::{self, Space};
+use crate::layout::keys;
 use crate::layout::records::{self, StoredValue};
 use crate::layout::segment::Segment;
+use crate::store::key_prefixes::Space;
 use crate::store::{KeyRange, OrderedStore, PointReader, StoreError};
 
 /// The pointer's name that a key name starts with: the prefix, the replaced generation, and the record's hash.

@@ -3,10 +3,9 @@
 use pliantdb_core::{DatabaseName, GroupId, Timestamp};
 
 use crate::layout::catalog::{DatabaseEntry, DatabaseMetadata};
+use crate::layout::extent::Extent;
 use crate::layout::keys::{self, GroupRecord};
-use crate::layout::records;
-use crate::sharding::extent::Extent;
-use crate::sharding::replica;
+use crate::layout::{records, shard};
 use crate::store::{Snapshot, StoreError};
 
 /// The log that commands belong to. It determines what they may change and where its records are stored.
@@ -51,7 +50,7 @@ impl Scope {
                 let applied = snapshot.get(&keys::APPLIED, records::decode_applied)?;
                 Ok(applied.transpose()?.unwrap_or_default().timestamp)
             }
-            Self::Shard { group, .. } => replica::applied_at(snapshot, group),
+            Self::Shard { group, .. } => shard::applied_at(snapshot, group),
         }
     }
 
@@ -65,7 +64,7 @@ impl Scope {
             Self::Storage => snapshot
                 .get(&keys::database(name), records::decode_database)?
                 .transpose(),
-            Self::Shard { group, .. } => replica::database_at(snapshot, group, name),
+            Self::Shard { group, .. } => shard::database_at(snapshot, group, name),
         }
     }
 

@@ -9,16 +9,18 @@ use pliantdb_core::{
 use super::{Applier, DEDUP_WINDOW_MS, Pending, views};
 use crate::error::StorageError;
 use crate::layout::catalog::{StoredDatabase, ViewRecord, ViewState};
-use crate::layout::keys::{self, Space};
+use crate::layout::extent::Extent;
+use crate::layout::keys;
 use crate::layout::records::{self, corrupt};
 use crate::layout::segment_map::SegmentMap;
+use crate::machine::recovery::RecoveryOperation;
 use crate::sharding::cross_shard::seeded_bugs::{SeededBug, has};
 use crate::sharding::cross_shard::{
-    Action, Decision, EntryResult, Intent, Part, Prepared, RecoveryOperation, ShardCommand, ShardOperation,
-    ShardOutcome, TransactionId, needs_coordination,
+    Action, Decision, EntryResult, Intent, Part, Prepared, ShardCommand, ShardOperation, ShardOutcome,
+    TransactionId, needs_coordination,
 };
-use crate::sharding::extent::Extent;
 use crate::store::OrderedStore;
+use crate::store::key_prefixes::Space;
 
 /// The outcomes of a part's changes, or the reason why it was not applied.
 type PartResult = Result<Vec<(u32, ChangeOutcome)>, ShardOutcome>;

@@ -10,14 +10,14 @@ use pliantdb_core::{
 use super::{Applier, Pending};
 use crate::error::StorageError;
 use crate::layout::catalog::{StoredDatabase, ViewRecord, ViewState};
-use crate::layout::keys::{self, Space};
-use crate::layout::records;
+use crate::layout::extent::Extent;
+use crate::layout::location::{self, EntryLocation};
+use crate::layout::partitioner::Partitioner;
 use crate::layout::segment::Segment;
 use crate::layout::segment_map::SegmentMap;
-use crate::sharding::extent::Extent;
-use crate::sharding::partitioner::Partitioner;
+use crate::layout::{keys, records};
+use crate::store::key_prefixes::Space;
 use crate::store::{OrderedStore, PointReader, SequentialReader};
-use crate::views::location::{self, EntryLocation};
 
 /// Replaces a document's entries in a view. `existed` says whether the document can have had entries. `stale_at` is the
 /// timestamp for marking entries that partials do not include yet, or `None` if there are no partials. Returns the

@@ -13,26 +13,26 @@
 //! After a crash, a "growing" directory that still has the standalone records resumes at step 3, using those records,
 //! which cannot have changed. One that no longer has them resumes at step 5.
 
-use std::fs;
-use std::io;
 use std::sync::Arc;
+use std::{fs, io};
 
 use pliantdb_core::access::Accounts;
 use pliantdb_core::{DatabaseName, GroupId, Timestamp};
 use pliantdb_query::CORRECTED_SCHEMA_VERSION;
 
-use super::{NodeDirectory, Opened, with_encryption};
+use super::{NodeDirectory, Opened};
 use crate::declared::record;
 use crate::directory::{DataDirectory, DirectoryKind};
-use crate::embedded::storage::StateStore;
 use crate::encryption::SecretKey;
 use crate::error::StorageError;
 use crate::layout::catalog::{Catalog, DatabaseEntry, SharedCatalog};
+use crate::layout::reserved::Policy;
+use crate::layout::shard::{Position, Shard};
 use crate::layout::{keys, records, reserved};
 use crate::machine::StateMachine;
-use crate::recovery::protocol::Policy;
 use crate::resources::memory::MemoryPlan;
-use crate::sharding::replica::{self, Position, Shard};
+use crate::sharding::replica;
+use crate::store::encrypted::{StateStore, with_encryption};
 use crate::store::{Batch, Durability, KeyRange, OrderedStore, RocksStore, StoreError};
 
 /// The contents of a standalone storage, which the new cluster takes over.

@@ -14,13 +14,13 @@ use std::time::Duration;
 
 pub use conversion::{BootstrapData, ConversionStep, DirectoryConversion, StandaloneContents};
 
-use crate::directory::{DataDirectory, DirectoryKind, Format};
-use crate::embedded::storage::StateStore;
-use crate::encryption::{self, KeyVault, SecretKey};
+use crate::directory::disk_space::DiskSpace;
+use crate::directory::{DataDirectory, DirectoryKind, Format, key_file};
+use crate::encryption::{KeyVault, SecretKey};
 use crate::error::StorageError;
-use crate::resources::disk_space::DiskSpace;
 use crate::resources::memory::MemoryPlan;
-use crate::store::{EncryptedStore, RocksStats, RocksStore};
+use crate::store::encrypted::{StateStore, with_encryption};
+use crate::store::{RocksStats, RocksStore};
 
 /// How to open the data directory of a node.
 #[derive(Clone, Copy)]
@@ -72,7 +72,7 @@ impl NodeDirectory {
             kind: DirectoryKind::Node,
         };
         let directory = DataDirectory::open_or_create(path, created)?;
-        let key = encryption::directory_key(&directory, options.encryption)?;
+        let key = key_file::directory_key(&directory, options.encryption)?;
         let memory = options.memory.on_disk(DiskSpace::total(directory.path())?);
         let may_grow = options.may_grow;
         match (directory.kind(), directory.is_new()) {
@@ -113,7 +113,7 @@ impl NodeDirectory {
         memory: MemoryPlan,
         key: Option<&SecretKey>,
     ) -> Result<Self, StorageError> {
-        crate::upgrade::raise_format(&mut directory)?;
+        crate::directory::upgrade::raise_format(&mut directory)?;
         let (open, closed) = channel();
         let directory = Arc::new(Locked {
             directory,
@@ -170,17 +170,6 @@ fn split_memory(memory: MemoryPlan) -> [MemoryPlan; 2] {
     let log_memory = (memory.cache / 8).max(write_buffers).min(memory.cache / 2);
     let with = |cache| MemoryPlan { cache, ..memory };
     [with(log_memory), with(memory.cache - log_memory)]
-}
-
-/// Wraps a store with encryption if there is a key.
-pub(crate) fn with_encryption(
-    store: RocksStore,
-    key: Option<&SecretKey>,
-) -> Result<StateStore, StorageError> {
-    Ok(match key {
-        Some(key) => EncryptedStore::open(store, key.clone())?,
-        None => EncryptedStore::plain(store),
-    })
 }
 
 #[cfg(test)]

@@ -5,10 +5,11 @@ use pliantdb_core::{
 };
 
 use crate::layout::catalog::DatabaseMetadata;
-use crate::layout::keys::{self, Space};
+use crate::layout::keys;
 use crate::layout::records::{self, corrupt};
 use crate::layout::segment_map::SegmentMap;
 use crate::reads::merge::MergedScan;
+use crate::store::key_prefixes::Space;
 use crate::store::{KeyRange, Snapshot, StoreError};
 
 /// A commit timestamp and changes, each with its number in the transaction.

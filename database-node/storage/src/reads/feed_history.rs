@@ -9,7 +9,7 @@ use std::path::Path;
 use pliantdb_core::{Error, FeedCursor, FeedStart, Request, Response};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::backup::directory_id;
+use crate::directory::id::directory_id;
 use crate::error::StorageError;
 use crate::layout::catalog::DatabaseId;
 

@@ -11,10 +11,10 @@ use crate::engine::Engine;
 use crate::engine::schemas::SchemaVersions;
 use crate::error::StorageError;
 use crate::layout::catalog::{DatabaseId, StoredDatabase};
+use crate::layout::extent::Extent;
 use crate::layout::segment_map::SegmentMap;
 use crate::machine::Scope;
 use crate::reads::{feed, reading, values};
-use crate::sharding::extent::Extent;
 use crate::store::{OrderedStore, Snapshot, SnapshotReader};
 use crate::views::ViewsAt;
 

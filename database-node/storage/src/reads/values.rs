@@ -3,10 +3,11 @@
 use pliantdb_core::{Body, KeyListing, KeyName, KeyPage, NamespaceName, Order};
 
 use crate::layout::catalog::StoredDatabase;
-use crate::layout::keys::{self, Space};
+use crate::layout::keys;
 use crate::layout::records::{self, StoredValue, corrupt};
 use crate::layout::segment_map::SegmentMap;
 use crate::reads::merge::MergedScan;
+use crate::store::key_prefixes::Space;
 use crate::store::{KeyRange, OrderedStore, Snapshot, StoreError};
 
 /// Reads a value, treating it as absent if it has expired at `millis` since the Unix epoch.

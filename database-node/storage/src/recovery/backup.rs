@@ -6,11 +6,12 @@ use serde::Serialize;
 
 use super::archive::admit_cluster;
 use super::catalog::{CATALOG_FILE, FILES, file};
-use super::protocol::{Describe, Description, WrappedKey};
+use super::protocol::{Describe, Description};
 use super::{Base, Catalog, Client, Folder, Progress, RecoveryError, Sealed, export_database};
 use crate::backup::{
     BLOCKS_FORMAT, BackupInfo, BackupReport, BackupTarget, Lock, is_id, new_id, origin_file,
 };
+use crate::encryption::backup_key::WrappedKey;
 
 /// Backs up all databases and the accounts, and uploads only the blocks that the target lacks. The total of the progress
 /// grows with each database.

@@ -5,9 +5,10 @@ use std::iter;
 use pliantdb_core::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::protocol::{DatabaseDescription, WrappedKey};
+use super::protocol::DatabaseDescription;
 use super::{Content, Object, RecoveryError, Sealed, SegmentLayout};
 use crate::backup::{BLOCKS_FORMAT, BackupError, BackupFile, BackupInfo, BackupTarget};
+use crate::encryption::backup_key::WrappedKey;
 use crate::layout::segment::Segment;
 
 /// The catalog's name in the manifest.

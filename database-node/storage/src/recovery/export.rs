@@ -10,9 +10,10 @@ use pliantdb_core::sync::Mutex;
 
 use super::parallel::{self, Meter};
 use super::protocol::{
-    self, CallError, DatabaseDescription, Describe, Export, HoldExport, OpenExport, ReadExport, WrappedKey,
+    self, CallError, DatabaseDescription, Describe, Export, HoldExport, OpenExport, ReadExport,
 };
 use super::{Base, Client, Folder, Progress, RecoveryError, StoredBlock};
+use crate::encryption::backup_key::WrappedKey;
 
 /// A quarter of an export's lease.
 const RENEW_INTERVAL: Duration = Duration::from_secs(15);

@@ -6,29 +6,27 @@
 
 pub mod archive;
 mod backup;
-pub mod block;
 mod catalog;
 mod client;
 mod error;
 mod export;
-mod layout;
 mod objects;
 pub(crate) mod parallel;
 pub mod protocol;
 mod restore;
 pub mod sealing;
-pub mod shared_bytes;
 #[cfg(test)]
 pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
 
+pub use crate::layout::block::segment_layout::{SegmentLayout, divides};
+pub use crate::layout::block::{self, shared_bytes};
 pub use backup::backup;
 pub use catalog::{Base, Catalog, StoredBlock};
 pub use client::Client;
 pub use error::RecoveryError;
 pub use export::export_database;
-pub use layout::{SegmentLayout, divides};
 pub use objects::{Content, Folder, Object, Sealed};
 pub use parallel::Progress;
 pub use restore::cluster::restore_into;

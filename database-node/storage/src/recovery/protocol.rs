@@ -10,7 +10,9 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::SegmentLayout;
+pub use crate::encryption::backup_key::WrappedKey;
 use crate::layout::catalog::{DatabaseEntry, DatabaseId};
+pub use crate::layout::reserved::Policy;
 
 pub trait Request: Serialize + DeserializeOwned {
     const NAME: &'static str;
@@ -94,14 +96,6 @@ fn malformed(reason: impl std::fmt::Display) -> CallError {
     CallError::Refused(format!("the recovery message is malformed: {reason}"))
 }
 
-/// The key that encrypts a cluster's stored objects, wrapped by a master key.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct WrappedKey {
-    /// The id of the master key.
-    pub master_key: String,
-    pub wrapped: Vec<u8>,
-}
-
 /// A linearizable read of the cluster's metadata. The response's payload is the sealed accounts.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Describe {
@@ -155,14 +149,6 @@ pub struct Location {
     pub slots: Range<Subslot>,
     /// The name of the node that serves these slots without forwarding.
     pub node: String,
-}
-
-/// A database's placement rule and shard settings.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Policy {
-    pub filter: Option<String>,
-    /// The rest, which only nodes interpret.
-    pub settings: serde_json::Value,
 }
 
 /// Takes a snapshot of all shards at one timestamp, with every acknowledged write. The response's payload is the sealed

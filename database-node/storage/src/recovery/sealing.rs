@@ -2,10 +2,9 @@
 
 use pliantdb_core::access::Accounts;
 
-use super::block;
 pub use crate::encryption::backup_key::{BackupKey, KeyError};
 use crate::layout::catalog::DatabaseMetadata;
-use crate::layout::records;
+use crate::layout::{block, records};
 use crate::store::StoreError;
 
 /// Equal input yields equal output.

@@ -8,13 +8,13 @@ use pliantdb_query::id_prefix;
 
 use super::outputs_in;
 use crate::layout::catalog::{DatabaseState, StoredDatabase, ViewState};
-use crate::layout::keys::{self, Space};
-use crate::layout::records;
+use crate::layout::partitioner::Partitioner;
 use crate::layout::segment::Segment;
+use crate::layout::{keys, records};
 use crate::machine::recovery::archived_owner;
 use crate::machine::schema_records;
 use crate::sharding::cross_shard::seeded_bugs::{SeededBug, has};
-use crate::sharding::partitioner::Partitioner;
+use crate::store::key_prefixes::Space;
 
 /// Bounds the memory for the copies of one record, which are written in one batch.
 const MAX_COPIES_BYTES: usize = 64 << 20;

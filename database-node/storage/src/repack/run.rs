@@ -20,8 +20,9 @@ use super::step::{Copies, step, step_until};
 use super::{Progress, STEP_BYTES, changed_keys, inputs};
 use crate::layout::catalog::StoredDatabase;
 use crate::layout::counts::{Tallies, Tally};
-use crate::layout::keys::{self, Space};
+use crate::layout::keys;
 use crate::layout::records::corrupt;
+use crate::store::key_prefixes::Space;
 use crate::store::{Batch, BatchNumber, Cursor, KeyRange, OrderedStore, Snapshot, StoreError};
 
 /// Each record of these spaces goes to one output, and keeps its relative key.

@@ -9,11 +9,12 @@ use super::owner::destinations;
 use super::{Owner, Progress, RECORD_COST_BYTES, inputs, owner};
 use crate::layout::catalog::StoredDatabase;
 use crate::layout::counts::Tallies;
-use crate::layout::keys::{self, Space};
+use crate::layout::keys;
 use crate::layout::records::corrupt;
 use crate::layout::segment::Segment;
 use crate::machine::schema_records;
 use crate::reads::merge::MergedScan;
+use crate::store::key_prefixes::Space;
 use crate::store::{Batch, Cursor, KeyRange, OrderedStore, Snapshot, StoreError};
 
 /// Bounds the memory of a step, whatever its entry asks for.

@@ -9,12 +9,12 @@ use std::ops::Range;
 use pliantdb_core::{GroupId, Subslot, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::replica::local_data;
-use super::replica::records::{self, Head};
-use super::replica::{GroupState, LogEntry, Shard};
+use super::replica::records::Head;
+use super::replica::{GroupState, LogEntry, local_data};
 use crate::error::StorageError;
 use crate::layout::catalog::{DatabaseMetadata, StoredDatabase};
 use crate::layout::keys::{self, GroupRecord};
+use crate::layout::shard::{self, Shard};
 use crate::repack::{RepackOperation, Transition};
 use crate::sharding::cross_shard::{Intent, Locks};
 use crate::store::{Batch, Durability, OrderedStore, Snapshot, StoreError};
@@ -176,7 +176,7 @@ pub(super) fn read(
     snapshot: &impl Snapshot,
     group: GroupId,
 ) -> Result<Option<(Released, DatabaseMetadata)>, StoreError> {
-    records::get(snapshot, group, GroupRecord::Released, |value| {
+    shard::get(snapshot, group, GroupRecord::Released, |value| {
         crate::layout::records::decode("released slots", value)
     })
 }

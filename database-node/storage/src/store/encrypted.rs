@@ -22,7 +22,8 @@ use super::{
     Tables,
 };
 use crate::encryption::{OVERHEAD, SecretKey};
-use crate::layout::keys::DATA_KEYS;
+use crate::store::RocksStore;
+use crate::store::key_prefixes::DATA_KEYS;
 
 /// The version that this build writes.
 const VERSION: u8 = 1;
@@ -608,5 +609,16 @@ impl<C: Cursor> Cursor for EncryptedCursor<'_, C> {
     fn advance(&mut self) -> Result<(), StoreError> {
         self.cursor.advance()?;
         self.decrypt()
+    }
+}
+
+/// The store type that holds a storage's databases or a node's shards.
+pub type StateStore = EncryptedStore<RocksStore>;
+
+/// Wraps a store with encryption if there is a key.
+pub(crate) fn with_encryption(store: RocksStore, key: Option<&SecretKey>) -> Result<StateStore, StoreError> {
+    match key {
+        Some(key) => EncryptedStore::open(store, key.clone()),
+        None => Ok(EncryptedStore::plain(store)),
     }
 }

@@ -1,7 +1,8 @@
 //! The storage engine interface: ordered keys, atomic batches, snapshots and explicit durability.
 
 mod batch;
-mod encrypted;
+pub(crate) mod encrypted;
+pub(crate) mod key_prefixes;
 mod memory;
 mod overlaid;
 mod rocks;

@@ -12,10 +12,11 @@ use pliantdb_query::{CONVERSION_VIEW, RawDocument};
 
 use super::ingestion::Ingestion;
 use super::update::BATCH_BYTES;
-use super::{EntryLocation, ResolvedView, ViewRuntime, location, store_result};
+use super::{ResolvedView, ViewRuntime, store_result};
 use crate::engine::{Engine, MAX_WRITE_BYTES};
 use crate::error::StorageError;
 use crate::layout::catalog::{StoredDatabase, ViewState};
+use crate::layout::location::{self, EntryLocation};
 use crate::layout::records::corrupt;
 use crate::layout::segment::Segment;
 use crate::layout::{keys, records};

@@ -3,9 +3,10 @@
 use pliantdb_core::Order;
 
 use super::ResolvedView;
-use crate::layout::keys::{self, Space};
+use crate::layout::keys;
 use crate::layout::segment::Segment;
 use crate::reads::merge::MergedScan;
+use crate::store::key_prefixes::Space;
 use crate::store::{Cursor, KeyRange, Snapshot, StoreError};
 
 /// An entry's key without its segment prefix, and its value.

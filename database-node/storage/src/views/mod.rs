@@ -5,7 +5,6 @@ mod conversion;
 mod deletion;
 mod entries;
 mod ingestion;
-pub(crate) mod location;
 mod partials;
 mod point_in_time;
 mod query;
@@ -22,12 +21,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use pliantdb_core::sync::Mutex;
 use pliantdb_core::{
-    DatabaseName, DocumentId, Error, Freshness, Query, Rejection, Schematic, Timestamp, ViewDefinition,
-    ViewId, ViewPolicy, ViewSchema,
+    DatabaseName, Error, Freshness, Query, Rejection, Schematic, Timestamp, ViewDefinition, ViewId,
+    ViewPolicy, ViewSchema,
 };
 
 pub(crate) use self::deletion::delete_matching;
-use self::location::EntryLocation;
 use self::partials::MarkedFrom;
 pub(crate) use self::point_in_time::ViewsAt;
 pub(crate) use self::query::MAX_RESPONSE_BYTES;
@@ -35,7 +33,7 @@ pub(crate) use self::repack::follow_repack;
 use crate::engine::Engine;
 use crate::error::StorageError;
 use crate::layout::catalog::{DatabaseId, StoredDatabase, ViewRecord, ViewState};
-use crate::layout::records::corrupt;
+use crate::layout::location::{self, EntryLocation};
 use crate::layout::segment_map::SegmentMap;
 use crate::store::{OrderedStore, Snapshot, StoreError};
 
@@ -158,12 +156,6 @@ fn failed(record: &ViewRecord, reason: impl std::fmt::Display) -> Error {
         view: record.definition.name.clone(),
         reason: reason.to_string(),
     }
-}
-
-/// Parses a document id from a key.
-fn parse_id(text: &[u8]) -> Result<DocumentId, StoreError> {
-    let text = str::from_utf8(text).map_err(|error| corrupt("entry", error))?;
-    text.parse().map_err(|error| corrupt("entry", error))
 }
 
 impl<S: OrderedStore> Engine<S> {

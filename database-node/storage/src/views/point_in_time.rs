@@ -10,8 +10,9 @@ use pliantdb_core::{
 };
 
 use super::partials::{MarkedFrom, Reducer};
-use super::{ResolvedView, location, query, store_result};
+use super::{ResolvedView, query, store_result};
 use crate::layout::catalog::{StoredDatabase, ViewRecord, ViewState};
+use crate::layout::location;
 use crate::machine::Pending;
 use crate::reads::feed::Changes;
 use crate::store::{Overlaid, Overlay, Snapshot, SnapshotReader};

@@ -9,9 +9,11 @@ use pliantdb_core::{
 
 use super::entries::Entries;
 use super::partials::{MarkedFrom, Reducer, SegmentPartials};
-use super::{EntryLocation, ResolvedView, parse_id, store_error, store_result};
+use super::{ResolvedView, store_error, store_result};
 use crate::engine::Engine;
+use crate::layout::inspect::parse_id;
 use crate::layout::keys;
+use crate::layout::location::EntryLocation;
 use crate::layout::records::{self, corrupt};
 use crate::layout::segment::Segment;
 use crate::machine::Scope;

@@ -10,9 +10,9 @@ use pliantdb_core::{
 };
 use serde::{Deserialize, Serialize};
 
+use crate::directory::disk_space::DiskSpace;
 use crate::engine::Engine;
 use crate::engine::standalone::Standalone;
-use crate::resources::disk_space::DiskSpace;
 use crate::resources::memory::MemoryPlan;
 use crate::store::{
     Batch, BatchNumber, Cursor, Durability, Holds, KeyRange, MemorySnapshot, MemoryStore, OrderedStore,

@@ -6,15 +6,14 @@
 
 use pliantdb_core::{DocumentId, ViewId, ViewPolicy};
 
-use super::location::{self, EntryLocation::Local};
-use super::parse_id;
 use crate::layout::catalog::{DatabaseId, StoredDatabase, ViewRecord};
-use crate::layout::inspect::ParsedKey;
-use crate::layout::keys::{self, Space};
-use crate::layout::records;
+use crate::layout::inspect::{ParsedKey, parse_id};
+use crate::layout::location::EntryLocation::Local;
+use crate::layout::partitioner::Partitioner;
 use crate::layout::segment::Segment;
+use crate::layout::{keys, location, records};
 use crate::machine::views::numbered;
-use crate::sharding::partitioner::Partitioner;
+use crate::store::key_prefixes::Space;
 use crate::store::{Batch, Change, Cursor, Snapshot, StoreError};
 
 /// Adds the changes of lazy views to the batch of a repack entry. Local writes must be blocked from before the snapshot until

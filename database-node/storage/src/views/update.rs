@@ -4,14 +4,13 @@ use std::collections::BTreeSet;
 
 use pliantdb_core::{DatabaseName, Document, DocumentId, Error, Order, Timestamp, ViewEntry};
 
-use super::{ResolvedView, ViewRuntime, location, store_result};
+use super::{ResolvedView, ViewRuntime, store_result};
 use crate::engine::Engine;
 use crate::layout::catalog::{StoredDatabase, ViewState};
-use crate::layout::keys;
-use crate::layout::records;
+use crate::layout::partitioner::Partitioner;
+use crate::layout::{keys, location, records};
 use crate::machine::{Pending, views};
 use crate::reads::feed::Changes;
-use crate::sharding::partitioner::Partitioner;
 use crate::store::{Cursor, KeyRange, OrderedStore, PointReader, Snapshot, StoreError};
 
 /// Number of documents processed between two resumable positions of an update.

@@ -6,14 +6,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use pliantdb_core::{Body, DatabaseName, Order, Precondition, SlotCount, StorageConnection};
-use pliantdb_storage::encryption::{
-    EncryptionError, KeyVault, MasterKey, SecretKey, VaultError, rotate_master_key,
-};
+use pliantdb_storage::encryption::{EncryptionError, KeyVault, MasterKey, SecretKey, VaultError};
 use pliantdb_storage::store::{
     Batch, BatchNumber, Durability, EncryptedStore, Holds, KeyRange, MemorySnapshot, MemoryStore,
     OrderedStore, StoreError,
 };
-use pliantdb_storage::{Options, Storage, StorageError};
+use pliantdb_storage::{Options, Storage, StorageError, rotate_master_key};
 
 use crate::store::{encrypted, everything, largest, rocks};
 

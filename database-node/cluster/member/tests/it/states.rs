@@ -11,8 +11,9 @@ use pliantdb_cluster_member::{Member, StartError};
 use pliantdb_core::{
     Body, Expiry, GroupId, KeyAction, KeyCondition, Operation, Request, Response, WriteAction,
 };
-use pliantdb_storage::encryption::{EncryptionError, KeyVault, rotate_master_key};
+use pliantdb_storage::encryption::{EncryptionError, KeyVault};
 use pliantdb_storage::group::GroupState;
+use pliantdb_storage::rotate_master_key;
 use pliantdb_storage::{StateStore, StorageError};
 
 use crate::testbed::{Testbed, bootstrap_startup, create_database, key, wait_for_status};

@@ -7,6 +7,7 @@ use proptest::prelude::*;
 use crate::layout::catalog::{DatabaseEntry, DatabaseId};
 use crate::layout::keys::{self, *};
 use crate::layout::segment::Segment;
+use crate::store::key_prefixes::Space;
 
 fn name() -> impl Strategy<Value = CollectionName> {
     "[A-Za-z0-9][A-Za-z0-9._-]{0,62}".prop_map(|name| name.parse().unwrap())

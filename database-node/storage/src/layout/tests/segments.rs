@@ -5,10 +5,11 @@ use std::ops::Range;
 use pliantdb_core::{SlotCount, Subslot};
 
 use crate::layout::catalog::{DatabaseEntry, DatabaseId};
-use crate::layout::keys::{self, Space};
+use crate::layout::extent::Extent;
+use crate::layout::keys;
 use crate::layout::segment::{Descriptor, Segment};
 use crate::layout::segment_map::SegmentMap;
-use crate::sharding::extent::Extent;
+use crate::store::key_prefixes::Space;
 use crate::store::{Batch, Durability, MemoryStore, OrderedStore, StoreError};
 
 const ID: DatabaseId = DatabaseId::FIRST;

@@ -14,12 +14,12 @@ use pliantdb_core::{SlotCount, Subslot, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::layout::catalog::{DatabaseEntry, DatabaseId};
-use crate::layout::keys::{self, Space};
-use crate::layout::records;
 use crate::layout::segment::Segment;
 use crate::layout::segment_map::SegmentMap;
+use crate::layout::{keys, records};
 use crate::machine::Pending;
 use crate::sharding::cross_shard::ShardOutcome;
+use crate::store::key_prefixes::Space;
 use crate::store::{Batch, OrderedStore, Snapshot, StoreError};
 
 const KIND: &str = "archive header";

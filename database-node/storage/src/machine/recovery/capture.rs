@@ -11,14 +11,14 @@ use std::sync::Arc;
 use pliantdb_core::{Command, Operation, Subslot, Timestamp};
 
 use super::archive::{Archive, Gap};
+use crate::layout::block::{self, Write, WriteKind};
 use crate::layout::catalog::{DatabaseId, DatabaseMetadata, StoredDatabase};
-use crate::layout::keys::{self, Space};
-use crate::layout::records;
+use crate::layout::extent::Extent;
 use crate::layout::segment::Segment;
+use crate::layout::{keys, records};
 use crate::machine::{Applier, Pending};
-use crate::recovery::block::{self, Write, WriteKind};
 use crate::repack::{Owner, owner};
-use crate::sharding::extent::Extent;
+use crate::store::key_prefixes::Space;
 use crate::store::{Change, OrderedStore, StoreError};
 
 /// A record ends after this size. Much larger ones would go to blob files, whose space a trim frees only slowly.

@@ -10,14 +10,15 @@ use pliantdb_core::Subslot;
 
 use super::progress::LoadProgress;
 use crate::error::StorageError;
+use crate::layout::block::segment_layout::{SegmentLayout, divides};
 use crate::layout::catalog::{DatabaseId, DatabaseMetadata, StoredDatabase};
 use crate::layout::counts::{Tallies, Tally};
-use crate::layout::keys::{self, Space};
 use crate::layout::segment::{Descriptor, Segment};
 use crate::layout::segment_map::SegmentMap;
+use crate::layout::{block, keys};
 use crate::machine::{Applier, Scope};
-use crate::recovery::{SegmentLayout, block, divides};
 use crate::sharding::cross_shard::ShardOutcome;
+use crate::store::key_prefixes::Space;
 use crate::store::{Batch, Change, KeyRange, LARGE_VALUE, OrderedStore, StoreError, Tables};
 
 /// A smaller block is not worth the syncs of a table.

@@ -19,13 +19,13 @@ use serde::{Deserialize, Serialize};
 
 use super::Applier;
 use crate::error::StorageError;
+use crate::layout::block;
 use crate::layout::catalog::{DatabaseEntry, DatabaseMetadata, StoredDatabase};
+use crate::layout::extent::Extent;
 use crate::layout::segment::Segment;
 use crate::layout::segment_map::SegmentMap;
-use crate::recovery::block;
 use crate::repack::Owner;
 use crate::sharding::cross_shard::ShardOutcome;
-use crate::sharding::extent::Extent;
 use crate::store::{Batch, OrderedStore, Snapshot, StoreError};
 use archive::{Archive, Gap, Header};
 use progress::LoadProgress;
@@ -60,7 +60,7 @@ pub enum RecoveryOperation {
         slot: Subslot,
         number: u64,
         is_base: bool,
-        #[serde(with = "crate::recovery::shared_bytes")]
+        #[serde(with = "crate::layout::block::shared_bytes")]
         block: Bytes,
     },
     FinishRestore {

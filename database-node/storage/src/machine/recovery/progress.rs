@@ -9,10 +9,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::layout::catalog::DatabaseId;
 use crate::layout::counts::Tallies;
-use crate::layout::keys::{self, Space};
-use crate::layout::records;
 use crate::layout::segment::Segment;
 use crate::layout::segment_map::SegmentMap;
+use crate::layout::{keys, records};
+use crate::store::key_prefixes::Space;
 use crate::store::{Batch, Change, PointReader, Snapshot, SnapshotReader, StoreError};
 
 const KIND: &str = "restore progress";

@@ -17,8 +17,9 @@ use super::workers::{Lane, Workers};
 use super::writers::admit_cluster;
 use crate::backup::BackupTarget;
 use crate::backup::checksum::Hasher;
+use crate::encryption::backup_key::WrappedKey;
 use crate::layout::catalog::DatabaseId;
-use crate::recovery::protocol::{self, Describe, Description, PollDeletions, Transport, WrappedKey};
+use crate::recovery::protocol::{self, Describe, Description, PollDeletions, Transport};
 use crate::recovery::{Object, RecoveryError};
 
 const STORE: &str = "the backup location";

@@ -12,9 +12,10 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::segment::Chunk;
 use super::time::Time;
+use crate::encryption::backup_key::WrappedKey;
 use crate::layout::catalog::DatabaseId;
 use crate::recovery::Object;
-use crate::recovery::protocol::{Description, WrappedKey};
+use crate::recovery::protocol::Description;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Index {

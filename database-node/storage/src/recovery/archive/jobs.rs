@@ -11,9 +11,9 @@ use super::ranges::Coverage;
 use super::segment::{Chunk, Segment};
 use super::store::{Store, to_json};
 use crate::backup::BackupTarget;
+use crate::encryption::backup_key::WrappedKey;
 use crate::recovery::protocol::{
     CallError, DatabaseDescription, Description, ReadArchive, StartArchive, Transport, TrimArchive,
-    WrappedKey,
 };
 use crate::recovery::{Client, Folder, Object, RecoveryError, export_database};
 

@@ -8,7 +8,7 @@ use serde_json::value::RawValue;
 
 use super::index::Index;
 use crate::backup::checksum::Hasher;
-use crate::recovery::protocol::WrappedKey;
+use crate::encryption::backup_key::WrappedKey;
 use crate::recovery::{Object, RecoveryError};
 
 /// The format that this build writes, and the newest that it reads.

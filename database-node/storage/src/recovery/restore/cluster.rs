@@ -6,10 +6,11 @@ use super::loads;
 use super::reader::{Reader, Source, check_complete};
 use crate::backup::BackupTarget;
 use crate::encryption::KeyVault;
+use crate::layout::block;
 use crate::recovery::parallel::{self, Meter};
 use crate::recovery::protocol::{BeginRestore, Describe, FinishRestore, Load, RestoreAccounts, RestoreState};
 use crate::recovery::{
-    Client, DatabasePlan, Plan, Progress, RecoveryError, SegmentLayout, StoredBlock, block, sealing,
+    Client, DatabasePlan, Plan, Progress, RecoveryError, SegmentLayout, StoredBlock, sealing,
 };
 
 /// Creates and loads the plan's databases. Each is served once it is complete. Repeating the call resumes it.

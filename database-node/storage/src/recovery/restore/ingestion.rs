@@ -2,13 +2,13 @@
 
 use super::loads;
 use super::reader::Reader;
-use crate::embedded::storage::StateStore;
 use crate::layout::catalog::DatabaseId;
 use crate::layout::records::{self, Applied};
 use crate::layout::segment::{Descriptor, Segment};
-use crate::layout::{keys, reserved};
+use crate::layout::{block, keys, reserved};
 use crate::recovery::parallel::{self, Meter};
-use crate::recovery::{Base, DatabasePlan, Plan, Progress, RecoveryError, StoredBlock, block};
+use crate::recovery::{Base, DatabasePlan, Plan, Progress, RecoveryError, StoredBlock};
+use crate::store::encrypted::StateStore;
 use crate::store::{
     Batch, Change, Durability, LARGE_VALUE, OrderedStore, StoreError, TableId, TableWriter, Tables,
 };
@@ -43,7 +43,7 @@ pub(super) fn fill(
         batch.put(keys::LAST_DATABASE, records::encode_last_database(last)?);
     }
     for account in accounts.all() {
-        if let Some(record) = crate::engine::accounts::encode(&accounts, &account)? {
+        if let Some(record) = crate::layout::accounts::encode(&accounts, &account)? {
             batch.put(keys::account(&account), record);
         }
     }

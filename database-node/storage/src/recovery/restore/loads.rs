@@ -8,10 +8,10 @@ use std::mem;
 use pliantdb_core::{Subslot, Timestamp};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use crate::layout::block::{self, MetadataReplay};
 use crate::layout::catalog::DatabaseMetadata;
 use crate::layout::records::corrupt;
 use crate::layout::segment::Segment;
-use crate::recovery::block::{self, MetadataReplay};
 use crate::recovery::{DatabasePlan, SegmentLayout, StoredBlock};
 use crate::store::StoreError;
 

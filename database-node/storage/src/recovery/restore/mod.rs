@@ -1,10 +1,10 @@
 //! Executing a restore plan. The caller holds [`crate::backup::Lock::for_restore`].
 
-pub(super) mod cluster;
-pub(super) mod directory;
+pub(crate) mod cluster;
+pub(crate) mod directory;
 mod ingestion;
 mod loads;
-pub(super) mod plaintext;
-pub(super) mod plan;
+pub(crate) mod plaintext;
+pub(crate) mod plan;
 mod reader;
-pub(super) mod verification;
+pub(crate) mod verification;

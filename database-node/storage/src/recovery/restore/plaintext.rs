@@ -8,10 +8,10 @@ use pliantdb_core::sync::Mutex;
 use super::reader::{Reader, Source};
 use crate::backup::BackupTarget;
 use crate::declared::record;
-use crate::layout::records;
+use crate::layout::{block, records};
 use crate::machine::schema_records;
 use crate::recovery::parallel::Meter;
-use crate::recovery::{DatabasePlan, Plan, RecoveryError, block};
+use crate::recovery::{DatabasePlan, Plan, RecoveryError};
 use crate::store::{Batch, Change};
 
 /// The fields, as `database/collection.field`, that the schemas of an unencrypted plan have in keys without listing them in

@@ -5,7 +5,7 @@ use std::iter;
 use pliantdb_core::{DatabaseName, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use crate::recovery::protocol::WrappedKey;
+use crate::encryption::backup_key::WrappedKey;
 use crate::recovery::{Base, Catalog, Object, RecoveryError, Sealed};
 
 /// It is stored as JSON in a directory whose restore awaits the master key.

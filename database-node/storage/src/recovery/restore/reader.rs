@@ -9,13 +9,14 @@ use pliantdb_core::access::Accounts;
 use super::loads::{self, Replay, Replayed, SegmentLoads};
 use crate::backup::BackupTarget;
 use crate::encryption::KeyVault;
+use crate::encryption::backup_key::WrappedKey;
 use crate::error::StorageError;
+use crate::layout::block;
 use crate::layout::catalog::DatabaseMetadata;
 use crate::layout::segment::Segment;
 use crate::recovery::parallel::{self, Meter};
-use crate::recovery::protocol::WrappedKey;
 use crate::recovery::sealing::{self, BackupKey, KeyError};
-use crate::recovery::{Base, DatabasePlan, Object, Plan, RecoveryError, StoredBlock, block};
+use crate::recovery::{Base, DatabasePlan, Object, Plan, RecoveryError, StoredBlock};
 use crate::store::{Batch, StoreError};
 
 /// Most write lists are small, so their download is bound by latency.

@@ -3,8 +3,9 @@
 use super::reader::{Reader, Source, check_complete, fetch_each};
 use crate::backup::BackupTarget;
 use crate::encryption::KeyVault;
+use crate::layout::block;
 use crate::recovery::parallel::{self, Meter};
-use crate::recovery::{Plan, Progress, RecoveryError, block};
+use crate::recovery::{Plan, Progress, RecoveryError};
 
 /// Downloads every object and verifies its checksum. It also decodes them, unless that needs a master key and `vault` is `None`.
 pub fn verify(

@@ -3,12 +3,13 @@
 use pliantdb_core::{Subslot, Timestamp};
 
 use super::{Database, ITEMS, Recording, State};
+use crate::encryption::backup_key::WrappedKey;
+use crate::layout::block::{self, Write, WriteKind};
 use crate::layout::catalog::DatabaseId;
-use crate::recovery::block::{self, Write, WriteKind};
 use crate::recovery::protocol::{
     self, ArchivePage, BeginRestore, CallError, DatabaseDescription, Describe, Description, Export,
     ExportPage, FinishRestore, HoldExport, Load, Location, OpenExport, ReadArchive, ReadExport, Request,
-    RestoreAccounts, RestoreState, StartArchive, StopArchive, TrimArchive, WrappedKey,
+    RestoreAccounts, RestoreState, StartArchive, StopArchive, TrimArchive,
 };
 use crate::recovery::sealing::{self, BackupKey};
 use crate::store::Change;

@@ -3,11 +3,11 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::layout::catalog::DatabaseId;
-use crate::layout::segment::Segment;
-use crate::recovery::block::{
+use crate::layout::block::{
     Write, WriteKind, changes, compress, decompress, frames, push, push_frame, to_batch, writes,
 };
+use crate::layout::catalog::DatabaseId;
+use crate::layout::segment::Segment;
 use crate::store::Change;
 
 #[test]

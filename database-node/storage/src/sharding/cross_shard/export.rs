@@ -8,13 +8,12 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::Monitor;
 use crate::error::StorageError;
+use crate::layout::extent::Extent;
 use crate::layout::segment_map::SegmentMap;
-use crate::layout::{keys, records};
+use crate::layout::{block, keys, records};
 use crate::machine::recovery::archive::Header;
 use crate::machine::recovery::progress::LoadProgress;
-use crate::recovery::block;
 use crate::resources::time_slice;
-use crate::sharding::extent::Extent;
 use crate::store::{Change, Cursor, KeyRange, OrderedStore, Snapshot, StoreError};
 
 /// From this size on, a block ends with its collection, view or space. Most changes are at their ends.

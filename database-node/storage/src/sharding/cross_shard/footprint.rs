@@ -7,7 +7,7 @@ use std::ops::Bound;
 use pliantdb_core::{Order, Timestamp};
 
 use crate::layout::keys;
-use crate::store::{Change, Cursor, KeyRange, Snapshot, StoreError};
+use crate::store::{Change, Cursor, KeyRange, Snapshot, StoreError, key_prefixes};
 
 /// A replica remembers between one and two generations of writes.
 const GENERATION_BYTES: usize = 128 << 10;
@@ -175,7 +175,7 @@ mod tests {
 
     fn key(number: u16) -> Vec<u8> {
         [
-            &[0, 0, 0, 1, 0, 0, keys::Space::Documents as u8][..],
+            &[0, 0, 0, 1, 0, 0, key_prefixes::Space::Documents as u8][..],
             &number.to_be_bytes(),
         ]
         .concat()

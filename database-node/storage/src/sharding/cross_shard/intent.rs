@@ -12,10 +12,11 @@ use serde::{Deserialize, Serialize};
 
 use super::{Action, Part, TransactionId};
 use crate::layout::catalog::{DatabaseId, StoredDatabase};
-use crate::layout::keys::{self, Space};
+use crate::layout::keys;
 use crate::layout::records::{self, corrupt};
 use crate::layout::segment::Segment;
 use crate::layout::segment_map::SegmentMap;
+use crate::store::key_prefixes::Space;
 use crate::store::{Cursor, KeyRange, Snapshot, StoreError};
 
 const KIND: &str = "intent";

@@ -15,10 +15,11 @@ use super::plan::changes;
 use super::seeded_bugs::{SeededBug, has};
 use super::{Action, Intent, Part, TransactionId};
 use crate::layout::catalog::StoredDatabase;
-use crate::layout::keys::{self, Space};
+use crate::layout::keys;
 use crate::layout::segment::Segment;
 use crate::layout::segment_map::SegmentMap;
 use crate::machine::replay_rules;
+use crate::store::key_prefixes::Space;
 use crate::store::{Snapshot, StoreError};
 
 /// What a change does to a key.

@@ -43,9 +43,9 @@ pub use locks::{LockSet, Locks};
 pub use merge::{Merged, merge, share};
 
 pub use crate::declared::INLINE_BYTES;
+pub use crate::layout::partitioner::Partitioner;
 pub use crate::machine::recovery::RecoveryOperation;
 pub use crate::repack::{RECORD_COST_BYTES, RepackOperation, RepackProgress, STEP_BYTES, SegmentStatus};
-pub use crate::sharding::partitioner::Partitioner;
 pub use monitor::{Monitor, Status};
 pub(crate) use observation::observe;
 pub use observation::{Observation, Validity};

@@ -10,10 +10,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::layout::catalog::DatabaseState;
 use crate::layout::keys;
+use crate::layout::partitioner::Partitioner;
 use crate::machine::CommandResult;
 use crate::machine::recovery::RecoveryOperation;
 use crate::repack::RepackOperation;
-use crate::sharding::partitioner::Partitioner;
 use crate::sharding::replica::LogEntry;
 
 /// Identifies one attempt at a transaction.

@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 use super::{Action, Part, UniqueKeys};
 use crate::layout::catalog::{DatabaseEntry, DatabaseMetadata, DatabaseState, ViewRecord, ViewState};
 use crate::layout::keys;
-use crate::sharding::partitioner::Partitioner;
-use crate::sharding::replica::Shard;
+use crate::layout::partitioner::Partitioner;
+use crate::layout::shard::Shard;
 
 pub type DocumentKey = (CollectionName, DocumentId);
 

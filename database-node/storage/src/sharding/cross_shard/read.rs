@@ -11,10 +11,10 @@ use super::export::{BlockPage, read_block};
 use crate::declared::Limit;
 use crate::error::StorageError;
 use crate::layout::catalog::{DatabaseMetadata, ViewState};
+use crate::layout::partitioner::Partitioner;
 use crate::layout::{keys, records};
 use crate::reads::point_in_time::PointInTime;
 use crate::reads::{feed, reading};
-use crate::sharding::partitioner::Partitioner;
 use crate::store::Snapshot;
 
 /// Nodes exchange these, so add variants only at the end.

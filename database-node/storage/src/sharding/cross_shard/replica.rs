@@ -15,16 +15,16 @@ use super::{
 };
 use crate::declared::Limit;
 use crate::embedded::database::Database;
-use crate::embedded::storage::StateStore;
 use crate::error::StorageError;
 use crate::layout::catalog::{DatabaseEntry, DatabaseState};
-use crate::layout::keys::{self, Space};
-use crate::layout::records;
+use crate::layout::extent::Extent;
+use crate::layout::partitioner::Partitioner;
+use crate::layout::{keys, records};
 use crate::machine::Scope;
 use crate::reads::point_in_time::{CapturedState, PointInTime};
 use crate::reads::reading;
-use crate::sharding::extent::Extent;
-use crate::sharding::partitioner::Partitioner;
+use crate::store::encrypted::StateStore;
+use crate::store::key_prefixes::Space;
 use crate::store::{Cursor, OrderedStore, Snapshot, StoreError};
 
 /// The shard behind a [`Database`]. Its methods fail with [`Error::Closed`] once the replica is removed.

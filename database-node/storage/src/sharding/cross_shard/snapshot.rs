@@ -13,11 +13,11 @@ use super::monitor::Recording;
 use super::{Monitor, ShardRead, ShardResponse};
 use crate::declared::Limit;
 use crate::error::StorageError;
+use crate::layout::block::segment_layout::SegmentLayout;
 use crate::layout::catalog::{DatabaseId, ViewState};
 use crate::machine::Scope;
 use crate::reads::feed;
 use crate::reads::point_in_time::{CapturedState, PointInTime};
-use crate::recovery::SegmentLayout;
 use crate::store::{OrderedStore, Overlaid, Overlay};
 
 /// What the shards of a snapshot must agree on. [`Bounds::max`] combines them.

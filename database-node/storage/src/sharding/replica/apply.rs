@@ -6,12 +6,14 @@ use pliantdb_core::APPLY_VERSION;
 use pliantdb_core::access::Accounts;
 
 use super::local_data::delete_removed_views;
-use super::{GroupState, LogEntry, Position, records};
+use super::{GroupState, LogEntry};
 use crate::error::StorageError;
 use crate::layout::catalog::{DatabaseMetadata, StoredDatabase};
 use crate::layout::keys::{self, GroupRecord};
+use crate::layout::records::Applied;
+use crate::layout::shard::{self, Position};
 use crate::machine::recovery::RecoveryState;
-use crate::machine::{Applied, Applier, CommandResult, Scope, check_command};
+use crate::machine::{Applier, CommandResult, Scope, check_command};
 use crate::repack::{RepackOperation, RunWriter, SegmentStatus, Transition};
 use crate::sharding::cross_shard::{Entry, EntryResult, Locks, ShardCommand, ShardOperation, ShardOutcome};
 use crate::store::{Batch, Durability, KeyRange, OrderedStore, StoreError};
@@ -260,7 +262,7 @@ impl<S: OrderedStore> GroupState<S> {
     fn put_position(&self, batch: &mut Batch, position: &Position) -> Result<(), StorageError> {
         batch.put(
             keys::group_record(self.group, GroupRecord::Position),
-            records::encode_position(position)?,
+            shard::encode_position(position)?,
         );
         Ok(())
     }

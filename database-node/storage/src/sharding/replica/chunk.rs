@@ -16,8 +16,8 @@ use pliantdb_core::GroupId;
 use serde::{Deserialize, Serialize};
 
 use super::records::Head;
+use crate::layout::extent::Extent;
 use crate::layout::keys;
-use crate::sharding::extent::Extent;
 use crate::store::StoreError;
 
 /// The version that this build writes.

@@ -9,13 +9,12 @@ use pliantdb_core::{Error, Message};
 use super::GroupState;
 use crate::embedded::apis::Apis;
 use crate::embedded::database::Database;
-use crate::embedded::storage::StateStore;
-use crate::engine::housekeeping;
 use crate::engine::proposer::Proposer;
-use crate::engine::{Engine, EngineParts};
+use crate::engine::{Engine, EngineParts, housekeeping};
 use crate::error::StorageError;
 use crate::machine::Scope;
 use crate::store::OrderedStore;
+use crate::store::encrypted::StateStore;
 
 impl GroupState<StateStore> {
     /// Returns the shard's database. The shard must cover all of its slots. Reads see what this replica has applied.

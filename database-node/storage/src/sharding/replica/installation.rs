@@ -23,9 +23,9 @@ use super::staging::{self, StagedRecord};
 use super::{GroupState, chunk};
 use crate::error::StorageError;
 use crate::layout::counts::Tallies;
+use crate::layout::extent::Extent;
 use crate::layout::keys::{self, GroupRecord};
 use crate::layout::records::corrupt;
-use crate::sharding::extent::Extent;
 use crate::store::{Batch, BatchNumber, Cursor, Durability, OrderedStore, Snapshot, StoreError, TableId};
 
 /// Whether an installation has started but not finished. The group has no replica until [`install`] finishes it.

@@ -11,13 +11,13 @@ use super::records::Head;
 use crate::engine::proposer::LocalWriter;
 use crate::error::StorageError;
 use crate::layout::catalog::{DatabaseMetadata, SharedCatalog, StoredDatabase, ViewRecord};
-use crate::layout::records;
+use crate::layout::extent::Extent;
+use crate::layout::location::EntryLocation::Local;
 use crate::layout::segment_map::SegmentMap;
+use crate::layout::{location, records};
 use crate::reads::feed::Changes;
 use crate::sharding::cross_shard::Locks;
-use crate::sharding::extent::Extent;
 use crate::store::{Batch, Durability, OrderedStore, Snapshot, StoreError};
-use crate::views::location::{self, EntryLocation::Local};
 
 /// Writes local data for as long as the replica exists.
 #[derive(Debug)]

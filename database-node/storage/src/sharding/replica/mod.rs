@@ -24,7 +24,7 @@ mod database;
 mod installation;
 pub(super) mod local_data;
 mod receiver;
-pub(super) mod records;
+pub(crate) mod records;
 mod recovery;
 mod requests;
 mod size;
@@ -32,18 +32,14 @@ mod snapshot;
 mod staging;
 mod state;
 
-use std::ops::Range;
-
-use pliantdb_core::{Command, DatabaseName, GroupId, Subslot, Timestamp};
-use serde::{Deserialize, Serialize};
+use pliantdb_core::{Command, GroupId};
 
 use crate::error::StorageError;
-use crate::layout::catalog::{DatabaseEntry, DatabaseId, DatabaseMetadata};
-use crate::layout::keys::GroupRecord;
-use crate::sharding::extent::Extent;
+use crate::layout::catalog::DatabaseMetadata;
+pub use crate::layout::shard::{Position, Shard};
 #[doc(hidden)]
 pub use crate::sharding::split_merge::{Handover, HandoverCommand, Released, hand_over, released_to};
-use crate::store::{Batch, Snapshot, StoreError};
+use crate::store::Batch;
 pub use chunk::Chunk;
 #[cfg(test)]
 pub(crate) use chunk::decode as decode_chunk;
@@ -63,93 +59,6 @@ pub use {
     size::{ShardSize, estimate_size, rehearse_transfer},
 };
 
-/// The range of a database's slots that a group owns.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Shard {
-    /// The database's name.
-    pub database: DatabaseName,
-    /// The database's id and slot count.
-    pub entry: DatabaseEntry,
-    /// The first slot of the shard. Here and in `end_slot`, a value from 32,768 on encodes a fraction of a slot.
-    pub first_slot: u16,
-    /// The end of the slot range, exclusive.
-    pub end_slot: u16,
-}
-
-impl Shard {
-    #[doc(hidden)]
-    #[must_use]
-    pub fn new(database: DatabaseName, entry: DatabaseEntry, range: Range<Subslot>) -> Self {
-        Self {
-            database,
-            entry,
-            first_slot: range.start.code(),
-            end_slot: range.end.code(),
-        }
-    }
-
-    #[doc(hidden)]
-    #[must_use]
-    pub fn range(&self) -> Range<Subslot> {
-        Subslot::from_code(self.first_slot)..Subslot::from_code(self.end_slot)
-    }
-
-    /// Another shard of the same database.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_range(&self, range: Range<Subslot>) -> Self {
-        Self::new(self.database.clone(), self.entry, range)
-    }
-
-    /// The slots that the shard has wholly or in part. A group that is about to receive its first slots, or has given up its
-    /// last, has none.
-    #[must_use]
-    pub fn slots(&self) -> Range<u16> {
-        let Range { start, end } = self.range();
-        start.slot()..if start < end { end.next_slot() } else { end.slot() }
-    }
-
-    /// Whether the shard has all slots of its database.
-    #[must_use]
-    pub fn is_whole(&self) -> bool {
-        self.range() == self.entry.slots.subslots()
-    }
-
-    /// Returns the validated slot range.
-    ///
-    /// # Errors
-    /// [`StorageError::InvalidShard`] if the range is out of bounds, or the database id is 0.
-    pub(super) fn extent(&self) -> Result<Extent, StorageError> {
-        let (Self { database, entry, .. }, Range { start, end }) = (self, self.range());
-        let count = entry.slots.get();
-        if entry.id < DatabaseId::FIRST {
-            return Err(StorageError::InvalidShard(format!(
-                "a shard of the database {database:?} has the reserved database id 0"
-            )));
-        }
-        if start > end || !entry.slots.has_boundary(start) || !entry.slots.has_boundary(end) {
-            return Err(StorageError::InvalidShard(format!(
-                "a shard of the database {database:?} has the invalid slot range {start}..{end}; \
-                 it must be a part of 0..{count}"
-            )));
-        }
-        Ok(Extent::new(*entry, start..end))
-    }
-}
-
-/// A group's applied log position.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Position {
-    /// The index of the last entry applied; 0 for none.
-    pub index: u64,
-    /// The term of that entry.
-    pub term: u64,
-    /// The timestamp of the last command applied.
-    pub timestamp: Timestamp,
-    /// Opaque data of the consensus layer, such as the membership.
-    pub config: Vec<u8>,
-}
-
 /// Adds a replica's metadata to `batch`, for a shard whose data is already in the store.
 pub(crate) fn put_head(
     group: GroupId,
@@ -165,24 +74,6 @@ pub(crate) fn put_head(
         position: position.clone(),
     };
     Ok(head.write(group, batch)?)
-}
-
-/// The timestamp of the group's last applied command in the snapshot.
-pub(crate) fn applied_at(snapshot: &impl Snapshot, group: GroupId) -> Result<Timestamp, StoreError> {
-    let position = records::get(snapshot, group, GroupRecord::Position, records::decode_position)?;
-    Ok(position.unwrap_or_default().timestamp)
-}
-
-/// Returns the database `name` if the group has a shard of it in the snapshot.
-pub(crate) fn database_at(
-    snapshot: &impl Snapshot,
-    group: GroupId,
-    name: &DatabaseName,
-) -> Result<Option<DatabaseEntry>, StoreError> {
-    let shard = records::get(snapshot, group, GroupRecord::Shard, records::decode_shard)?;
-    Ok(shard
-        .filter(|shard| shard.database == *name)
-        .map(|shard| shard.entry))
 }
 
 /// An entry of a group's log, to be applied.

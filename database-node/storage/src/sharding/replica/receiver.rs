@@ -15,6 +15,7 @@ use crate::error::StorageError;
 use crate::layout::counts::Tallies;
 use crate::layout::keys::{self, GroupRecord};
 use crate::layout::records::{decode, encode};
+use crate::layout::shard;
 use crate::store::{
     Batch, Durability, LARGE_VALUE, OrderedStore, Snapshot, StoreError, TableId, TableWriter,
 };
@@ -32,7 +33,7 @@ pub(super) struct StagedTables {
 
 impl StagedTables {
     pub(super) fn read(snapshot: &impl Snapshot, group: GroupId) -> Result<Option<Self>, StoreError> {
-        records::get(snapshot, group, GroupRecord::Tables, |value| {
+        shard::get(snapshot, group, GroupRecord::Tables, |value| {
             decode("staged tables", value)
         })
     }

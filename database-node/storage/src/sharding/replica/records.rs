@@ -3,13 +3,15 @@
 use pliantdb_core::{GroupId, Order};
 use serde::{Deserialize, Serialize};
 
-use super::{Position, Shard};
 use crate::error::StorageError;
 use crate::layout::catalog::{DatabaseMetadata, StoredDatabase};
+use crate::layout::extent::Extent;
 use crate::layout::keys::{self, GroupRecord};
 use crate::layout::records::{self, corrupt};
 use crate::layout::segment_map::SegmentMap;
-use crate::sharding::extent::Extent;
+use crate::layout::shard::{
+    Position, Shard, decode_position, decode_shard, encode_position, encode_shard, get,
+};
 use crate::store::{Batch, Cursor, KeyRange, Snapshot, StoreError};
 
 /// A replica's metadata.
@@ -64,17 +66,6 @@ impl Head {
 pub(super) struct Installing {
     /// The replica's old and new shards. Both are wiped.
     pub(super) shards: Vec<Shard>,
-}
-
-pub(in crate::sharding) fn get<T>(
-    snapshot: &impl Snapshot,
-    group: GroupId,
-    record: GroupRecord,
-    decode: impl FnOnce(&[u8]) -> Result<T, StoreError>,
-) -> Result<Option<T>, StoreError> {
-    snapshot
-        .get(&keys::group_record(group, record), decode)?
-        .transpose()
 }
 
 /// Returns the groups that have any stored record, in order.
@@ -132,22 +123,6 @@ pub(super) fn check_slots_free(
         }
     }
     Ok(())
-}
-
-pub(super) fn encode_shard(shard: &Shard) -> Result<Vec<u8>, StoreError> {
-    records::encode("group shard", shard)
-}
-
-pub(super) fn decode_shard(value: &[u8]) -> Result<Shard, StoreError> {
-    records::decode("group shard", value)
-}
-
-pub(super) fn encode_position(position: &Position) -> Result<Vec<u8>, StoreError> {
-    records::encode("group position", position).map(crate::layout::counts::mark_maintained)
-}
-
-pub(super) fn decode_position(value: &[u8]) -> Result<Position, StoreError> {
-    records::decode("group position", value)
 }
 
 pub(super) fn encode_installing(installing: &Installing) -> Result<Vec<u8>, StoreError> {

@@ -2,10 +2,11 @@
 
 use super::receiver::recover_tables;
 use super::records::{self, Head};
+use crate::directory::upgrade;
 use crate::error::StorageError;
 use crate::layout::keys::{self, GroupRecord};
+use crate::layout::shard;
 use crate::store::{Batch, Durability, OrderedStore};
-use crate::upgrade;
 
 /// Must be called before any replica is opened.
 pub fn recover(store: &impl OrderedStore) -> Result<(), StorageError> {
@@ -18,7 +19,7 @@ pub fn recover(store: &impl OrderedStore) -> Result<(), StorageError> {
         };
         let (key, marked) = (
             keys::group_record(group, GroupRecord::Position),
-            records::encode_position(&head.position)?,
+            shard::encode_position(&head.position)?,
         );
         upgrade::discard_stale_counts(&snapshot, &key, &marked, &[head.shard.entry], &mut batch)?;
     }

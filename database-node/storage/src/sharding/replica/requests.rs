@@ -10,13 +10,13 @@ use crate::engine;
 use crate::error::StorageError;
 use crate::layout::catalog::DatabaseState;
 use crate::layout::keys;
+use crate::layout::partitioner::Partitioner;
 use crate::machine::Scope;
 use crate::reads::point_in_time::{CapturedState, PointInTime};
 use crate::reads::{reading, values};
 use crate::sharding::cross_shard::{
     ArchiveRead, BlockPage, Observation, ShardRead, ShardSnapshot, loaded_blocks, observe,
 };
-use crate::sharding::partitioner::Partitioner;
 use crate::store::OrderedStore;
 
 impl<S: OrderedStore> GroupState<S> {

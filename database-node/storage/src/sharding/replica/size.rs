@@ -9,12 +9,13 @@ use std::ops::AddAssign;
 use pliantdb_core::GroupId;
 
 use super::receiver::remove_tables;
-use super::{Chunk, GroupSnapshot, Shard, chunk};
+use super::{Chunk, GroupSnapshot, chunk};
 use crate::error::StorageError;
+use crate::layout::extent::Extent;
 use crate::layout::segment::Descriptor;
+use crate::layout::shard::Shard;
 use crate::layout::{counts, keys};
-use crate::sharding::extent::Extent;
-use crate::store::{Batch, Cursor, KeyRange, OrderedStore, Snapshot, StoreError};
+use crate::store::{Batch, Cursor, KeyRange, OrderedStore, Snapshot, StoreError, key_prefixes};
 
 /// The disk space that a sample covers. The store measures in blocks of 16 KiB.
 const SAMPLE_BYTES: u64 = 64 << 10;
@@ -82,7 +83,7 @@ fn estimate_range(
             start: key.to_vec(),
             ..KeyRange::prefixed(keys::family(key))
         };
-        let tally = keys::collection_of(key).map(|prefix| counts::read(snapshot, prefix));
+        let tally = key_prefixes::collection_of(key).map(|prefix| counts::read(snapshot, prefix));
         size += match tally.transpose()?.flatten() {
             Some(tally) => ShardSize {
                 bytes: tally.bytes.unsigned_abs(),

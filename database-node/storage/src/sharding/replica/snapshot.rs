@@ -6,9 +6,9 @@ use pliantdb_core::GroupId;
 
 use super::chunk::{self, Chunk, Header};
 use super::records::Head;
-use super::{Position, Shard};
 use crate::error::StorageError;
 use crate::layout::keys;
+use crate::layout::shard::{Position, Shard};
 use crate::store::{Cursor, Holds, KeyRange, OrderedStore, Snapshot};
 
 /// An immutable copy of a shard, read in chunks. While it exists, its store stays open and keeps overwritten and

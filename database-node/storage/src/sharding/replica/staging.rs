@@ -8,6 +8,7 @@ use super::records::{self, Head};
 use crate::error::StorageError;
 use crate::layout::keys::{self, GroupRecord};
 use crate::layout::records as encoding;
+use crate::layout::shard;
 use crate::store::{Batch, Durability, KeyRange, OrderedStore, Snapshot, StoreError};
 
 /// The progress of a staged snapshot.
@@ -35,7 +36,7 @@ pub(super) struct StagedRecord {
 impl StagedRecord {
     pub(super) fn read(snapshot: &impl Snapshot, group: GroupId) -> Result<Option<Self>, StoreError> {
         let decode = |value: &[u8]| encoding::decode("staged snapshot", value);
-        records::get(snapshot, group, GroupRecord::Staged, decode)
+        shard::get(snapshot, group, GroupRecord::Staged, decode)
     }
 
     pub(super) fn progress(&self) -> Staged {
@@ -179,7 +180,7 @@ pub(super) fn delete(group: GroupId, batch: &mut Batch) {
 }
 
 pub(super) fn check_not_installing(snapshot: &impl Snapshot, group: GroupId) -> Result<(), StorageError> {
-    match records::get(
+    match shard::get(
         snapshot,
         group,
         GroupRecord::Installing,

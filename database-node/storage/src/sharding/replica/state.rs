@@ -5,21 +5,22 @@ use std::sync::{Arc, Weak};
 use pliantdb_core::GroupId;
 use pliantdb_core::sync::Mutex;
 
+use super::GroupSnapshot;
 use super::local_data::{LocalData, delete_local_data};
 use super::records::{self, Head};
-use super::{GroupSnapshot, Position, Shard};
 use crate::engine::Engine;
 use crate::engine::progress::Progress;
 use crate::error::StorageError;
 use crate::layout::catalog::{Catalog, DatabaseMetadata, SharedCatalog, StoredDatabase};
+use crate::layout::extent::Extent;
 use crate::layout::keys;
 use crate::layout::segment::Descriptor;
 use crate::layout::segment_map::SegmentMap;
+use crate::layout::shard::{Position, Shard};
 use crate::machine::log_clock::LogClock;
 use crate::machine::recovery::RecoveryState;
 use crate::repack::{RunWriter, SegmentStatus, remove_output_tables, stray_tables};
 use crate::sharding::cross_shard::{Locks, Monitor};
-use crate::sharding::extent::Extent;
 use crate::store::{Batch, BatchNumber, Durability, KeyRange, OrderedStore};
 
 /// A group's replica in a store: its shard's data and its applied log position.

@@ -21,7 +21,7 @@ use hashbrown::HashTable;
 use pliantdb_core::sync::Mutex;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::layout::keys::Space;
+use crate::store::key_prefixes::Space;
 use crate::store::{Batch, Change};
 
 const PARTITIONS: usize = 256;

@@ -10,8 +10,7 @@ use rocksdb::ReadOptions;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::RocksStore;
-use crate::layout::keys;
-use crate::store::{Batch, Change, KeyRange};
+use crate::store::{Batch, Change, KeyRange, key_prefixes};
 
 /// With more keys for each word, a quarter of the answers would be false positives.
 const MAX_KEYS_PER_WORD: usize = 20;
@@ -46,7 +45,7 @@ impl KeyFilter {
 
     /// The index of a key's word and its bits. `None` if the key's collection is not tracked.
     fn position(&self, key: &[u8]) -> Option<(usize, u64)> {
-        if !*self.collections.get(keys::collection_of(key)?)? {
+        if !*self.collections.get(key_prefixes::collection_of(key)?)? {
             return None;
         }
         let hash = xxh3_64(key);
@@ -88,7 +87,7 @@ impl RocksStore {
         slot.take_if(|filter| filter.bulk_changes != bulk_changes);
         let filter = slot.get_or_insert_with(|| KeyFilter::new(bulk_changes));
         filter.last_used = Instant::now();
-        for collection in keys.iter().filter_map(|key| keys::collection_of(key)) {
+        for collection in keys.iter().filter_map(|key| key_prefixes::collection_of(key)) {
             if filter.collections.len() < MAX_COLLECTIONS && !filter.collections.contains_key(collection) {
                 let is_empty = self.is_surely_empty(collection);
                 filter.collections.insert(collection.to_vec(), is_empty);

@@ -5,9 +5,9 @@ use rocksdb::{
     LogLevel, Options, SliceTransform, WriteBufferManager,
 };
 
-use crate::layout::keys;
 use crate::resources::memory::MemoryPlan;
 use crate::resources::open_files;
+use crate::store::key_prefixes;
 
 /// Maximum memtable size of a log store.
 pub(super) const LOG_BUFFER: usize = 8 << 20;
@@ -132,11 +132,11 @@ pub(super) fn options(cache: &Cache, memory: MemoryPlan, kind: Kind) -> Result<O
         // The filters also tell which slots have entries with a view key. Any other iterator needs a total-order seek.
         options.set_prefix_extractor(SliceTransform::create(
             ENTRY_PREFIXES,
-            |key| keys::entry_prefix(key).unwrap_or(key),
+            |key| key_prefixes::entry_prefix(key).unwrap_or(key),
             Some(|key| {
                 // A compaction filter would also see each key, but it makes RocksDB read every blob.
                 super::compaction_pacing::count_key();
-                keys::entry_prefix(key).is_some()
+                key_prefixes::entry_prefix(key).is_some()
             }),
         ));
     }

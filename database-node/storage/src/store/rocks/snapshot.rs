@@ -13,8 +13,7 @@ use super::iterator_pool::IteratorPool;
 use super::reclamation::ReaderGuard;
 use super::value_files::{Reader, ValueFiles, read_value};
 use super::{RocksStore, store_error};
-use crate::layout::keys;
-use crate::store::{Cursor, Holds, KeyRange, OrderedStore, Snapshot, StoreError};
+use crate::store::{Cursor, Holds, KeyRange, OrderedStore, Snapshot, StoreError, key_prefixes};
 
 /// With more keys, a merged scan is faster, because it can stop at the end of a page.
 const FEW_KEYS: usize = 64;
@@ -151,7 +150,7 @@ impl Snapshot for RocksSnapshot<'_> {
         let last_view = prefixes
             .iter()
             .max()
-            .and_then(|last| last.get(..keys::VIEW_PREFIX_BYTES));
+            .and_then(|last| last.get(..key_prefixes::VIEW_PREFIX_BYTES));
         let Some(end) = last_view.and_then(|view| KeyRange::prefixed(view).end) else {
             return Ok(prefixes.is_empty().then(Vec::new));
         };
@@ -178,7 +177,7 @@ fn seek_prefixes(
 ) -> Result<Option<Vec<Vec<u8>>>, StoreError> {
     let mut found = Vec::new();
     for prefix in prefixes {
-        if keys::entry_prefix(prefix) != Some(prefix) {
+        if key_prefixes::entry_prefix(prefix) != Some(prefix) {
             return Ok(None);
         }
         // One iterator serves all prefixes, and the Bloom filters spare it most files.

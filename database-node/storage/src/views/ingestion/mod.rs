@@ -20,10 +20,10 @@ use super::{ResolvedView, ViewRuntime, store_result};
 use crate::engine::Engine;
 use crate::engine::ingestion::{EMITTED_TABLE, ENTRIES_TABLE, TableSource, remove_tables};
 use crate::engine::writer::Writer;
-use crate::layout::keys::{self, Space};
 use crate::layout::segment::Segment;
-use crate::layout::{counts, records};
+use crate::layout::{counts, keys, records};
 use crate::machine::views::numbered;
+use crate::store::key_prefixes::Space;
 use crate::store::{Batch, OrderedStore, SequentialReader, Snapshot, Tables};
 
 /// A segment with fewer documents is not worth a flush and two table files.

@@ -10,11 +10,11 @@ use pliantdb_core::{
 use serde::{Deserialize, Serialize};
 
 use super::*;
+use crate::directory::disk_space::DiskSpace;
 use crate::encryption::SecretKey;
 use crate::engine::standalone::Standalone;
 use crate::error::StorageError;
 use crate::layout::catalog::ViewState;
-use crate::resources::disk_space::DiskSpace;
 use crate::resources::memory::MemoryPlan;
 use crate::store::{Cursor, EncryptedStore, MemoryStore, RocksStore};
 

@@ -19,9 +19,10 @@ use pliantdb_core::{Error, Order, Timestamp, ViewSchema};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{ResolvedView, store_result};
-use crate::layout::keys::{self, Space};
+use crate::layout::keys;
 use crate::layout::records::{self, Partial};
 use crate::layout::segment::Segment;
+use crate::store::key_prefixes::Space;
 use crate::store::{Cursor, KeyRange, Snapshot, StoreError};
 
 /// Trailing zero bits that an entry's hash needs, per level, to start a run.

@@ -6,13 +6,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use pliantdb_core::{DatabaseName, SlotCount, Timestamp};
 
 use crate::layout::catalog::{DatabaseEntry, DatabaseId};
+use crate::layout::reserved::Policy;
 use crate::recovery::archive::index::{Event, Index, OwnBase};
 use crate::recovery::archive::inventory::BaseEntry;
 use crate::recovery::archive::jobs::{self, Task};
 use crate::recovery::archive::ranges::Coverage;
 use crate::recovery::archive::segment::{Chunk, FORMAT, Log, Segment};
 use crate::recovery::archive::{Archive, BackupEntry, Inventory, Time};
-use crate::recovery::protocol::{DatabaseDescription, Description, Policy};
+use crate::recovery::protocol::{DatabaseDescription, Description};
 use crate::recovery::{Object, RecoveryError};
 
 pub const INTERVAL: u64 = 10_000;

@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
-    struct Field(#[serde(with = "crate::recovery::shared_bytes")] Bytes);
+    struct Field(#[serde(with = "crate::layout::block::shared_bytes")] Bytes);
 
     #[test]
     fn only_a_field_that_fills_most_of_the_input_shares_its_buffer() {

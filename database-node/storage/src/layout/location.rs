@@ -8,11 +8,10 @@ use std::ops::Range;
 use pliantdb_core::{Slot, Timestamp, ViewId, ViewPolicy};
 
 use crate::layout::catalog::DatabaseId;
-use crate::layout::keys;
-use crate::layout::records;
+use crate::layout::extent::Extent;
 use crate::layout::segment::Segment;
 use crate::layout::segment_map::SegmentMap;
-use crate::sharding::extent::Extent;
+use crate::layout::{keys, records};
 use crate::store::{KeyRange, Snapshot, StoreError};
 
 /// Added to the id of a packed segment. No lower id is that of a local segment.

@@ -68,7 +68,7 @@ impl SegmentLayout {
     }
 
     /// The index and the end of the segment that contains a subslot.
-    pub(super) fn find(&self, subslot: Subslot) -> Option<(usize, Subslot)> {
+    pub(crate) fn find(&self, subslot: Subslot) -> Option<(usize, Subslot)> {
         let next = self.boundaries.partition_point(|boundary| *boundary <= subslot);
         Some((next.checked_sub(1)?, *self.boundaries.get(next)?))
     }

@@ -8,17 +8,21 @@
 //! Numbers are little-endian, and a byte string starts with its length in LEB128. Keys lack the database id and the segment. None of
 //! the encodings has a header, so each can be concatenated. An LZ4 block has only whole changes.
 
+pub(crate) mod segment_layout;
+pub mod shared_bytes;
+
 use std::iter;
 use std::ops::Range;
 
 use pliantdb_core::{Subslot, Timestamp, ViewId};
 
-use super::SegmentLayout;
 use crate::layout::catalog::{DatabaseId, DatabaseMetadata};
-use crate::layout::keys::{self, Space};
+use crate::layout::keys;
 use crate::layout::records::{self, corrupt};
 use crate::layout::segment::Segment;
+use crate::store::key_prefixes::Space;
 use crate::store::{Batch, Change, KeyRange, StoreError};
+use segment_layout::SegmentLayout;
 
 const PUT: u8 = 1;
 const DELETE: u8 = 2;
@@ -115,7 +119,7 @@ pub fn plain_size(compressed: &[u8]) -> Result<usize, StoreError> {
     frames(compressed).try_fold(0_usize, |size, frame| Ok(size.saturating_add(frame?.0)))
 }
 
-pub(super) fn frames(compressed: &[u8]) -> impl Iterator<Item = Result<(usize, &[u8]), StoreError>> {
+pub(crate) fn frames(compressed: &[u8]) -> impl Iterator<Item = Result<(usize, &[u8]), StoreError>> {
     Decoder(compressed).repeat("compressed block", |decoder| {
         let [plain, length] = [decoder.array()?, decoder.array()?].map(u32::from_le_bytes);
         Some((plain as usize, decoder.take(length as usize)?))
