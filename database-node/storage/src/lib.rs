@@ -59,12 +59,12 @@ mod error;
 mod fuzz;
 #[allow(missing_docs)]
 mod layout;
+#[allow(missing_docs)]
 pub mod machine;
 pub mod node;
 mod reads;
 #[doc(hidden)]
 pub mod recovery;
-mod repack;
 mod resources;
 mod sharding;
 pub mod store;

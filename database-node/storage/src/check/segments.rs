@@ -7,7 +7,7 @@ use crate::layout::keys;
 use crate::layout::location::LOCAL_OFFSET;
 use crate::layout::segment::Segment;
 use crate::layout::segment_map::SegmentMap;
-use crate::repack::{Owner, Progress, owner};
+use crate::machine::repack::{Owner, Progress, owner};
 use crate::store::key_prefixes::Space;
 use crate::store::{PointReader, Snapshot, SnapshotReader};
 

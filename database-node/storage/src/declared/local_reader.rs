@@ -6,10 +6,10 @@ use std::thread;
 use pliantdb_core::{CollectionName, DatabaseName, Error};
 use pliantdb_query::{Partial, Read, Reader};
 
-use super::limit::Limit;
-use super::part::Part;
 use crate::engine::Engine;
 use crate::layout::{counts, keys};
+use crate::reads::declared::limit::Limit;
+use crate::reads::declared::part::Part;
 use crate::reads::point_in_time::PointInTime;
 use crate::store::{OrderedStore, Snapshot};
 

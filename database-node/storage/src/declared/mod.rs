@@ -8,11 +8,8 @@
 
 mod find;
 mod interface;
-mod limit;
 mod local_reader;
-mod part;
 pub(crate) mod record;
-mod store;
 mod tasks;
 mod writes;
 
@@ -25,11 +22,8 @@ use pliantdb_query::Schema;
 
 use crate::engine::Engine;
 use crate::layout::catalog::{DatabaseId, StoredDatabase};
-use crate::reads::reading::Found;
+use crate::machine::schema_records;
 use crate::store::{OrderedStore, PointReader, SnapshotReader};
-pub use limit::INLINE_BYTES;
-pub(crate) use limit::Limit;
-pub(crate) use store::SnapshotStore;
 
 /// The latest compiled schema of each database.
 #[derive(Default)]
@@ -46,7 +40,7 @@ impl DeclaredSchemas {
         store: &impl PointReader,
         state: &StoredDatabase,
     ) -> Result<Option<Arc<Schema>>, Error> {
-        let Some(pointer) = record::pointer(&state.makeup) else {
+        let Some(pointer) = schema_records::pointer(&state.makeup) else {
             return Ok(None);
         };
         let (id, generation) = (state.entry.id, pointer.version);
@@ -136,14 +130,5 @@ pub(crate) fn documents_of<'r>(
             Some((&query.collection, &mut rows.documents))
         }
         _ => None,
-    }
-}
-
-impl Found {
-    pub(crate) fn document_mut(&mut self) -> Option<&mut Document> {
-        match self {
-            Self::Document(document) => Some(document),
-            Self::Nothing | Self::Larger(_) => None,
-        }
     }
 }

@@ -10,50 +10,26 @@ use std::thread;
 
 use pliantdb_core::{
     Body, DatabaseName, Error, Expiry, KeyAction, KeyCondition, KeyListing, KeyName, NamespaceName,
-    Operation, Request, Response, SchemaName, Subslot, ViewDefinition, ViewPolicy,
+    Operation, Request, Response, Subslot, ViewDefinition, ViewPolicy,
 };
 use pliantdb_query::admin::Stored;
-use pliantdb_query::{RESERVED_PREFIX, Schema, is_reserved};
+use pliantdb_query::{RESERVED_PREFIX, Schema};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::embedded::database::Database;
 use crate::error::StorageError;
-use crate::layout::catalog::{DatabaseEntry, DatabaseMetadata};
+use crate::layout::catalog::DatabaseEntry;
 use crate::layout::keys;
 use crate::layout::segment_map::SegmentMap;
-use crate::machine::schema_records;
+use crate::machine::schema_records::{self, NAME};
 use crate::store::PointReader;
 
-/// The namespace of the records, the collection of the pointer, and the schema name of the command.
-pub(crate) const NAME: &str = "pliantdb.schema";
 /// The size of all copies of a record.
 const MAX_STORED_BYTES: usize = 64 << 20;
 /// From this apply version on, a record can say when `shardBy` changed.
 const RESHARDED_VERSION: u16 = 12;
 /// Concurrent writes share a sync.
 const WRITERS: usize = 8;
-
-pub(crate) fn is_pointer(view: &ViewDefinition) -> bool {
-    view.collection.as_str() == NAME && is_reserved(view.name.as_str())
-}
-
-pub(crate) fn pointer(metadata: &DatabaseMetadata) -> Option<&ViewDefinition> {
-    metadata
-        .views
-        .iter()
-        .map(|view| &view.definition)
-        .find(|view| is_pointer(view))
-}
-
-/// The new pointer, if a `DefineSchema` replaces the declared views. Its version is the generation that it replaces.
-pub(crate) fn proposed_pointer<'v>(
-    schema: &SchemaName,
-    views: &'v [ViewDefinition],
-) -> Option<&'v ViewDefinition> {
-    views
-        .iter()
-        .find(|view| schema.as_str() == NAME && is_pointer(view))
-}
 
 /// The key of a write to some subslots: the pointer's name, and the first number that makes it hash to one of them.
 fn key_in(

@@ -11,8 +11,8 @@ use pliantdb_query::admin::AcceptedCall;
 use pliantdb_query::{Model, Parameters, Schema};
 use pliantdb_queue::{SCHEMA_LOCK, Task, UNFINISHED};
 
-use super::record;
 use crate::embedded::database::Database;
+use crate::machine::schema_records;
 
 /// How long a change waits for tasks, or for the lock.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -122,7 +122,7 @@ fn lock(database: &Database) -> Result<Body, Error> {
 /// Returns the holder after the change.
 fn change_lock(database: &Database, action: KeyAction) -> Result<Option<Body>, Error> {
     let (namespace, key) = (
-        record::NAME.parse()?,
+        schema_records::NAME.parse()?,
         SCHEMA_LOCK.parse().map_err(Error::invalid)?,
     );
     match database.execute(Request::ChangeKey {

@@ -8,7 +8,6 @@ use pliantdb_core::{Body, Document, Order};
 use pliantdb_query::{Schema, is_guard_collection};
 
 use super::line::{FORMAT, Line, Totals};
-use crate::declared::record;
 use crate::embedded::storage::Storage;
 use crate::error::StorageError;
 use crate::layout::catalog::StoredDatabase;
@@ -16,7 +15,7 @@ use crate::layout::inspect::{self, ParsedKey};
 use crate::layout::keys;
 use crate::layout::records::{self, corrupt};
 use crate::layout::segment_map::SegmentMap;
-use crate::machine::Scope;
+use crate::machine::{Scope, schema_records};
 use crate::sharding::cross_shard::storage_error;
 use crate::store::{Cursor, OrderedStore, Snapshot, SnapshotReader};
 
@@ -67,7 +66,7 @@ pub fn dump(storage: &Storage, mut out: impl Write) -> Result<Totals, DumpError>
             let value =
                 Body::of(&schema.settled_record()).map_err(|error| DumpError::Write(error.to_string()))?;
             write(Line::Value {
-                namespace: self::name("value", record::NAME.as_bytes())?,
+                namespace: self::name("value", schema_records::NAME.as_bytes())?,
                 key: self::name("value", b"current")?,
                 value,
                 expires: None,
@@ -119,7 +118,7 @@ fn content(key: &[u8], value: &[u8], declared: Option<&Schema>) -> Result<Option
                 body: document.body,
             }
         }
-        Some((_, ParsedKey::Value { namespace, .. })) if namespace == record::NAME.as_bytes() => {
+        Some((_, ParsedKey::Value { namespace, .. })) if namespace == schema_records::NAME.as_bytes() => {
             return Ok(None);
         }
         Some((_, ParsedKey::Value { namespace, key, .. })) => {

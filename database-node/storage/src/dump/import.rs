@@ -16,6 +16,7 @@ use crate::declared::record;
 use crate::embedded::storage::Storage;
 use crate::engine;
 use crate::error::StorageError;
+use crate::machine::schema_records;
 
 /// Maximum line length in bytes, which exceeds the largest document that a node accepts.
 const MAX_LINE: u64 = 257 << 20;
@@ -220,7 +221,7 @@ impl<'a> Loader<'a> {
                 };
                 Request::Transact(vec![Change { collection, action }])
             }
-            Line::Value { namespace, value, .. } if namespace.as_str() == record::NAME => {
+            Line::Value { namespace, value, .. } if namespace.as_str() == schema_records::NAME => {
                 let declared = database.map_or(Ok(()), |database| self.declare(line, database, &value));
                 return declared.map_err(|error| not_stored(line, error));
             }

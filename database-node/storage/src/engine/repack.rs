@@ -5,8 +5,8 @@ use pliantdb_core::DatabaseName;
 use crate::directory::disk_space::DiskSpace;
 use crate::error::StorageError;
 use crate::machine::StateMachine;
-use crate::repack::{RepackOperation, RepackProgress, STEP_BYTES};
-use crate::sharding::cross_shard::ShardOutcome;
+use crate::machine::repack::{RepackOperation, RepackProgress, STEP_BYTES};
+use crate::machine::transactions::operation::ShardOutcome;
 use crate::store::{OrderedStore, StoreError};
 
 /// A step needs space for this much, so that a repack gives up before it makes other writes fail.

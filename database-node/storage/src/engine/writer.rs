@@ -16,8 +16,8 @@ use crate::engine::proposer::{Done, LocalWriter, Proposer};
 use crate::engine::repack;
 use crate::error::StorageError;
 use crate::machine::log_clock::LogClock;
+use crate::machine::repack::RepackProgress;
 use crate::machine::{CommandResult, StateMachine};
-use crate::repack::RepackProgress;
 use crate::store::{Batch, OrderedStore, StoreError};
 
 /// How many writes can be queued for the writer. Further writes are rejected or block the caller.

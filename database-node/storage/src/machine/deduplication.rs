@@ -8,7 +8,7 @@ use pliantdb_core::{
 use super::{Applier, replay_rules};
 use crate::error::StorageError;
 use crate::layout::{keys, records};
-use crate::store::{OrderedStore, key_prefixes};
+use crate::store::OrderedStore;
 
 /// How long request ids are remembered, in milliseconds.
 pub(crate) const DEDUP_WINDOW_MS: u64 = DEDUPLICATION_WINDOW.as_millis() as u64;
@@ -124,6 +124,7 @@ mod tests {
     use crate::layout::segment::Segment;
     use crate::layout::segment_map::SegmentMap;
     use crate::machine::{CommandResult, Scope, StateMachine};
+    use crate::store::key_prefixes::Space;
     use crate::store::{Cursor, MemoryStore, Snapshot};
 
     const START: u64 = 1_000_000;
@@ -172,7 +173,7 @@ mod tests {
             let mut cursor = snapshot.scan(keys::database_range(id), Order::Ascending).unwrap();
             let mut count = 0;
             while let Some((key, _)) = cursor.entry() {
-                count += usize::from(keys::is_in(key, &[key_prefixes::Space::Requests]));
+                count += usize::from(keys::is_in(key, &[Space::Requests]));
                 cursor.advance().unwrap();
             }
             count

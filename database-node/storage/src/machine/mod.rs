@@ -6,12 +6,13 @@ mod documents;
 pub(crate) mod log_clock;
 mod pending;
 pub(crate) mod recovery;
+pub(crate) mod repack;
 pub(crate) mod replay_rules;
-mod scan_checks;
 mod schema;
 pub(crate) mod schema_records;
 mod scope;
-mod transactions;
+pub mod seeded_bugs;
+pub(crate) mod transactions;
 mod values;
 pub(crate) mod views;
 
@@ -29,13 +30,14 @@ pub use crate::layout::records::Applied;
 use crate::layout::records::{self, corrupt};
 use crate::layout::segment_map::SegmentMap;
 use crate::layout::{counts, keys};
-use crate::repack::{self, RepackOperation, SegmentStatus, Transition};
-use crate::sharding::cross_shard::{Locks, ShardOutcome};
 use crate::store::{Batch, Cursor, Durability, KeyRange, OrderedStore, Snapshot};
 pub(crate) use deduplication::DEDUP_WINDOW_MS;
 pub(crate) use pending::Pending;
 use recovery::RecoveryState;
+use repack::{RepackOperation, SegmentStatus, Transition};
 pub(crate) use scope::Scope;
+use transactions::locks::Locks;
+use transactions::operation::ShardOutcome;
 
 /// The first apply version.
 const OLDEST_VERSION: u16 = 1;

@@ -4,13 +4,12 @@ use pliantdb_core::{DatabaseName, Rejection, SchemaName, SlotCount, Timestamp, V
 use pliantdb_query::SHARD_BY_VIEW;
 
 use super::{Applier, replay_rules};
-use crate::declared::record;
 use crate::error::StorageError;
 use crate::layout::catalog::{DatabaseEntry, DatabaseMetadata, StoredDatabase, ViewRecord, ViewState};
-use crate::layout::keys;
-use crate::layout::records;
 use crate::layout::segment::Descriptor;
 use crate::layout::segment_map::SegmentMap;
+use crate::layout::{keys, records};
+use crate::machine::schema_records;
 use crate::store::OrderedStore;
 
 impl<S: OrderedStore> Applier<'_, S> {
@@ -68,8 +67,8 @@ impl<S: OrderedStore> Applier<'_, S> {
     ) -> Result<(), StorageError> {
         let state = self.database(database)?;
         let mut metadata = (*state.makeup).clone();
-        let pointer = record::proposed_pointer(schema, views);
-        match (pointer, record::pointer(&state.makeup)) {
+        let pointer = schema_records::proposed_pointer(schema, views);
+        match (pointer, schema_records::pointer(&state.makeup)) {
             // The proposal was repeated.
             (Some(new), Some(current)) if new.name == current.name => return Ok(()),
             (Some(new), current) if new.version != current.map_or(0, |current| current.version) => {
@@ -99,7 +98,7 @@ impl<S: OrderedStore> Applier<'_, S> {
             }
         }
         // The Rust schema and the declared schema each replace only their own views.
-        let has_declared = record::pointer(&state.makeup).is_some();
+        let has_declared = schema_records::pointer(&state.makeup).is_some();
         let is_replaced = |view: &mut ViewRecord| (has_declared && view.is_declared()) == pointer.is_some();
         let mut before: Vec<_> = metadata.views.extract_if(.., is_replaced).collect();
         for definition in views {

@@ -5,13 +5,14 @@
 
 use std::collections::BTreeMap;
 
-use pliantdb_core::{Body, KeyAction, KeyOutcome, KeyStatus, Rejection, Timestamp, ViewDefinition};
-use pliantdb_query::RESERVED_PREFIX;
+use pliantdb_core::{
+    Body, KeyAction, KeyOutcome, KeyStatus, Rejection, SchemaName, Timestamp, ViewDefinition,
+};
+use pliantdb_query::{RESERVED_PREFIX, is_reserved};
 
 use super::{Applier, replay_rules};
-use crate::declared::record::{self, NAME};
 use crate::error::StorageError;
-use crate::layout::catalog::{DatabaseEntry, StoredDatabase};
+use crate::layout::catalog::{DatabaseEntry, DatabaseMetadata, StoredDatabase};
 use crate::layout::keys;
 use crate::layout::records::{self, StoredValue};
 use crate::layout::segment::Segment;
@@ -111,7 +112,7 @@ pub(crate) fn read(
 }
 
 fn installed(state: &StoredDatabase) -> Option<&str> {
-    pointer_in(record::pointer(&state.makeup)?.name.as_str())
+    pointer_in(pointer(&state.makeup)?.name.as_str())
 }
 
 impl<S: OrderedStore> Applier<'_, S> {
@@ -185,4 +186,29 @@ impl<S: OrderedStore> Applier<'_, S> {
         }
         Ok(())
     }
+}
+
+/// The namespace of the records, the collection of the pointer, and the schema name of the command.
+pub(crate) const NAME: &str = "pliantdb.schema";
+
+pub(crate) fn is_pointer(view: &ViewDefinition) -> bool {
+    view.collection.as_str() == NAME && is_reserved(view.name.as_str())
+}
+
+pub(crate) fn pointer(metadata: &DatabaseMetadata) -> Option<&ViewDefinition> {
+    metadata
+        .views
+        .iter()
+        .map(|view| &view.definition)
+        .find(|view| is_pointer(view))
+}
+
+/// The new pointer, if a `DefineSchema` replaces the declared views. Its version is the generation that it replaces.
+pub(crate) fn proposed_pointer<'v>(
+    schema: &SchemaName,
+    views: &'v [ViewDefinition],
+) -> Option<&'v ViewDefinition> {
+    views
+        .iter()
+        .find(|view| schema.as_str() == NAME && is_pointer(view))
 }

@@ -29,7 +29,7 @@ use crate::layout::catalog::{Catalog, DatabaseEntry, SharedCatalog};
 use crate::layout::reserved::Policy;
 use crate::layout::shard::{Position, Shard};
 use crate::layout::{keys, records, reserved};
-use crate::machine::StateMachine;
+use crate::machine::{StateMachine, schema_records};
 use crate::resources::memory::MemoryPlan;
 use crate::sharding::replica;
 use crate::store::encrypted::{StateStore, with_encryption};
@@ -138,7 +138,7 @@ impl DirectoryConversion {
             let schema = record::load(
                 self.state.as_ref(),
                 &state.segments,
-                record::pointer(&state.makeup)?,
+                schema_records::pointer(&state.makeup)?,
             );
             schema
                 .ok()

@@ -1,10 +1,11 @@
 //! Reads of a database at one point in time.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use pliantdb_core::{
     CollectionName, DatabaseName, Document, DocumentId, Error, Request, Response, Timestamp,
 };
+use pliantdb_query::{Partial, Read, Schema};
 
 use crate::declared::{self, DeclaredSchemas};
 use crate::engine::Engine;
@@ -14,6 +15,9 @@ use crate::layout::catalog::{DatabaseId, StoredDatabase};
 use crate::layout::extent::Extent;
 use crate::layout::segment_map::SegmentMap;
 use crate::machine::Scope;
+use crate::reads::declared::SnapshotStore;
+use crate::reads::declared::limit::Limit;
+use crate::reads::declared::part::Part;
 use crate::reads::{feed, reading, values};
 use crate::store::{OrderedStore, Snapshot, SnapshotReader};
 use crate::views::ViewsAt;
@@ -187,5 +191,33 @@ impl PointInTime {
             Request::Call { .. } => return read_only("calling an API"),
         };
         Ok(response.map_err(StorageError::from)?)
+    }
+}
+
+impl PointInTime {
+    /// Executes this shard's part of a read. `snapshot` must be the one that this was created from.
+    pub(crate) fn read_declared(
+        &self,
+        snapshot: &impl Snapshot,
+        read: &Read,
+        limit: &Limit,
+    ) -> Result<Partial, Error> {
+        self.read_part(Part::WHOLE, snapshot, read, limit)
+    }
+
+    pub(crate) fn read_part(
+        &self,
+        part: Part,
+        snapshot: &impl Snapshot,
+        read: &Read,
+        limit: &Limit,
+    ) -> Result<Partial, Error> {
+        // Its generation refuses every read but a `find` that expects no schema.
+        static UNDECLARED: LazyLock<Schema> = LazyLock::new(Schema::undeclared);
+        let schema = self.declared.as_deref().unwrap_or(&*UNDECLARED);
+        schema.read(
+            read,
+            &SnapshotStore::new(snapshot, &self.state, self.extent, limit).only(part),
+        )
     }
 }

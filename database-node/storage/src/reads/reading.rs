@@ -241,3 +241,12 @@ fn range(base: &[u8], listing: &Listing) -> KeyRange {
     let after = listing.after.as_ref().map(DocumentId::as_str);
     KeyRange::listed(base, &listing.prefix, after, listing.order)
 }
+
+impl Found {
+    pub(crate) fn document_mut(&mut self) -> Option<&mut Document> {
+        match self {
+            Self::Document(document) => Some(document),
+            Self::Nothing | Self::Larger(_) => None,
+        }
+    }
+}

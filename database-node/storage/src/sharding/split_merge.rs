@@ -10,13 +10,15 @@ use pliantdb_core::{GroupId, Subslot, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::replica::records::Head;
-use super::replica::{GroupState, LogEntry, local_data};
+use super::replica::{GroupState, local_data};
 use crate::error::StorageError;
 use crate::layout::catalog::{DatabaseMetadata, StoredDatabase};
 use crate::layout::keys::{self, GroupRecord};
 use crate::layout::shard::{self, Shard};
-use crate::repack::{RepackOperation, Transition};
-use crate::sharding::cross_shard::{Intent, Locks};
+use crate::machine::repack::{RepackOperation, Transition};
+use crate::machine::transactions::intent::Intent;
+use crate::machine::transactions::operation::LogEntry;
+use crate::sharding::cross_shard::Locks;
 use crate::store::{Batch, Durability, OrderedStore, Snapshot, StoreError};
 
 /// Slots that have been released and not yet adopted.

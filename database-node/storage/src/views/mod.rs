@@ -10,7 +10,6 @@ mod point_in_time;
 mod query;
 #[cfg(test)]
 mod read_cost_tests;
-mod repack;
 mod status;
 mod update;
 
@@ -29,7 +28,6 @@ pub(crate) use self::deletion::delete_matching;
 use self::partials::MarkedFrom;
 pub(crate) use self::point_in_time::ViewsAt;
 pub(crate) use self::query::MAX_RESPONSE_BYTES;
-pub(crate) use self::repack::follow_repack;
 use crate::engine::Engine;
 use crate::error::StorageError;
 use crate::layout::catalog::{DatabaseId, StoredDatabase, ViewRecord, ViewState};

@@ -13,9 +13,9 @@ use pliantdb_query::{Parameters, Partial, Read, Reader, User};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::declared::Limit;
 use crate::machine::StateMachine;
 use crate::memory::MemoryPlan;
+use crate::reads::declared::limit::Limit;
 use crate::reads::point_in_time::PointInTime;
 use crate::reads::{reading, values};
 use crate::store::{KeyRange, OrderedStore, RocksStore, Snapshot, StoreError};

@@ -18,7 +18,7 @@ use crate::layout::segment::Segment;
 use crate::layout::segment_map::SegmentMap;
 use crate::layout::{keys, records};
 use crate::machine::Pending;
-use crate::sharding::cross_shard::ShardOutcome;
+use crate::machine::transactions::operation::ShardOutcome;
 use crate::store::key_prefixes::Space;
 use crate::store::{Batch, OrderedStore, Snapshot, StoreError};
 

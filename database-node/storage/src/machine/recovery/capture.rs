@@ -16,8 +16,8 @@ use crate::layout::catalog::{DatabaseId, DatabaseMetadata, StoredDatabase};
 use crate::layout::extent::Extent;
 use crate::layout::segment::Segment;
 use crate::layout::{keys, records};
+use crate::machine::repack::{Owner, owner};
 use crate::machine::{Applier, Pending};
-use crate::repack::{Owner, owner};
 use crate::store::key_prefixes::Space;
 use crate::store::{Change, OrderedStore, StoreError};
 

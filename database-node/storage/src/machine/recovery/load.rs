@@ -16,8 +16,8 @@ use crate::layout::counts::{Tallies, Tally};
 use crate::layout::segment::{Descriptor, Segment};
 use crate::layout::segment_map::SegmentMap;
 use crate::layout::{block, keys};
+use crate::machine::transactions::operation::ShardOutcome;
 use crate::machine::{Applier, Scope};
-use crate::sharding::cross_shard::ShardOutcome;
 use crate::store::key_prefixes::Space;
 use crate::store::{Batch, Change, KeyRange, LARGE_VALUE, OrderedStore, StoreError, Tables};
 

@@ -55,7 +55,7 @@ fn schema_record(reader: &Reader<'_>, database: &DatabasePlan) -> Result<Option<
         collect(&block::to_batch(plain, base.database.entry.id, segment)?);
         Ok(())
     })?;
-    let Some(pointer) = record::pointer(&replayed.metadata) else {
+    let Some(pointer) = schema_records::pointer(&replayed.metadata) else {
         return Ok(None);
     };
     // Every segment has a copy among its key-value pairs, which follow its documents and index entries.

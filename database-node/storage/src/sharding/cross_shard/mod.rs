@@ -12,51 +12,46 @@
 //! A short read combines an [`Observation`] of each shard that it needs. Any other takes a [`ShardSnapshot`] of each, and seals
 //! all of them at the timestamp of their latest write.
 //!
-//! - `operation`: the log entries; `crate::machine` applies them
+//! `machine::transactions` has the log entries, the intents and the locks.
+//!
 //! - `plan`, `votes`: the coordinator's decisions
-//! - `intent`: the record of a prepared part
-//! - `locks`, `monitor`: what readers know about a replica's transactions
-//! - `read`, `observation`, `footprint`, `snapshot`, `merge`: reads across shards
+//! - `monitor`: what readers know about a replica's transactions
+//! - `read`, `observation`, `snapshot`, `merge`: reads across shards
 //! - `export`: reads for backups, the archive and restores
 //! - `replica`, `routed`: the links between a [`crate::Database`] and the node's router
 
 mod export;
-mod footprint;
-mod intent;
-mod locks;
 mod merge;
 mod monitor;
 mod observation;
-mod operation;
 mod plan;
 mod read;
 mod replica;
 mod routed;
-pub mod seeded_bugs;
 mod snapshot;
 mod votes;
 
+pub use crate::machine::transactions::locks::{LockSet, Locks};
 pub(crate) use export::loaded_blocks;
 pub use export::{ArchiveRead, BlockPage};
-pub(crate) use intent::Intent;
-pub use locks::{LockSet, Locks};
 pub use merge::{Merged, merge, share};
 
-pub use crate::declared::INLINE_BYTES;
 pub use crate::layout::partitioner::Partitioner;
 pub use crate::machine::recovery::RecoveryOperation;
-pub use crate::repack::{RECORD_COST_BYTES, RepackOperation, RepackProgress, STEP_BYTES, SegmentStatus};
-pub use monitor::{Monitor, Status};
-pub(crate) use observation::observe;
-pub use observation::{Observation, Validity};
-pub use operation::{
+pub use crate::machine::repack::{
+    RECORD_COST_BYTES, RepackOperation, RepackProgress, STEP_BYTES, SegmentStatus,
+};
+pub use crate::machine::seeded_bugs;
+pub use crate::machine::transactions::coordination::{changes_schema, needs_coordination};
+pub use crate::machine::transactions::operation::{
     Action, Decision, Entry, EntryResult, Part, Prepared, ShardCommand, ShardOperation, ShardOutcome,
     TransactionId, UniqueKeys,
 };
-pub use plan::{
-    DocumentKey, Plan, StoredKeys, changes_schema, first_slot, needs_coordination, operation_slot,
-    owner_slot, unique_lookups,
-};
+pub use crate::reads::declared::limit::INLINE_BYTES;
+pub use monitor::{Monitor, Status};
+pub(crate) use observation::observe;
+pub use observation::{Observation, Validity};
+pub use plan::{DocumentKey, Plan, StoredKeys, first_slot, operation_slot, owner_slot, unique_lookups};
 pub use read::{ShardRead, ShardResponse};
 pub use replica::ShardReplica;
 pub use routed::{RoutedSnapshot, ShardRouter};

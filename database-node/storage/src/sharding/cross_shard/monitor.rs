@@ -9,10 +9,10 @@ use pliantdb_core::sync::{Mutex, RwLock};
 use tokio::sync::watch;
 
 use super::Locks;
-use super::footprint::{Footprint, RecentWrites};
-use super::seeded_bugs::{SeededBug, has};
 use crate::machine::recovery::RecoveryState;
-use crate::repack::SegmentStatus;
+use crate::machine::repack::SegmentStatus;
+use crate::machine::seeded_bugs::{SeededBug, has};
+use crate::machine::transactions::footprint::{Footprint, RecentWrites};
 use crate::store::{Batch, Change};
 
 /// A snapshot that is not sealed within this many bytes of writes must be taken again.

@@ -5,10 +5,10 @@
 use pliantdb_core::{Error, Request, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::footprint::Traced;
-use super::seeded_bugs::{SeededBug, has};
 use super::{Monitor, ShardRead, ShardResponse, TransactionId};
-use crate::declared::Limit;
+use crate::machine::seeded_bugs::{SeededBug, has};
+use crate::machine::transactions::footprint::Traced;
+use crate::reads::declared::limit::Limit;
 use crate::reads::point_in_time::PointInTime;
 use crate::store::Snapshot;
 

@@ -6,15 +6,18 @@ use std::ops::Range;
 use pliantdb_core::{
     ChangeAction, CollectionName, DatabaseName, DocumentAction, DocumentChange, DocumentId, GroupId,
     IndexedDocument, Operation, Precondition, Request, RequestId, Revision, Subslot, ViewEntry, ViewId,
-    ViewPolicy, WriteAction,
+    WriteAction,
 };
 use serde::{Deserialize, Serialize};
 
 use super::{Action, Part, UniqueKeys};
-use crate::layout::catalog::{DatabaseEntry, DatabaseMetadata, DatabaseState, ViewRecord, ViewState};
+use crate::layout::catalog::{DatabaseEntry, DatabaseMetadata, DatabaseState};
 use crate::layout::keys;
 use crate::layout::partitioner::Partitioner;
 use crate::layout::shard::Shard;
+use crate::machine::transactions::coordination::{
+    building_unique_view, changes, changes_schema, unique_views,
+};
 
 pub type DocumentKey = (CollectionName, DocumentId);
 
@@ -66,57 +69,6 @@ pub fn operation_slot(database: &impl Partitioner, operation: &Operation) -> Opt
 #[must_use]
 pub fn owner_slot(database: DatabaseEntry, view: ViewId, key: &[u8]) -> Subslot {
     keys::slot_of_unique_key(database, view, key)
-}
-
-pub(super) fn changes(operation: &Operation) -> &[DocumentChange] {
-    match operation {
-        Operation::Transact { changes, .. }
-        | Operation::Once {
-            write: WriteAction::Transact(changes),
-            ..
-        } => changes,
-        _ => &[],
-    }
-}
-
-fn unique_views<'m>(
-    metadata: &'m DatabaseMetadata,
-    collection: &CollectionName,
-) -> impl Iterator<Item = &'m ViewRecord> {
-    metadata
-        .eager_views(collection)
-        .filter(|view| view.definition.policy == ViewPolicy::Unique)
-}
-
-fn building_unique_view(metadata: &DatabaseMetadata, id: ViewId) -> Option<&ViewRecord> {
-    let mut views = metadata.views.iter();
-    views.find(|view| {
-        view.id == id && view.state == ViewState::Building && view.definition.policy == ViewPolicy::Unique
-    })
-}
-
-/// Whether an operation locks every shard.
-#[must_use]
-pub fn changes_schema(operation: &Operation) -> bool {
-    matches!(
-        operation,
-        Operation::DefineSchema { .. }
-            | Operation::FailView { .. }
-            | Operation::BuildView { is_last: true, .. }
-    )
-}
-
-/// Whether an operation may involve other shards than the one with `slots`. Any other is proposed as it is.
-#[must_use]
-pub fn needs_coordination(operation: &Operation, database: &DatabaseState, slots: &Range<Subslot>) -> bool {
-    let metadata = &database.makeup;
-    let involves_others = |change: &DocumentChange| {
-        !slots.contains(&database.slot_of(&change.collection, &change.id))
-            || unique_views(metadata, &change.collection).next().is_some()
-    };
-    changes_schema(operation)
-        || matches!(operation, Operation::BuildView { view, .. } if building_unique_view(metadata, *view).is_some())
-        || changes(operation).iter().any(involves_others)
 }
 
 /// The documents whose [`StoredKeys`] the plan needs. A stale read is safe, because applying a part checks it.

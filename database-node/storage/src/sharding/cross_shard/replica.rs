@@ -13,7 +13,6 @@ use super::{
     ArchiveRead, BlockPage, DocumentKey, INLINE_BYTES, Monitor, Observation, ShardRead, ShardSnapshot,
     StoredKeys, loaded_blocks, observe,
 };
-use crate::declared::Limit;
 use crate::embedded::database::Database;
 use crate::error::StorageError;
 use crate::layout::catalog::{DatabaseEntry, DatabaseState};
@@ -21,6 +20,7 @@ use crate::layout::extent::Extent;
 use crate::layout::partitioner::Partitioner;
 use crate::layout::{keys, records};
 use crate::machine::Scope;
+use crate::reads::declared::limit::Limit;
 use crate::reads::point_in_time::{CapturedState, PointInTime};
 use crate::reads::reading;
 use crate::store::encrypted::StateStore;

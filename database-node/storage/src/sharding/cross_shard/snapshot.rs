@@ -11,11 +11,11 @@ use serde::{Deserialize, Serialize};
 
 use super::monitor::Recording;
 use super::{Monitor, ShardRead, ShardResponse};
-use crate::declared::Limit;
 use crate::error::StorageError;
 use crate::layout::block::segment_layout::SegmentLayout;
 use crate::layout::catalog::{DatabaseId, ViewState};
 use crate::machine::Scope;
+use crate::reads::declared::limit::Limit;
 use crate::reads::feed;
 use crate::reads::point_in_time::{CapturedState, PointInTime};
 use crate::store::{OrderedStore, Overlaid, Overlay};

@@ -5,16 +5,17 @@ use std::sync::Arc;
 use pliantdb_core::APPLY_VERSION;
 use pliantdb_core::access::Accounts;
 
+use super::GroupState;
 use super::local_data::delete_removed_views;
-use super::{GroupState, LogEntry};
 use crate::error::StorageError;
 use crate::layout::catalog::{DatabaseMetadata, StoredDatabase};
 use crate::layout::keys::{self, GroupRecord};
 use crate::layout::records::Applied;
 use crate::layout::shard::{self, Position};
 use crate::machine::recovery::RecoveryState;
+use crate::machine::repack::{RepackOperation, RunWriter, SegmentStatus, Transition};
+use crate::machine::transactions::operation::LogEntry;
 use crate::machine::{Applier, CommandResult, Scope, check_command};
-use crate::repack::{RepackOperation, RunWriter, SegmentStatus, Transition};
 use crate::sharding::cross_shard::{Entry, EntryResult, Locks, ShardCommand, ShardOperation, ShardOutcome};
 use crate::store::{Batch, Durability, KeyRange, OrderedStore, StoreError};
 

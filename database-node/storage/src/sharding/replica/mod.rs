@@ -32,11 +32,12 @@ mod snapshot;
 mod staging;
 mod state;
 
-use pliantdb_core::{Command, GroupId};
+use pliantdb_core::GroupId;
 
 use crate::error::StorageError;
 use crate::layout::catalog::DatabaseMetadata;
 pub use crate::layout::shard::{Position, Shard};
+pub use crate::machine::transactions::operation::LogEntry;
 #[doc(hidden)]
 pub use crate::sharding::split_merge::{Handover, HandoverCommand, Released, hand_over, released_to};
 use crate::store::Batch;
@@ -74,17 +75,4 @@ pub(crate) fn put_head(
         position: position.clone(),
     };
     Ok(head.write(group, batch)?)
-}
-
-/// An entry of a group's log, to be applied.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LogEntry {
-    /// The log index, starting at 1.
-    pub index: u64,
-    /// The term in which it was proposed.
-    pub term: u64,
-    /// The command, or `None` for an entry that changes no data, such as a leader's initial no-op.
-    pub command: Option<Command>,
-    /// The new [`Position::config`], if this entry changes it.
-    pub config: Option<Vec<u8>>,
 }

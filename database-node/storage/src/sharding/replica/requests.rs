@@ -5,13 +5,13 @@ use std::sync::Arc;
 use pliantdb_core::{Error, KeyName, NamespaceName, Operation, Request, RequestId, Response, Schematic};
 
 use super::GroupState;
-use crate::declared::Limit;
 use crate::engine;
 use crate::error::StorageError;
 use crate::layout::catalog::DatabaseState;
 use crate::layout::keys;
 use crate::layout::partitioner::Partitioner;
 use crate::machine::Scope;
+use crate::reads::declared::limit::Limit;
 use crate::reads::point_in_time::{CapturedState, PointInTime};
 use crate::reads::{reading, values};
 use crate::sharding::cross_shard::{

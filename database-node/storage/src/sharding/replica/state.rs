@@ -19,7 +19,7 @@ use crate::layout::segment_map::SegmentMap;
 use crate::layout::shard::{Position, Shard};
 use crate::machine::log_clock::LogClock;
 use crate::machine::recovery::RecoveryState;
-use crate::repack::{RunWriter, SegmentStatus, remove_output_tables, stray_tables};
+use crate::machine::repack::{RunWriter, SegmentStatus, remove_output_tables, stray_tables};
 use crate::sharding::cross_shard::{Locks, Monitor};
 use crate::store::{Batch, BatchNumber, Durability, KeyRange, OrderedStore};
 

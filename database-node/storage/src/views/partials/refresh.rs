@@ -10,7 +10,7 @@ use crate::layout::catalog::StoredDatabase;
 use crate::layout::records::{self, Partial};
 use crate::layout::segment::Segment;
 use crate::machine::Pending;
-use crate::repack::Progress;
+use crate::machine::repack::Progress;
 use crate::store::key_prefixes::Space;
 use crate::store::{Cursor, KeyRange, OrderedStore, Snapshot, SnapshotReader, StoreError};
 use crate::views::update::BATCH_BYTES;

@@ -43,7 +43,7 @@ impl Limit {
         }
     }
 
-    pub(super) fn has_exceeded_bytes(&self) -> bool {
+    pub(crate) fn has_exceeded_bytes(&self) -> bool {
         self.bytes.get() > self.max_bytes
     }
 

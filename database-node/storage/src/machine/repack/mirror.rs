@@ -6,8 +6,8 @@ use super::owner::destinations;
 use super::{Progress, is_input, outputs_in};
 use crate::layout::catalog::StoredDatabase;
 use crate::layout::keys;
+use crate::machine::seeded_bugs::{SeededBug, has};
 use crate::machine::{Pending, schema_records};
-use crate::sharding::cross_shard::seeded_bugs::{SeededBug, has};
 use crate::store::{Change, PointReader, StoreError};
 
 /// Mirrors the changes of one log entry, which start at the index `first`. `state` is from after the entry.

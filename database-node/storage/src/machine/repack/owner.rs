@@ -13,7 +13,7 @@ use crate::layout::segment::Segment;
 use crate::layout::{keys, records};
 use crate::machine::recovery::archived_owner;
 use crate::machine::schema_records;
-use crate::sharding::cross_shard::seeded_bugs::{SeededBug, has};
+use crate::machine::seeded_bugs::{SeededBug, has};
 use crate::store::key_prefixes::Space;
 
 /// Bounds the memory for the copies of one record, which are written in one batch.

@@ -7,7 +7,7 @@ use std::ops::Bound;
 use pliantdb_core::{Order, Timestamp};
 
 use crate::layout::keys;
-use crate::store::{Change, Cursor, KeyRange, Snapshot, StoreError, key_prefixes};
+use crate::store::{Change, Cursor, KeyRange, Snapshot, StoreError};
 
 /// A replica remembers between one and two generations of writes.
 const GENERATION_BYTES: usize = 128 << 10;
@@ -18,10 +18,10 @@ type Bounds<'k> = (Bound<&'k [u8]>, Bound<&'k [u8]>);
 
 /// The key ranges that a read has examined, including those in which it found nothing.
 #[derive(Debug, Default)]
-pub(super) struct Footprint(Vec<KeyRange>);
+pub(crate) struct Footprint(Vec<KeyRange>);
 
 impl Footprint {
-    pub(super) fn ranges(&self) -> impl Iterator<Item = Bounds<'_>> {
+    pub(crate) fn ranges(&self) -> impl Iterator<Item = Bounds<'_>> {
         self.0.iter().filter(|range| !range.is_empty()).map(|range| {
             (
                 Bound::Included(range.start.as_slice()),
@@ -36,20 +36,20 @@ fn successor(key: &[u8]) -> Vec<u8> {
 }
 
 /// Records the footprint of the reads from a snapshot.
-pub(super) struct Traced<'s, S> {
+pub(crate) struct Traced<'s, S> {
     snapshot: &'s S,
     ranges: RefCell<Vec<KeyRange>>,
 }
 
 impl<'s, S> Traced<'s, S> {
-    pub(super) fn new(snapshot: &'s S) -> Self {
+    pub(crate) fn new(snapshot: &'s S) -> Self {
         Self {
             snapshot,
             ranges: RefCell::default(),
         }
     }
 
-    pub(super) fn into_footprint(self) -> Footprint {
+    pub(crate) fn into_footprint(self) -> Footprint {
         Footprint(self.ranges.into_inner())
     }
 }
@@ -91,7 +91,7 @@ impl<S: Snapshot> Snapshot for Traced<'_, S> {
 }
 
 /// Records its range when dropped, as far as it has advanced.
-pub(super) struct TracedCursor<'t, C: Cursor> {
+pub(crate) struct TracedCursor<'t, C: Cursor> {
     cursor: C,
     range: KeyRange,
     order: Order,
@@ -122,7 +122,7 @@ impl<C: Cursor> Drop for TracedCursor<'_, C> {
 
 /// The commit timestamps of the keys that a replica has written last.
 #[derive(Debug, Default)]
-pub(super) struct RecentWrites {
+pub(crate) struct RecentWrites {
     /// No forgotten write is later than this.
     horizon: Timestamp,
     current: BTreeMap<Vec<u8>, Timestamp>,
@@ -132,11 +132,11 @@ pub(super) struct RecentWrites {
 
 impl RecentWrites {
     /// Counts every key as written at `at`.
-    pub(super) fn touch_all(&mut self, at: Timestamp) {
+    pub(crate) fn touch_all(&mut self, at: Timestamp) {
         self.horizon = self.horizon.max(at);
     }
 
-    pub(super) fn insert<'b>(
+    pub(crate) fn insert<'b>(
         &mut self,
         at: Timestamp,
         changes: impl ExactSizeIterator<Item = Option<Change<'b>>>,
@@ -158,7 +158,7 @@ impl RecentWrites {
     }
 
     /// No write to the footprint is later than this.
-    pub(super) fn latest(&self, footprint: &Footprint) -> Timestamp {
+    pub(crate) fn latest(&self, footprint: &Footprint) -> Timestamp {
         let writes = footprint.ranges().flat_map(|range| {
             self.current
                 .range::<[u8], _>(range)
@@ -171,11 +171,12 @@ impl RecentWrites {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::store::key_prefixes::Space;
     use crate::store::{Batch, Durability, MemoryStore, OrderedStore};
 
     fn key(number: u16) -> Vec<u8> {
         [
-            &[0, 0, 0, 1, 0, 0, key_prefixes::Space::Documents as u8][..],
+            &[0, 0, 0, 1, 0, 0, Space::Documents as u8][..],
             &number.to_be_bytes(),
         ]
         .concat()

@@ -18,9 +18,9 @@ pub(crate) struct Part {
 }
 
 impl Part {
-    pub(super) const WHOLE: Self = Self { number: 0, count: 1 };
+    pub(crate) const WHOLE: Self = Self { number: 0, count: 1 };
 
-    pub(super) fn all(count: usize) -> impl Iterator<Item = Self> {
+    pub(crate) fn all(count: usize) -> impl Iterator<Item = Self> {
         (0..count).map(move |number| Self { number, count })
     }
 

@@ -18,8 +18,10 @@
 //! - `run`, `output_tables`: the same copy through table files
 //! - `read_ahead`: keeps its reads off the apply thread
 //! - `mirror`: repeats writes in the outputs
+//! - `lazy_views`: carries their entries over
 //! - `owner`: the outputs that a record belongs to
 
+mod lazy_views;
 mod mirror;
 mod operation;
 mod output_tables;

@@ -10,15 +10,16 @@ use pliantdb_core::{
 use pliantdb_query::{ScanCheck, is_guard_collection};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
+use super::coordination::changes;
 use super::footprint::Footprint;
-use super::plan::changes;
-use super::seeded_bugs::{SeededBug, has};
-use super::{Action, Intent, Part, TransactionId};
+use super::intent::Intent;
+use super::{Action, Part, TransactionId};
 use crate::layout::catalog::StoredDatabase;
 use crate::layout::keys;
 use crate::layout::segment::Segment;
 use crate::layout::segment_map::SegmentMap;
 use crate::machine::replay_rules;
+use crate::machine::seeded_bugs::{SeededBug, has};
 use crate::store::key_prefixes::Space;
 use crate::store::{Snapshot, StoreError};
 
@@ -260,7 +261,7 @@ impl Locks {
     }
 
     /// The transactions that would change what a read has examined, and when they were prepared.
-    pub(super) fn writing<'l>(
+    pub(crate) fn writing<'l>(
         &'l self,
         footprint: &'l Footprint,
         segments: &'l SegmentMap,

@@ -1,4 +1,16 @@
 //! Applies the entries of transactions across shards. [`crate::sharding::cross_shard`] describes the protocol.
+//!
+//! - `operation`: the log entries; `coordination`: the operations that need them
+//! - `intent`: the record of a prepared part
+//! - `locks`, `footprint`: the keys that prepared parts lock, and the keys that a read depends on
+//! - `scan_checks`: verifies what a serializable transaction has read
+
+pub(crate) mod coordination;
+pub(crate) mod footprint;
+pub(crate) mod intent;
+pub(crate) mod locks;
+pub(crate) mod operation;
+mod scan_checks;
 
 use std::sync::Arc;
 
@@ -14,13 +26,14 @@ use crate::layout::keys;
 use crate::layout::records::{self, corrupt};
 use crate::layout::segment_map::SegmentMap;
 use crate::machine::recovery::RecoveryOperation;
-use crate::sharding::cross_shard::seeded_bugs::{SeededBug, has};
-use crate::sharding::cross_shard::{
-    Action, Decision, EntryResult, Intent, Part, Prepared, ShardCommand, ShardOperation, ShardOutcome,
-    TransactionId, needs_coordination,
-};
+use crate::machine::seeded_bugs::{SeededBug, has};
 use crate::store::OrderedStore;
 use crate::store::key_prefixes::Space;
+use coordination::needs_coordination;
+use intent::Intent;
+use operation::{
+    Action, Decision, EntryResult, Part, Prepared, ShardCommand, ShardOperation, ShardOutcome, TransactionId,
+};
 
 /// The outcomes of a part's changes, or the reason why it was not applied.
 type PartResult = Result<Vec<(u32, ChangeOutcome)>, ShardOutcome>;

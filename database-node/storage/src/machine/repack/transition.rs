@@ -13,10 +13,11 @@ use crate::layout::keys;
 use crate::layout::segment::{Descriptor, Segment};
 use crate::layout::segment_map::SegmentMap;
 use crate::machine::recovery::repack_records;
-use crate::sharding::cross_shard::seeded_bugs::{SeededBug, has};
-use crate::sharding::cross_shard::{Intent, ShardOutcome};
+use crate::machine::repack::lazy_views;
+use crate::machine::seeded_bugs::{SeededBug, has};
+use crate::machine::transactions::intent::Intent;
+use crate::machine::transactions::operation::ShardOutcome;
 use crate::store::{Batch, BatchNumber, Durability, KeyRange, OrderedStore, Snapshot, StoreError};
-use crate::views;
 
 /// No replicated write to the database may come between computing it and writing it.
 pub(crate) struct Transition<'a> {
@@ -233,7 +234,7 @@ impl<'a> Transition<'a> {
         name: &DatabaseName,
         durability: Durability,
     ) -> Result<BatchNumber, StorageError> {
-        views::follow_repack(
+        lazy_views::follow_repack(
             &store.snapshot(),
             self.before,
             &self.after,

@@ -1,14 +1,14 @@
 //! Reads documents from a snapshot for declared queries.
 
+pub(crate) mod limit;
+pub(crate) mod part;
+
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::sync::LazyLock;
 
 use pliantdb_core::{CollectionName, DocumentId, Error, Order, Subslot, ViewId, ViewName};
-use pliantdb_query::{Partial, RawDocument, Read, Scan, Schema, Store, id_prefix};
+use pliantdb_query::{RawDocument, Scan, Schema, Store, id_prefix};
 
-use super::limit::Limit;
-use super::part::Part;
 use crate::error::StorageError;
 use crate::layout::catalog::{StoredDatabase, ViewState};
 use crate::layout::extent::Extent;
@@ -16,9 +16,10 @@ use crate::layout::keys;
 use crate::layout::records::{self, corrupt};
 use crate::layout::segment::Segment;
 use crate::reads::merge::MergedScan;
-use crate::reads::point_in_time::PointInTime;
 use crate::store::key_prefixes::Space;
 use crate::store::{Cursor, KeyRange, Snapshot, StoreError};
+use limit::Limit;
+use part::Part;
 
 type Visit<'v> = &'v mut dyn FnMut(RawDocument<'_>) -> Result<bool, Error>;
 
@@ -28,40 +29,6 @@ fn failed(error: StoreError) -> Error {
 
 fn text(bytes: &[u8]) -> Result<&str, Error> {
     simdutf8::basic::from_utf8(bytes).map_err(|error| failed(corrupt("document", error)))
-}
-
-impl PointInTime {
-    /// Executes this shard's part of a read. `snapshot` must be the one that this was created from.
-    pub(crate) fn read_declared(
-        &self,
-        snapshot: &impl Snapshot,
-        read: &Read,
-        limit: &Limit,
-    ) -> Result<Partial, Error> {
-        self.read_part(Part::WHOLE, snapshot, read, limit)
-    }
-
-    pub(super) fn read_part(
-        &self,
-        part: Part,
-        snapshot: &impl Snapshot,
-        read: &Read,
-        limit: &Limit,
-    ) -> Result<Partial, Error> {
-        // Its generation refuses every read but a `find` that expects no schema.
-        static UNDECLARED: LazyLock<Schema> = LazyLock::new(Schema::undeclared);
-        let schema = self.declared.as_deref().unwrap_or(&*UNDECLARED);
-        schema.read(
-            read,
-            &SnapshotStore {
-                snapshot,
-                state: &self.state,
-                extent: self.extent,
-                part,
-                limit,
-            },
-        )
-    }
 }
 
 pub(crate) struct SnapshotStore<'a, S> {
@@ -81,6 +48,11 @@ impl<'a, S: Snapshot> SnapshotStore<'a, S> {
             part: Part::WHOLE,
             limit,
         }
+    }
+
+    /// Restricts the store to one part of the documents.
+    pub(crate) fn only(self, part: Part) -> Self {
+        Self { part, ..self }
     }
 
     fn view(&self, collection: &CollectionName, name: &ViewName) -> Option<ViewId> {

@@ -3,8 +3,8 @@
 use std::ops::Range;
 
 use pliantdb_core::{
-    ChangeOutcome, CollectionName, DatabaseName, DocumentChange, DocumentId, IndexedDocument, Operation,
-    Outcome, Rejection, RequestId, Subslot, Timestamp, ViewId,
+    ChangeOutcome, CollectionName, Command, DatabaseName, DocumentChange, DocumentId, IndexedDocument,
+    Operation, Outcome, Rejection, RequestId, Subslot, Timestamp, ViewId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -13,8 +13,7 @@ use crate::layout::keys;
 use crate::layout::partitioner::Partitioner;
 use crate::machine::CommandResult;
 use crate::machine::recovery::RecoveryOperation;
-use crate::repack::RepackOperation;
-use crate::sharding::replica::LogEntry;
+use crate::machine::repack::RepackOperation;
 
 /// Identifies one attempt at a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -187,12 +186,15 @@ impl ShardOperation {
 
     /// The locks that it needs, if it carries a part.
     #[must_use]
-    pub fn locks(&self) -> Option<super::LockSet> {
+    pub fn locks(&self) -> Option<crate::machine::transactions::locks::LockSet> {
         match self {
             Self::Prepare { transaction, part }
             | Self::Commit {
                 transaction, part, ..
-            } => Some(super::LockSet::of_part(*transaction, part)),
+            } => Some(crate::machine::transactions::locks::LockSet::of_part(
+                *transaction,
+                part,
+            )),
             _ => None,
         }
     }
@@ -288,4 +290,17 @@ pub enum EntryResult {
     /// The command was skipped, because a transaction has locked one of its keys, or a restore is loading the shard.
     Locked,
     Shard(ShardOutcome),
+}
+
+/// An entry of a group's log, to be applied.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LogEntry {
+    /// The log index, starting at 1.
+    pub index: u64,
+    /// The term in which it was proposed.
+    pub term: u64,
+    /// The command, or `None` for an entry that changes no data, such as a leader's initial no-op.
+    pub command: Option<Command>,
+    /// The new `config` of the group's position, if this entry changes it.
+    pub config: Option<Vec<u8>>,
 }

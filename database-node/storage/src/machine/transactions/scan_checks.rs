@@ -4,15 +4,16 @@ use pliantdb_core::{DocumentAction, DocumentChange, Error, Rejection};
 use pliantdb_query::ScanCheck;
 
 use super::Applier;
-use crate::declared::{Limit, SnapshotStore};
 use crate::error::StorageError;
 use crate::layout::catalog::StoredDatabase;
-use crate::sharding::cross_shard::{Action, Part, ShardOutcome};
+use crate::machine::transactions::operation::{Action, Part, ShardOutcome};
+use crate::reads::declared::SnapshotStore;
+use crate::reads::declared::limit::Limit;
 use crate::store::{OrderedStore, Overlaid, StoreError};
 
 impl<S: OrderedStore> Applier<'_, S> {
     /// Rejects a change that is a check, unless its scans find the same documents again.
-    pub(super) fn check_scans(
+    pub(crate) fn check_scans(
         &self,
         database: &StoredDatabase,
         change: &DocumentChange,
