@@ -48,11 +48,11 @@ extern crate self as pliantdb_storage;
 
 pub mod backup;
 pub mod check;
-mod declared;
 mod directory;
 pub mod dump;
 mod embedded;
 pub mod encryption;
+#[allow(missing_docs)]
 mod engine;
 mod error;
 #[cfg(test)]
@@ -68,7 +68,6 @@ pub mod recovery;
 mod resources;
 mod sharding;
 pub mod store;
-mod views;
 
 pub use embedded::{asynchronous, database, snapshot, storage};
 pub use resources::{memory, open_files};
@@ -82,14 +81,16 @@ pub use embedded::apis::Apis;
 pub use embedded::asynchronous::{AsyncDatabase, AsyncStorage, AsyncSubscription};
 pub use embedded::database::{Database, Subscription};
 pub use embedded::repack::RepackReport;
-pub use embedded::snapshot::{AsyncDatabaseSnapshot, DatabaseSnapshot};
-pub use embedded::storage::{CHANGE_RETENTION, Options, Stats, Storage, generate_document_id};
-pub use engine::broker::Broker;
 #[doc(hidden)]
-pub use engine::into_response;
+pub use embedded::shard_replica::ShardReplica;
+pub use embedded::snapshot::{AsyncDatabaseSnapshot, DatabaseSnapshot};
+pub use embedded::storage::{CHANGE_RETENTION, Options, Stats, Storage};
+pub use engine::broker::Broker;
 pub use engine::proposer::{Done, Proposer};
 pub use engine::writer::{Commit, QUEUE_CAPACITY};
-pub use engine::{MAX_CHANGES, MAX_WRITE_BYTES};
+#[doc(hidden)]
+pub use engine::writes::into_response;
+pub use engine::writes::{MAX_CHANGES, MAX_WRITE_BYTES, generate_document_id};
 pub use error::StorageError;
 pub use layout::accounts::SharedAccounts;
 pub use layout::catalog::{

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use pliantdb_core::protocol::DatabaseHandle;
 use pliantdb_core::{Consistency, Error, GroupId, TakeSnapshot};
-use pliantdb_storage::shard::ShardReplica;
+use pliantdb_storage::ShardReplica;
 
 use super::HeldSnapshot;
 use crate::cluster::node::ClusterNode;

@@ -12,9 +12,9 @@ use pliantdb_core::{
 use pliantdb_query::Schema;
 
 use super::line::{FORMAT, Line, Totals};
-use crate::declared::record;
+use crate::embedded::declared::record;
 use crate::embedded::storage::Storage;
-use crate::engine;
+use crate::engine::{declared, writes};
 use crate::error::StorageError;
 use crate::machine::schema_records;
 
@@ -257,7 +257,7 @@ impl<'a> Loader<'a> {
 
     /// Installs only `shardBy` for now, because it decides the slots of the documents that follow.
     fn declare(&mut self, line: u64, name: &DatabaseName, stored: &Body) -> Result<(), Error> {
-        let (database, schema) = (self.storage.get(name)?, record::compile(stored, 0)?);
+        let (database, schema) = (self.storage.get(name)?, declared::compile(stored, 0)?);
         if database.declared_schema()?.is_some() || self.schemas.contains_key(name) {
             return Err(Error::Invalid(format!(
                 "the database {name} already has a declared schema; load into an empty directory"
@@ -291,7 +291,7 @@ impl<'a> Loader<'a> {
             }
         }
         let (state, schematic) = engine.state_and_schematic(name)?;
-        engine::operation(
+        writes::operation(
             name,
             &state,
             (&schematic, engine.declared_at(&state)?.as_deref()),

@@ -18,8 +18,8 @@ use tokio::sync::oneshot;
 
 use crate::embedded::database::Database;
 use crate::embedded::storage::{Options, Storage};
-use crate::engine::into_response;
 use crate::engine::retry::Retry;
+use crate::engine::writes::into_response;
 use crate::error::StorageError;
 use crate::reads::reading::{self, Found};
 

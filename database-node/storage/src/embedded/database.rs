@@ -11,15 +11,16 @@ use pliantdb_core::{
 };
 
 use crate::embedded::apis::Apis;
+use crate::embedded::shard_replica::ShardReplica;
 use crate::embedded::storage::{Inner, Options, Storage};
 use crate::engine::Engine;
+use crate::engine::views::delete_matching;
 use crate::error::StorageError;
 use crate::layout::catalog::{DatabaseEntry, DatabaseId, StoredDatabase};
 use crate::reads::feed_history::FeedHistory;
 use crate::reads::reading::{self, Found};
-use crate::sharding::cross_shard::{self, ShardReplica, ShardRouter, storage_error};
+use crate::sharding::cross_shard::{self, ShardRouter, storage_error};
 use crate::store::encrypted::StateStore;
-use crate::views::delete_matching;
 
 /// A database of a [`Storage`], or a group replica's database ([`crate::group::GroupState::database`]). Every call
 /// blocks. A write returns once it is on disk or, on a replica, once it is committed and applied.

@@ -12,7 +12,7 @@ use self_cell::self_cell;
 
 use crate::embedded::asynchronous::{AsyncDatabase, Future, blocking};
 use crate::embedded::database::Database;
-use crate::reads::point_in_time::PointInTime;
+use crate::engine::point_in_time::PointInTime;
 use crate::sharding::cross_shard::{self, RoutedSnapshot};
 use crate::store::OrderedStore;
 use crate::store::encrypted::StateStore;

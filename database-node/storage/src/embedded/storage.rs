@@ -5,9 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use pliantdb_core::protocol::SchemaOffer;
-use pliantdb_core::{
-    DatabaseName, DocumentId, Error, Operation, Outcome, Schema, SlotCount, StorageConnection,
-};
+use pliantdb_core::{DatabaseName, Error, Operation, Outcome, Schema, SlotCount, StorageConnection};
 
 use crate::directory::disk_space::DiskSpace;
 use crate::directory::id::directory_id;
@@ -375,10 +373,4 @@ impl StorageConnection for Storage {
     fn databases(&self) -> Result<Vec<DatabaseName>, Error> {
         Ok(self.names())
     }
-}
-
-/// Generates a document id: a version 7 UUID (RFC 9562), so ids sort by creation time to the millisecond.
-#[must_use]
-pub fn generate_document_id() -> DocumentId {
-    DocumentId::from_u128(uuid::Uuid::now_v7().as_u128())
 }

@@ -1,21 +1,28 @@
 //! The engine, which executes requests on any store.
 //!
-//! - `proposer`: the write path; `standalone`, `writer`: a single log and its group commit thread
-//! - `repack`: that thread's part of a repack
+//! - `writes`: converts write requests into operations; `proposer`: the path that they take
+//! - `standalone`, `writer`: a single log and its group commit thread
+//! - `point_in_time`: reads from a snapshot
+//! - `views`: builds, updates and queries views
+//! - `schemas`, `declared`: the registered Rust schemas, and the compiled declared schemas
 //! - `progress`: the applied timestamp and change notifications; `retry`: blocked requests
-//! - `schemas`: registered view code; `accounts`: users, roles and API keys
-//! - `housekeeping`: background maintenance; `broker`: publish/subscribe
+//! - `monitor`: what readers know about a replica's transactions
+//! - `housekeeping`, `recount`: background maintenance; `broker`: publish/subscribe
 
 pub(crate) mod broker;
+pub(crate) mod declared;
 pub(crate) mod housekeeping;
-pub(crate) mod ingestion;
+pub(crate) mod monitor;
+pub(crate) mod point_in_time;
 pub(crate) mod progress;
 pub(crate) mod proposer;
-mod repack;
+mod recount;
 pub(crate) mod retry;
 pub(crate) mod schemas;
 pub(crate) mod standalone;
+pub(crate) mod views;
 pub(crate) mod writer;
+pub(crate) mod writes;
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -25,35 +32,28 @@ use std::time::Instant;
 use pliantdb_core::protocol::SchemaOffer;
 use pliantdb_core::sync::Mutex;
 use pliantdb_core::{
-    Body, Change, ChangeAction, ChangesPage, CollectionName, DatabaseName, Document, DocumentAction,
-    DocumentChange, DocumentId, Emitted, Error, FeedStart, KeyName, Message, NamespaceName, Operation,
-    Outcome, Precondition, Request, RequestId, Response, Revision, Schema, Schematic, SlotCount, Subslot,
-    Timestamp, ViewDefinition, ViewPolicy, WriteAction,
+    Body, ChangesPage, CollectionName, DatabaseName, Document, DocumentId, Error, FeedStart, KeyName,
+    Message, NamespaceName, Operation, Outcome, Request, RequestId, Response, Schema, Schematic, SlotCount,
+    Subslot, ViewDefinition, ViewPolicy,
 };
 
-use pliantdb_query::{Additions, RawDocument};
+use pliantdb_query::Additions;
 
-use crate::declared::{self, DeclaredSchemas};
 use crate::error::StorageError;
-use crate::layout::catalog::{
-    DatabaseEntry, DatabaseId, DatabaseState, SharedCatalog, StoredDatabase, ViewState,
-};
+use crate::layout::catalog::{DatabaseEntry, DatabaseId, SharedCatalog, StoredDatabase, ViewState};
 use crate::machine::Scope;
 use crate::machine::log_clock::LogClock;
 use crate::reads::{feed, reading, values};
-use crate::sharding::cross_shard::Monitor;
 use crate::store::{Batch, OrderedStore};
-use crate::views::{ViewRuntimes, delete_matching};
 use broker::Broker;
+use declared::DeclaredSchemas;
+use monitor::Monitor;
 use progress::Progress;
 use proposer::{Done, LocalWriter, Proposer};
 use retry::Retry;
 use schemas::Schemas;
-
-/// Maximum total size in bytes of the bodies in a transaction, or of a value in the key-value store.
-pub const MAX_WRITE_BYTES: usize = 64 << 20;
-/// Maximum number of changes in a transaction.
-pub const MAX_CHANGES: usize = 100_000;
+use views::{ViewRuntimes, delete_matching};
+use writes::into_response;
 
 /// Serves the databases in a store: reads, views, messages and write proposals.
 pub(crate) struct Engine<S> {
@@ -586,162 +586,4 @@ impl<S: OrderedStore> Engine<S> {
         }
         Ok(operation)
     }
-}
-
-/// Converts a write request into an operation, which is deduplicated if it has an id. `schemas` are the database's
-/// current Rust schema and declared schema.
-pub(crate) fn operation(
-    name: &DatabaseName,
-    state: &DatabaseState,
-    schemas: (&Schematic, Option<&pliantdb_query::Schema>),
-    request: Request,
-    id: Option<RequestId>,
-) -> Result<Operation, Error> {
-    let write = match request {
-        Request::Transact(changes) => {
-            if changes.len() > MAX_CHANGES {
-                let count = changes.len();
-                let reason = format!("the transaction has {count} changes, but the maximum is {MAX_CHANGES}");
-                return Err(Error::Invalid(reason));
-            }
-            let change = |(number, change)| {
-                let generated = id.map(|id| id.document_id(number));
-                document_change(state, schemas, change, generated)
-            };
-            let changes = (0..).zip(changes).map(change);
-            WriteAction::Transact(changes.collect::<Result<_, _>>()?)
-        }
-        Request::ChangeKey {
-            namespace,
-            key,
-            action,
-        } => WriteAction::ChangeKey {
-            namespace,
-            key,
-            action,
-        },
-        _ => return Err(Error::invalid("the request is not a write")),
-    };
-    match write.size() {
-        size if size > MAX_WRITE_BYTES => Err(Error::Invalid(format!(
-            "the write is about {size} bytes, but the maximum is {MAX_WRITE_BYTES}; split it"
-        ))),
-        _ => Ok(Operation::write(name.clone(), write, id)),
-    }
-}
-
-/// Converts the outcome of a prepared write to its response.
-///
-/// # Errors
-/// The write's error.
-#[doc(hidden)]
-pub fn into_response(outcome: Result<Outcome, StorageError>) -> Result<Response, Error> {
-    match outcome? {
-        Outcome::Transacted(outcomes) => Ok(Response::Transacted(outcomes)),
-        Outcome::Key(outcome) => Ok(Response::Key(outcome)),
-        Outcome::Done => Err(Error::unexpected_response()),
-    }
-}
-
-/// Resolves a change's document id and view entries. An insert without an id uses `generated`, which derives from the
-/// caller's request id and so must be checked for collisions. Without that, it gets a fresh unique id that needs no
-/// lookup.
-fn document_change(
-    state: &DatabaseState,
-    (schematic, declared): (&Schematic, Option<&pliantdb_query::Schema>),
-    change: Change,
-    generated: Option<DocumentId>,
-) -> Result<DocumentChange, Error> {
-    let Change { collection, action } = change;
-    let has_fresh_id = generated.is_none() && matches!(action, ChangeAction::Insert { id: None, .. });
-    let (id, precondition, body) = match action {
-        ChangeAction::Insert { id, body } => {
-            let id = id
-                .or(generated)
-                .unwrap_or_else(crate::embedded::storage::generate_document_id);
-            (id, Precondition::Absent, Some(body))
-        }
-        ChangeAction::Put {
-            id,
-            body,
-            precondition,
-        } => (id, precondition, Some(body)),
-        ChangeAction::Delete { id, precondition } => {
-            return Ok(DocumentChange {
-                collection,
-                id,
-                precondition,
-                action: DocumentAction::Delete,
-            });
-        }
-        ChangeAction::Check { id, precondition } => (id, precondition, None),
-    };
-    let Some(body) = body else {
-        return Ok(DocumentChange {
-            collection,
-            id,
-            precondition,
-            action: DocumentAction::Check,
-        });
-    };
-    let mut emitted = Vec::new();
-    let document = Document {
-        id,
-        revision: Revision::at(Timestamp::ZERO),
-        body,
-    };
-    if let Some(schema) = schematic.collection(&collection) {
-        // Validate even without views: a typed collection only accepts documents of its type.
-        let typed = schema.admit(&document)?;
-        for record in state.makeup.eager_views(&collection) {
-            let Some(view) = schema
-                .view(&record.definition.name)
-                .filter(|view| *view.definition() == record.definition)
-            else {
-                continue;
-            };
-            let entries = view.map(&typed).map_err(|reason| Error::View {
-                collection: collection.clone(),
-                view: record.definition.name.clone(),
-                reason,
-            })?;
-            emitted.push(Emitted {
-                view: record.id,
-                entries,
-            });
-        }
-    }
-    let declared_views = || {
-        state
-            .makeup
-            .eager_views(&collection)
-            .filter(|view| view.is_declared())
-    };
-    if let Some(schema) = declared.filter(|_| declared_views().next().is_some()) {
-        // It is stored with a later revision than any schema change.
-        let stored = RawDocument {
-            revision: Revision::at(Timestamp::from_bits(u64::MAX)),
-            ..(&document).into()
-        };
-        let entries = schema.entries(
-            &collection,
-            stored,
-            declared_views().map(|view| &view.definition.name),
-        );
-        emitted.extend(declared_views().zip(entries).map(|(view, entries)| Emitted {
-            view: view.id,
-            entries,
-        }));
-    }
-    let body = document.body;
-    Ok(DocumentChange {
-        collection,
-        id: document.id,
-        precondition,
-        action: if has_fresh_id {
-            DocumentAction::Create { body, emitted }
-        } else {
-            DocumentAction::Put { body, emitted }
-        },
-    })
 }

@@ -11,7 +11,7 @@ use pliantdb_core::{DatabaseName, Timestamp};
 use tokio::sync::Notify;
 
 /// Tracks the timestamp up to which every commit is durably applied, and whether the state machine is closed. On a shard,
-/// that is [`crate::shard::Status::resolved`].
+/// that is [`crate::engine::monitor::Status::resolved`].
 #[derive(Debug)]
 pub(crate) struct Progress {
     state: Mutex<State>,

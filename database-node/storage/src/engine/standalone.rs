@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use crate::directory::disk_space::DiskSpace;
 use crate::engine::progress::Progress;
-use crate::engine::writer::{Observer, OnFailure, Writer};
-use crate::engine::{Engine, EngineParts, ingestion};
+use crate::engine::writer::{Observer, OnFailure, Writer, ingestion};
+use crate::engine::{Engine, EngineParts};
 use crate::error::StorageError;
 use crate::layout::accounts::SharedAccounts;
 use crate::layout::catalog::SharedCatalog;

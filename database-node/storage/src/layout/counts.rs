@@ -9,13 +9,10 @@
 
 use std::collections::BTreeMap;
 use std::ops::AddAssign;
-use std::time::{Duration, Instant};
 
 use pliantdb_core::ViewId;
 use serde::{Deserialize, Serialize};
 
-use crate::engine::Engine;
-use crate::error::StorageError;
 use crate::layout::catalog::DatabaseEntry;
 use crate::layout::segment::Segment;
 use crate::layout::{keys, records};
@@ -28,8 +25,6 @@ use crate::store::{
 pub(crate) const VIEW: u32 = 0;
 const COUNTER: u8 = 0;
 const OFFSET: u8 = 1;
-/// After this long, counting leaves the next collection or segment to a later call.
-const TIME_SLICE: Duration = Duration::from_secs(2);
 
 /// Documents, and the bytes of their keys and values.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,7 +59,7 @@ struct Counter {
 }
 
 /// `prefix` is from [`keys::collection`].
-fn key(kind: u8, prefix: &[u8]) -> Vec<u8> {
+pub(crate) fn key(kind: u8, prefix: &[u8]) -> Vec<u8> {
     let (segment, name) = (
         prefix.get(..6).unwrap_or_default(),
         prefix.get(7..).unwrap_or_default(),
@@ -185,52 +180,8 @@ pub(crate) fn discard(snapshot: &impl Snapshot, database: DatabaseEntry, batch: 
     }
 }
 
-impl<S: OrderedStore> Engine<S> {
-    /// Counts the documents that have no counter, because an older release or a restore wrote them.
-    pub(crate) fn complete_counts(
-        &self,
-        database: DatabaseEntry,
-        keep_running: &dyn Fn() -> bool,
-    ) -> Result<(), StorageError> {
-        if self.counted.lock().contains(&database.id) {
-            return Ok(());
-        }
-        let Some(map) = self.segment_map(database.id) else {
-            return Ok(());
-        };
-        let (start, snapshot) = (Instant::now(), self.store.snapshot());
-        for mut rest in map.extent().keys() {
-            loop {
-                let cursor = snapshot.scan_bulk(rest.clone())?;
-                let Some((key, _)) = cursor.entry() else { break };
-                if let Some(prefix) = key_prefixes::collection_of(key)
-                    && read(&snapshot, prefix)?.is_none()
-                {
-                    let Some(batch) = offset(&snapshot, prefix, keep_running)? else {
-                        return Ok(());
-                    };
-                    match self.local.write_local(batch, map.generation()) {
-                        // A repack began or ended during the scan.
-                        Err(StorageError::Busy) => return Ok(()),
-                        written => written?,
-                    }
-                    if start.elapsed() > TIME_SLICE {
-                        return Ok(());
-                    }
-                }
-                let Some(end) = KeyRange::prefixed(keys::family(key)).end else {
-                    break;
-                };
-                rest.start = end;
-            }
-        }
-        self.counted.lock().insert(database.id);
-        Ok(())
-    }
-}
-
 /// The batch that stores a counter's offset. `None` if the scan was stopped.
-fn offset(
+pub(crate) fn offset(
     snapshot: &impl Snapshot,
     prefix: &[u8],
     keep_running: &dyn Fn() -> bool,

@@ -21,9 +21,9 @@ use pliantdb_core::{DatabaseName, GroupId, Timestamp};
 use pliantdb_query::CORRECTED_SCHEMA_VERSION;
 
 use super::{NodeDirectory, Opened};
-use crate::declared::record;
 use crate::directory::{DataDirectory, DirectoryKind};
 use crate::encryption::SecretKey;
+use crate::engine::declared;
 use crate::error::StorageError;
 use crate::layout::catalog::{Catalog, DatabaseEntry, SharedCatalog};
 use crate::layout::reserved::Policy;
@@ -135,7 +135,7 @@ impl DirectoryConversion {
             return None;
         }
         self.catalog.all_stored().find_map(|(name, state)| {
-            let schema = record::load(
+            let schema = declared::load(
                 self.state.as_ref(),
                 &state.segments,
                 schema_records::pointer(&state.makeup)?,

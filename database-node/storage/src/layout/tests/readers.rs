@@ -13,10 +13,10 @@ use pliantdb_query::{Parameters, Partial, Read, Reader, User};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use crate::engine::point_in_time::PointInTime;
 use crate::machine::StateMachine;
 use crate::memory::MemoryPlan;
 use crate::reads::declared::limit::Limit;
-use crate::reads::point_in_time::PointInTime;
 use crate::reads::{reading, values};
 use crate::store::{KeyRange, OrderedStore, RocksStore, Snapshot, StoreError};
 use crate::{Connection, Database, Storage};

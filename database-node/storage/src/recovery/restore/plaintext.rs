@@ -7,7 +7,7 @@ use pliantdb_core::sync::Mutex;
 
 use super::reader::{Reader, Source};
 use crate::backup::BackupTarget;
-use crate::declared::record;
+use crate::engine::declared;
 use crate::layout::{block, records};
 use crate::machine::schema_records;
 use crate::recovery::parallel::Meter;
@@ -28,7 +28,7 @@ pub fn unlisted_key_fields(target: &BackupTarget, plan: &Plan) -> Result<Vec<Str
             continue;
         };
         let name = database.name();
-        let schema = record::compile(&stored, 0).map_err(|error| {
+        let schema = declared::compile(&stored, 0).map_err(|error| {
             RecoveryError::Invalid(format!(
                 "cannot check the indexes of the database {name:?}: {error}"
             ))

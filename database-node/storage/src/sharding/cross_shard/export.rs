@@ -256,7 +256,7 @@ impl ArchiveRead {
 }
 
 /// The timestamp up to which the shard's writes are archived. `None` if all are, or if the shard does not record them.
-pub(super) fn archive_backlog(
+pub(crate) fn archive_backlog(
     store: &impl OrderedStore,
     monitor: &Monitor,
     extent: Extent,

@@ -8,9 +8,9 @@ use pliantdb_core::{
 };
 
 use super::{ShardRead, ShardResponse};
+use crate::engine::views::MAX_RESPONSE_BYTES;
 use crate::layout::catalog::DatabaseId;
 use crate::reads::feed;
-use crate::views::MAX_RESPONSE_BYTES;
 
 #[derive(Debug)]
 #[expect(

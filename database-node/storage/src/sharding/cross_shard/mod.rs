@@ -15,18 +15,15 @@
 //! `machine::transactions` has the log entries, the intents and the locks.
 //!
 //! - `plan`, `votes`: the coordinator's decisions
-//! - `monitor`: what readers know about a replica's transactions
 //! - `read`, `observation`, `snapshot`, `merge`: reads across shards
 //! - `export`: reads for backups, the archive and restores
-//! - `replica`, `routed`: the links between a [`crate::Database`] and the node's router
+//! - `routed`: the link between a [`crate::Database`] and the node's router
 
-mod export;
+pub(crate) mod export;
 mod merge;
-mod monitor;
 mod observation;
 mod plan;
 mod read;
-mod replica;
 mod routed;
 mod snapshot;
 mod votes;
@@ -36,6 +33,7 @@ pub(crate) use export::loaded_blocks;
 pub use export::{ArchiveRead, BlockPage};
 pub use merge::{Merged, merge, share};
 
+pub use crate::engine::monitor::{Monitor, Status};
 pub use crate::layout::partitioner::Partitioner;
 pub use crate::machine::recovery::RecoveryOperation;
 pub use crate::machine::repack::{
@@ -48,12 +46,10 @@ pub use crate::machine::transactions::operation::{
     TransactionId, UniqueKeys,
 };
 pub use crate::reads::declared::limit::INLINE_BYTES;
-pub use monitor::{Monitor, Status};
 pub(crate) use observation::observe;
 pub use observation::{Observation, Validity};
 pub use plan::{DocumentKey, Plan, StoredKeys, first_slot, operation_slot, owner_slot, unique_lookups};
 pub use read::{ShardRead, ShardResponse};
-pub use replica::ShardReplica;
 pub use routed::{RoutedSnapshot, ShardRouter};
 pub(crate) use routed::{get_all, storage_error};
 pub use snapshot::{Bounds, ShardSnapshot};

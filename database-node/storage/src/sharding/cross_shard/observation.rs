@@ -6,10 +6,10 @@ use pliantdb_core::{Error, Request, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::{Monitor, ShardRead, ShardResponse, TransactionId};
+use crate::engine::point_in_time::PointInTime;
 use crate::machine::seeded_bugs::{SeededBug, has};
 use crate::machine::transactions::footprint::Traced;
 use crate::reads::declared::limit::Limit;
-use crate::reads::point_in_time::PointInTime;
 use crate::store::Snapshot;
 
 /// An inclusive range of timestamps. It is empty if a write came between the steps of the read.

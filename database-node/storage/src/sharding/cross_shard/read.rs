@@ -8,12 +8,12 @@ use pliantdb_query::Schema;
 use serde::{Deserialize, Serialize};
 
 use super::export::{BlockPage, read_block};
+use crate::engine::point_in_time::PointInTime;
 use crate::error::StorageError;
 use crate::layout::catalog::{DatabaseMetadata, ViewState};
 use crate::layout::partitioner::Partitioner;
 use crate::layout::{keys, records};
 use crate::reads::declared::limit::Limit;
-use crate::reads::point_in_time::PointInTime;
 use crate::reads::{feed, reading};
 use crate::store::Snapshot;
 

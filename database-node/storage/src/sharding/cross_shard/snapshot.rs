@@ -9,15 +9,15 @@ use pliantdb_core::sync::Mutex;
 use pliantdb_core::{DatabaseName, Error, FeedCursor, FeedStart, Query, Request, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::monitor::Recording;
 use super::{Monitor, ShardRead, ShardResponse};
+use crate::engine::monitor::Recording;
+use crate::engine::point_in_time::{CapturedState, PointInTime};
 use crate::error::StorageError;
 use crate::layout::block::segment_layout::SegmentLayout;
 use crate::layout::catalog::{DatabaseId, ViewState};
 use crate::machine::Scope;
 use crate::reads::declared::limit::Limit;
 use crate::reads::feed;
-use crate::reads::point_in_time::{CapturedState, PointInTime};
 use crate::store::{OrderedStore, Overlaid, Overlay};
 
 /// What the shards of a snapshot must agree on. [`Bounds::max`] combines them.
@@ -106,7 +106,7 @@ impl<S: OrderedStore> ShardSnapshot<S> {
         &self.monitor
     }
 
-    pub(super) fn is_building(&self, query: &Query) -> bool {
+    pub(crate) fn is_building(&self, query: &Query) -> bool {
         self.point
             .state
             .makeup

@@ -10,7 +10,6 @@
 //!
 //! - `state`, `apply`: the replica, and applying its log
 //! - `requests`: shard reads, and the conversion of writes into operations
-//! - `database`: the full database interface on top of a replica
 //! - `local_data`: node-local data derived from a replica
 //! - `records`: a group's metadata
 //! - `snapshot`, `chunk`: sending a snapshot
@@ -20,7 +19,6 @@
 
 mod apply;
 mod chunk;
-mod database;
 mod installation;
 pub(super) mod local_data;
 mod receiver;

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use pliantdb_core::{Error, KeyName, NamespaceName, Operation, Request, RequestId, Response, Schematic};
 
 use super::GroupState;
-use crate::engine;
+use crate::engine::point_in_time::{CapturedState, PointInTime};
+use crate::engine::writes;
 use crate::error::StorageError;
 use crate::layout::catalog::DatabaseState;
 use crate::layout::keys;
 use crate::layout::partitioner::Partitioner;
 use crate::machine::Scope;
 use crate::reads::declared::limit::Limit;
-use crate::reads::point_in_time::{CapturedState, PointInTime};
 use crate::reads::{reading, values};
 use crate::sharding::cross_shard::{
     ArchiveRead, BlockPage, Observation, ShardRead, ShardSnapshot, loaded_blocks, observe,
@@ -156,7 +156,7 @@ impl<S: OrderedStore> GroupState<S> {
         request: Request,
         id: Option<RequestId>,
     ) -> Result<Operation, Error> {
-        engine::operation(
+        writes::operation(
             &self.shard().database,
             &self.state(),
             (schematic, None),

@@ -8,8 +8,9 @@ use pliantdb_core::sync::Mutex;
 use super::GroupSnapshot;
 use super::local_data::{LocalData, delete_local_data};
 use super::records::{self, Head};
-use crate::engine::Engine;
 use crate::engine::progress::Progress;
+use crate::engine::proposer::Proposer;
+use crate::engine::{Engine, EngineParts};
 use crate::error::StorageError;
 use crate::layout::catalog::{Catalog, DatabaseMetadata, SharedCatalog, StoredDatabase};
 use crate::layout::extent::Extent;
@@ -17,6 +18,7 @@ use crate::layout::keys;
 use crate::layout::segment::Descriptor;
 use crate::layout::segment_map::SegmentMap;
 use crate::layout::shard::{Position, Shard};
+use crate::machine::Scope;
 use crate::machine::log_clock::LogClock;
 use crate::machine::recovery::RecoveryState;
 use crate::machine::repack::{RunWriter, SegmentStatus, remove_output_tables, stray_tables};
@@ -274,5 +276,28 @@ impl<S: OrderedStore> GroupState<S> {
             position: self.position.clone(),
         };
         GroupSnapshot::take(&self.store, self.group, head)
+    }
+}
+
+impl<S: OrderedStore> GroupState<S> {
+    /// Returns the replica's engine. At most one exists, because two would update the same views.
+    pub(crate) fn engine(&self, proposer: Arc<dyn Proposer>) -> Arc<Engine<S>> {
+        let mut engine = self.engine.lock();
+        if let Some(engine) = engine.upgrade() {
+            return engine;
+        }
+        let (group, extent) = (self.group, self.extent);
+        let new = Arc::new(Engine::new(EngineParts {
+            store: Arc::clone(&self.store),
+            scope: Scope::Shard { group, extent },
+            proposer,
+            local: Arc::clone(&self.local_data) as _,
+            catalog: self.catalog.clone(),
+            progress: Arc::clone(&self.progress),
+            log_clock: Arc::clone(&self.log_clock),
+            monitor: Arc::clone(&self.monitor),
+        }));
+        *engine = Arc::downgrade(&new);
+        new
     }
 }

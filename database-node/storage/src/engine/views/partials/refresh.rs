@@ -6,6 +6,8 @@ use pliantdb_core::{Error, Order, Timestamp};
 
 use super::{LEVELS, MAX_STALE, MarkedFrom, Reducer, SegmentPartials, level_of};
 use crate::engine::Engine;
+use crate::engine::views::update::BATCH_BYTES;
+use crate::engine::views::{ResolvedView, ViewRuntime, store_result};
 use crate::layout::catalog::StoredDatabase;
 use crate::layout::records::{self, Partial};
 use crate::layout::segment::Segment;
@@ -13,8 +15,6 @@ use crate::machine::Pending;
 use crate::machine::repack::Progress;
 use crate::store::key_prefixes::Space;
 use crate::store::{Cursor, KeyRange, OrderedStore, Snapshot, SnapshotReader, StoreError};
-use crate::views::update::BATCH_BYTES;
-use crate::views::{ResolvedView, ViewRuntime, store_result};
 
 /// With more stale entries than this in a segment, their runs are recomputed.
 const REFRESH_THRESHOLD: usize = 64;
@@ -23,7 +23,7 @@ const REBUILD_THRESHOLD: usize = 4096;
 
 impl<S: OrderedStore> Engine<S> {
     /// Rebuilds the partials of all segments from scratch.
-    pub(in crate::views) fn rebuild_partials(&self, view: &ResolvedView) -> Result<(), Error> {
+    pub(in crate::engine::views) fn rebuild_partials(&self, view: &ResolvedView) -> Result<(), Error> {
         if view.record.definition.reduces {
             let runtime = self.views.get(view.state.entry.id, view.id);
             // Otherwise a concurrent refresh could overwrite them with older values.
@@ -38,13 +38,13 @@ impl<S: OrderedStore> Engine<S> {
     }
 
     /// The earliest timestamps at which a view may have stale markers.
-    pub(in crate::views) fn marked_from(&self, view: &ResolvedView) -> MarkedFrom {
+    pub(in crate::engine::views) fn marked_from(&self, view: &ResolvedView) -> MarkedFrom {
         let runtime = self.views.get(view.state.entry.id, view.id);
         runtime.partials.lock().clone()
     }
 
     /// Recomputes the runs with stale entries, in segments that have many. `view` must be the current version.
-    pub(in crate::views) fn refresh_partials(
+    pub(in crate::engine::views) fn refresh_partials(
         &self,
         view: &ResolvedView,
         runtime: &ViewRuntime,

@@ -8,21 +8,22 @@ use pliantdb_core::{
     ViewPolicy,
 };
 
-use super::export::archive_backlog;
-use super::{
-    ArchiveRead, BlockPage, DocumentKey, INLINE_BYTES, Monitor, Observation, ShardRead, ShardSnapshot,
-    StoredKeys, loaded_blocks, observe,
-};
 use crate::embedded::database::Database;
+use crate::engine::monitor::Monitor;
+use crate::engine::point_in_time::{CapturedState, PointInTime};
 use crate::error::StorageError;
 use crate::layout::catalog::{DatabaseEntry, DatabaseState};
 use crate::layout::extent::Extent;
 use crate::layout::partitioner::Partitioner;
 use crate::layout::{keys, records};
 use crate::machine::Scope;
-use crate::reads::declared::limit::Limit;
-use crate::reads::point_in_time::{CapturedState, PointInTime};
+use crate::reads::declared::limit::{INLINE_BYTES, Limit};
 use crate::reads::reading;
+use crate::sharding::cross_shard::export::archive_backlog;
+use crate::sharding::cross_shard::{
+    ArchiveRead, BlockPage, DocumentKey, Observation, ShardRead, ShardSnapshot, StoredKeys, loaded_blocks,
+    observe,
+};
 use crate::store::encrypted::StateStore;
 use crate::store::key_prefixes::Space;
 use crate::store::{Cursor, OrderedStore, Snapshot, StoreError};
@@ -172,7 +173,12 @@ impl<'d> ShardReplica<'d> {
             (INLINE_BYTES, &Limit::inline()),
         )
         .ok()
-        .filter(|observation| !matches!(observation.response, super::ShardResponse::TooLarge))
+        .filter(|observation| {
+            !matches!(
+                observation.response,
+                crate::sharding::cross_shard::ShardResponse::TooLarge
+            )
+        })
     }
 
     fn observe_with<S: Snapshot>(

@@ -7,10 +7,10 @@ use pliantdb_core::{CollectionName, DatabaseName, Error};
 use pliantdb_query::{Partial, Read, Reader};
 
 use crate::engine::Engine;
+use crate::engine::point_in_time::PointInTime;
 use crate::layout::{counts, keys};
 use crate::reads::declared::limit::Limit;
 use crate::reads::declared::part::Part;
-use crate::reads::point_in_time::PointInTime;
 use crate::store::{OrderedStore, Snapshot};
 
 /// The parts of a wide read. Their number does not depend on the load, so that sums always round the same way.
@@ -38,7 +38,7 @@ fn open<S: OrderedStore, T: Snapshot>(
 
 impl<S: OrderedStore> Engine<S> {
     /// A snapshot of the whole database. Fails with [`Error::Closed`] on one of several shards.
-    pub(super) fn reader(&self, name: &DatabaseName) -> Result<LocalReader<S>, Error> {
+    pub(crate) fn reader(&self, name: &DatabaseName) -> Result<LocalReader<S>, Error> {
         if !self.is_whole(name)? {
             return Err(Error::Closed);
         }
@@ -47,7 +47,7 @@ impl<S: OrderedStore> Engine<S> {
     }
 }
 
-pub(super) struct LocalReader<S: OrderedStore> {
+pub(crate) struct LocalReader<S: OrderedStore> {
     snapshot: S::Kept,
     point: PointInTime,
 }
@@ -94,7 +94,7 @@ impl<S: OrderedStore> Reader for LocalReader<S> {
 }
 
 /// Fails rather than read from the disk or work for long.
-pub(super) struct InlineReader<'e, S: OrderedStore> {
+pub(crate) struct InlineReader<'e, S: OrderedStore> {
     snapshot: S::Snapshot<'e>,
     point: PointInTime,
     /// All reads share it.
@@ -102,7 +102,7 @@ pub(super) struct InlineReader<'e, S: OrderedStore> {
 }
 
 impl<'e, S: OrderedStore> InlineReader<'e, S> {
-    pub(super) fn new(engine: &'e Engine<S>, name: &DatabaseName) -> Result<Self, Error> {
+    pub(crate) fn new(engine: &'e Engine<S>, name: &DatabaseName) -> Result<Self, Error> {
         let (point, snapshot) = open(engine, name, || engine.store.snapshot_cached())?;
         Ok(Self {
             snapshot,
@@ -111,7 +111,7 @@ impl<'e, S: OrderedStore> InlineReader<'e, S> {
         })
     }
 
-    pub(super) fn has_exceeded_bytes(&self) -> bool {
+    pub(crate) fn has_exceeded_bytes(&self) -> bool {
         self.limit.has_exceeded_bytes()
     }
 }

@@ -18,7 +18,7 @@ use crate::store::{
 
 /// The test runs itself as a child process, with `STEP:DIRECTORY` in this variable.
 const CHILD: &str = "PLIANT_TEST_INGESTION_CRASH";
-const TEST: &str = "views::ingestion::crash_tests::build_resumes_after_a_kill_at_each_step";
+const TEST: &str = "engine::views::ingestion::crash_tests::build_resumes_after_a_kill_at_each_step";
 
 struct CrashingStore {
     store: Arc<RocksStore>,

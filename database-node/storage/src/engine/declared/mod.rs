@@ -1,27 +1,21 @@
 //! Declared schemas in storage. `pliantdb_query` has their logic, and docs/decisions/0013-declared-schemas.md the design.
 //!
-//! - `record`: where a schema is stored, and how it is replaced
-//! - `tasks`: makes a replacement wait for accepted tasks
-//! - `store`, `local_reader`: reads for queries, which `limit` bounds
-//! - `writes`: prepares transactions
-//! - `interface`, `find`: the methods of [`crate::Database`]
+//! This module compiles and caches the stored schemas. `local_reader` takes the snapshots that their queries read.
 
-mod find;
-mod interface;
-mod local_reader;
-pub(crate) mod record;
-mod tasks;
-mod writes;
+pub(crate) mod local_reader;
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
 use pliantdb_core::sync::{Mutex, RwLock};
-use pliantdb_core::{CollectionName, DatabaseName, Document, Error, Request, Response};
+use pliantdb_core::{Body, CollectionName, DatabaseName, Document, Error, Request, Response, ViewDefinition};
 use pliantdb_query::Schema;
+use pliantdb_query::admin::Stored;
 
 use crate::engine::Engine;
+use crate::error::StorageError;
 use crate::layout::catalog::{DatabaseId, StoredDatabase};
+use crate::layout::segment_map::SegmentMap;
 use crate::machine::schema_records;
 use crate::store::{OrderedStore, PointReader, SnapshotReader};
 
@@ -55,8 +49,7 @@ impl DeclaredSchemas {
             return Ok(Some(schema));
         }
         let _compiling = self.compiling.lock();
-        let schema =
-            cached().map_or_else(|| record::load(store, &state.segments, pointer).map(Arc::new), Ok)?;
+        let schema = cached().map_or_else(|| load(store, &state.segments, pointer).map(Arc::new), Ok)?;
         let mut compiled = self.compiled.write();
         if compiled
             .get(&id)
@@ -131,4 +124,28 @@ pub(crate) fn documents_of<'r>(
         }
         _ => None,
     }
+}
+
+pub(crate) fn load(
+    store: &impl PointReader,
+    segments: &SegmentMap,
+    pointer: &ViewDefinition,
+) -> Result<Schema, Error> {
+    let segment = segments.iter().next().ok_or(Error::Closed)?;
+    let record = schema_records::read(store, segments.extent().database, segment, pointer)
+        .map_err(StorageError::from)?;
+    let schema = compile(&record.ok_or_else(Schema::moved)?, pointer.version)?;
+    for reason in schema.disabled_endpoints() {
+        tracing::warn!(%reason, "A stored schema has a disabled endpoint");
+    }
+    Ok(schema)
+}
+
+pub(crate) fn compile(record: &Body, generation: u64) -> Result<Schema, Error> {
+    let record = record.read().map_err(|error| {
+        Error::Invalid(format!(
+            "this release cannot read the database's schema; upgrade it ({error})"
+        ))
+    })?;
+    Stored { generation, record }.compile()
 }

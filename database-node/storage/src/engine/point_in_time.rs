@@ -7,9 +7,10 @@ use pliantdb_core::{
 };
 use pliantdb_query::{Partial, Read, Schema};
 
-use crate::declared::{self, DeclaredSchemas};
 use crate::engine::Engine;
+use crate::engine::declared::{self, DeclaredSchemas};
 use crate::engine::schemas::SchemaVersions;
+use crate::engine::views::ViewsAt;
 use crate::error::StorageError;
 use crate::layout::catalog::{DatabaseId, StoredDatabase};
 use crate::layout::extent::Extent;
@@ -20,7 +21,6 @@ use crate::reads::declared::limit::Limit;
 use crate::reads::declared::part::Part;
 use crate::reads::{feed, reading, values};
 use crate::store::{OrderedStore, Snapshot, SnapshotReader};
-use crate::views::ViewsAt;
 
 /// The context needed to serve reads from a store snapshot.
 pub(crate) struct PointInTime {

@@ -1,5 +1,8 @@
 //! The writer thread, which performs group commit.
 
+pub(crate) mod ingestion;
+mod repack;
+
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TrySendError, sync_channel};
@@ -10,15 +13,14 @@ use pliantdb_core::sync::{Mutex, RwLock};
 use pliantdb_core::{ChangeOutcome, Clock, Command, DatabaseName, KeyStatus, Operation, Outcome, Subslot};
 
 use crate::directory::disk_space::DiskSpace;
-use crate::engine::ingestion::{self, TableSource};
 use crate::engine::progress::Progress;
 use crate::engine::proposer::{Done, LocalWriter, Proposer};
-use crate::engine::repack;
 use crate::error::StorageError;
 use crate::machine::log_clock::LogClock;
 use crate::machine::repack::RepackProgress;
 use crate::machine::{CommandResult, StateMachine};
 use crate::store::{Batch, OrderedStore, StoreError};
+use ingestion::TableSource;
 
 /// How many writes can be queued for the writer. Further writes are rejected or block the caller.
 pub const QUEUE_CAPACITY: usize = 4096;

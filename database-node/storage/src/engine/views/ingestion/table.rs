@@ -5,8 +5,8 @@ use std::thread;
 
 use pliantdb_core::Error;
 
+use crate::engine::views::store_result;
 use crate::store::{Batch, Change, OrderedStore, StoreError, TableId, Tables};
-use crate::views::store_result;
 
 /// Records are passed to the thread that writes them in batches of this size.
 pub(super) const CHUNK_BYTES: usize = 128 << 10;

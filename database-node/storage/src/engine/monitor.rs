@@ -8,11 +8,11 @@ use pliantdb_core::Timestamp;
 use pliantdb_core::sync::{Mutex, RwLock};
 use tokio::sync::watch;
 
-use super::Locks;
 use crate::machine::recovery::RecoveryState;
 use crate::machine::repack::SegmentStatus;
 use crate::machine::seeded_bugs::{SeededBug, has};
 use crate::machine::transactions::footprint::{Footprint, RecentWrites};
+use crate::machine::transactions::locks::Locks;
 use crate::store::{Batch, Change};
 
 /// A snapshot that is not sealed within this many bytes of writes must be taken again.
@@ -59,7 +59,7 @@ type AppliedWrite = (Timestamp, Range<usize>);
 
 /// The batches that were applied since a snapshot was opened.
 #[derive(Debug, Default)]
-pub(super) struct Recording {
+pub(crate) struct Recording {
     batches: Vec<Arc<(Batch, Vec<AppliedWrite>)>>,
     bytes: usize,
     /// Set if the views or the segments changed, or if too much was written.
@@ -69,7 +69,7 @@ pub(super) struct Recording {
 impl Recording {
     /// The changes of the writes that committed at or before `at`. Leaving out the others is safe: a write that is applied
     /// after one with a later timestamp is a resolved intent, and no write in between could touch its keys.
-    pub(super) fn changes(&self, at: Timestamp) -> Option<impl Iterator<Item = Change<'_>>> {
+    pub(crate) fn changes(&self, at: Timestamp) -> Option<impl Iterator<Item = Change<'_>>> {
         let changes = self.batches.iter().flat_map(move |recorded| {
             let (batch, writes) = recorded.as_ref();
             let writes = writes.iter().filter(move |(timestamp, _)| *timestamp <= at);
@@ -143,7 +143,7 @@ impl Monitor {
         });
     }
 
-    pub(super) fn last_write_to(&self, footprint: &Footprint) -> Timestamp {
+    pub(crate) fn last_write_to(&self, footprint: &Footprint) -> Timestamp {
         self.recent.read().latest(footprint)
     }
 
@@ -207,7 +207,7 @@ impl Monitor {
     }
 
     /// Records every later batch, until the result is dropped.
-    pub(super) fn start_recording(&self) -> Arc<Mutex<Recording>> {
+    pub(crate) fn start_recording(&self) -> Arc<Mutex<Recording>> {
         let (recording, mut recordings) = (Arc::default(), self.recordings.lock());
         recordings.retain(|other| other.strong_count() > 0);
         recordings.push(Arc::downgrade(&recording));

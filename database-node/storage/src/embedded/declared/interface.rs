@@ -15,10 +15,10 @@ use pliantdb_query::{
     Schema, User, Writes,
 };
 
-use super::local_reader::InlineReader;
 use super::{record, tasks};
 use crate::embedded::database::Database;
-use crate::embedded::storage::generate_document_id;
+use crate::engine::declared::local_reader::InlineReader;
+use crate::engine::writes::generate_document_id;
 
 /// How long a call is repeated while its documents or the schema keep changing.
 const CONFLICT_TIMEOUT: Duration = Duration::from_secs(10);

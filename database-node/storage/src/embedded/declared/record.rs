@@ -12,17 +12,13 @@ use pliantdb_core::{
     Body, DatabaseName, Error, Expiry, KeyAction, KeyCondition, KeyListing, KeyName, NamespaceName,
     Operation, Request, Response, Subslot, ViewDefinition, ViewPolicy,
 };
-use pliantdb_query::admin::Stored;
 use pliantdb_query::{RESERVED_PREFIX, Schema};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::embedded::database::Database;
-use crate::error::StorageError;
 use crate::layout::catalog::DatabaseEntry;
 use crate::layout::keys;
-use crate::layout::segment_map::SegmentMap;
-use crate::machine::schema_records::{self, NAME};
-use crate::store::PointReader;
+use crate::machine::schema_records::NAME;
 
 /// The size of all copies of a record.
 const MAX_STORED_BYTES: usize = 64 << 20;
@@ -43,30 +39,6 @@ fn key_in(
     candidates
         .find(|key| slots.contains(&keys::slot_of_key(database, namespace, key)))
         .ok_or_else(Error::unexpected_response)
-}
-
-pub(crate) fn load(
-    store: &impl PointReader,
-    segments: &SegmentMap,
-    pointer: &ViewDefinition,
-) -> Result<Schema, Error> {
-    let segment = segments.iter().next().ok_or(Error::Closed)?;
-    let record = schema_records::read(store, segments.extent().database, segment, pointer)
-        .map_err(StorageError::from)?;
-    let schema = compile(&record.ok_or_else(Schema::moved)?, pointer.version)?;
-    for reason in schema.disabled_endpoints() {
-        tracing::warn!(%reason, "A stored schema has a disabled endpoint");
-    }
-    Ok(schema)
-}
-
-pub(crate) fn compile(record: &Body, generation: u64) -> Result<Schema, Error> {
-    let record = record.read().map_err(|error| {
-        Error::Invalid(format!(
-            "this release cannot read the database's schema; upgrade it ({error})"
-        ))
-    })?;
-    Stored { generation, record }.compile()
 }
 
 /// Replaces the schema of the generation `base`.

@@ -6,14 +6,12 @@ use std::time::Duration;
 
 use pliantdb_core::{Error, Message};
 
-use super::GroupState;
 use crate::embedded::apis::Apis;
 use crate::embedded::database::Database;
+use crate::engine::housekeeping;
 use crate::engine::proposer::Proposer;
-use crate::engine::{Engine, EngineParts, housekeeping};
 use crate::error::StorageError;
-use crate::machine::Scope;
-use crate::store::OrderedStore;
+use crate::sharding::replica::GroupState;
 use crate::store::encrypted::StateStore;
 
 impl GroupState<StateStore> {
@@ -53,29 +51,6 @@ impl GroupState<StateStore> {
 
         let (name, id) = (shard.database.clone(), shard.entry.id);
         Ok(Database::without_storage(self.engine(proposer), apis, name, id))
-    }
-}
-
-impl<S: OrderedStore> GroupState<S> {
-    /// Returns the replica's engine. At most one exists, because two would update the same views.
-    fn engine(&self, proposer: Arc<dyn Proposer>) -> Arc<Engine<S>> {
-        let mut engine = self.engine.lock();
-        if let Some(engine) = engine.upgrade() {
-            return engine;
-        }
-        let (group, extent) = (self.group, self.extent);
-        let new = Arc::new(Engine::new(EngineParts {
-            store: Arc::clone(&self.store),
-            scope: Scope::Shard { group, extent },
-            proposer,
-            local: Arc::clone(&self.local_data) as _,
-            catalog: self.catalog.clone(),
-            progress: Arc::clone(&self.progress),
-            log_clock: Arc::clone(&self.log_clock),
-            monitor: Arc::clone(&self.monitor),
-        }));
-        *engine = Arc::downgrade(&new);
-        new
     }
 }
 

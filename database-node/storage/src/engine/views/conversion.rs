@@ -11,7 +11,7 @@ use pliantdb_query::Schema;
 
 use super::build::SegmentDocuments;
 use super::{ResolvedView, ViewRuntime, store_result};
-use crate::engine::{self, Engine};
+use crate::engine::{Engine, writes};
 use crate::layout::catalog::StoredDatabase;
 use crate::layout::segment::Segment;
 use crate::store::OrderedStore;
@@ -96,7 +96,7 @@ impl<S: OrderedStore> Engine<S> {
             budget -= changes.len();
             if !changes.is_empty() {
                 // It bypasses validation, because a document that did not fit before must be converted too.
-                self.propose(engine::operation(
+                self.propose(writes::operation(
                     name,
                     state,
                     (&Schematic::default(), Some(schema)),
