@@ -46,10 +46,8 @@
 // The derive macros refer to this crate by name when it is the user's only PliantDB dependency.
 extern crate self as pliantdb_storage;
 
-pub mod backup;
 pub mod check;
 mod directory;
-pub mod dump;
 mod embedded;
 pub mod encryption;
 #[allow(missing_docs)]
@@ -70,6 +68,7 @@ mod sharding;
 pub mod store;
 
 pub use embedded::{asynchronous, database, snapshot, storage};
+pub use recovery::{backup, dump};
 pub use resources::{memory, open_files};
 #[doc(hidden)]
 pub use sharding::cross_shard as shard;

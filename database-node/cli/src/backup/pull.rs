@@ -103,7 +103,7 @@ fn create(
 ) -> Result<BackupReport, Failure> {
     out.note("preparing the backup");
     transport.connect(out)?;
-    match recovery::backup(Client::new(transport), location, name, &progress("copied", out)) {
+    match recovery::backup_cluster(Client::new(transport), location, name, &progress("copied", out)) {
         Err(RecoveryError::Call(CallError::Unsupported(_))) => {
             download::run(&transport.clients(download::ROOT)?, location, name, out)
         }

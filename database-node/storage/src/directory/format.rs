@@ -56,7 +56,7 @@ impl Format {
         }
     }
 
-    pub(super) fn text(self) -> String {
+    pub(crate) fn text(self) -> String {
         let encrypted = if self.is_encrypted { "encrypted\n" } else { "" };
         let kind = match self.kind {
             DirectoryKind::Storage => "",

@@ -23,7 +23,6 @@ mod format;
 pub(crate) mod id;
 pub(crate) mod key_file;
 pub(crate) mod permissions;
-mod restored;
 pub(crate) mod upgrade;
 
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
@@ -32,15 +31,14 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 pub(crate) use format::{DirectoryKind, Format};
-pub(crate) use restored::RestoredDirectory;
 
 use crate::error::StorageError;
 
 /// The newest format. A directory of format 1 gets it when its stores are opened for writing.
 const FORMAT: u32 = 2;
 
-const LOCK_FILE: &str = "LOCK";
-const FORMAT_FILE: &str = "FORMAT";
+pub(crate) const LOCK_FILE: &str = "LOCK";
+pub(crate) const FORMAT_FILE: &str = "FORMAT";
 const NEW_FORMAT_FILE: &str = "FORMAT.new";
 pub(crate) const STATE_DIRECTORY: &str = "state";
 const LOG_DIRECTORY: &str = "log";
@@ -338,7 +336,7 @@ fn folders(kind: DirectoryKind) -> &'static [&'static str] {
 }
 
 /// Rejects a node's directory where a standalone one is required.
-fn reject_node_format(path: &Path, format: Format) -> Result<(), StorageError> {
+pub(crate) fn reject_node_format(path: &Path, format: Format) -> Result<(), StorageError> {
     match format.kind {
         DirectoryKind::Storage => Ok(()),
         DirectoryKind::Converting | DirectoryKind::Node => Err(StorageError::OfNode {
@@ -355,7 +353,7 @@ fn reject_node_directory(path: &Path) -> Result<(), StorageError> {
 }
 
 /// Returns the format. Rejects a directory that is foreign, newer or incomplete.
-fn check(path: &Path, format: &str) -> Result<Format, StorageError> {
+pub(crate) fn check(path: &Path, format: &str) -> Result<Format, StorageError> {
     let format = Format::read(path, format)?;
     if awaits_unpacking(path)? {
         return Ok(format);
@@ -417,7 +415,7 @@ fn check_store(path: &Path, folder: &str) -> Result<(), StorageError> {
 /// Dropping it unlocks explicitly. Closing the file is not enough, because a child process that another thread is
 /// spawning holds a copy of the descriptor until it calls `exec`.
 #[derive(Debug)]
-struct Lock(File);
+pub(crate) struct Lock(File);
 
 impl Drop for Lock {
     fn drop(&mut self) {
@@ -427,7 +425,7 @@ impl Drop for Lock {
     }
 }
 
-fn lock(path: &Path) -> Result<Lock, StorageError> {
+pub(crate) fn lock(path: &Path) -> Result<Lock, StorageError> {
     let file = path.join(LOCK_FILE);
     let failed = |error| StorageError::io("lock", &file, error);
     let lock = OpenOptions::new()
@@ -446,7 +444,7 @@ fn lock(path: &Path) -> Result<Lock, StorageError> {
 }
 
 /// Reads the start of a format file. Returns `None` if it does not exist.
-fn read_format(path: &Path, name: &str) -> Result<Option<String>, StorageError> {
+pub(crate) fn read_format(path: &Path, name: &str) -> Result<Option<String>, StorageError> {
     let file = path.join(name);
     let read = File::open(&file).and_then(|file| {
         let mut bytes = Vec::new();

@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use super::protocol::DatabaseDescription;
 use super::{Content, Object, RecoveryError, Sealed, SegmentLayout};
-use crate::backup::{BLOCKS_FORMAT, BackupError, BackupFile, BackupInfo, BackupTarget};
 use crate::encryption::backup_key::WrappedKey;
 use crate::layout::segment::Segment;
+use crate::recovery::backup::{BLOCKS_FORMAT, BackupError, BackupFile, BackupInfo, BackupTarget};
 
 /// The catalog's name in the manifest.
 pub(super) const CATALOG_FILE: &str = "CATALOG";

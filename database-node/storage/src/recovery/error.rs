@@ -2,8 +2,8 @@
 
 use super::protocol::CallError;
 use super::sealing::KeyError;
-use crate::backup::BackupError;
 use crate::error::StorageError;
+use crate::recovery::backup::BackupError;
 use crate::store::StoreError;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

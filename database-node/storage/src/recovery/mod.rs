@@ -1,13 +1,17 @@
-//! Backups by shard, the continuous archive, and restores from both.
+//! Disaster recovery: backups, the continuous archive, restores from both, and dumps.
 //!
-//! A client process holds the store's credentials and calls the nodes through [`protocol`]. Nodes cut each segment into
-//! [`block`]s and seal them ([`sealing`]). A backup or the [`archive`] yields a [`Plan`], which is restored into a cluster or a
-//! directory. All functions block.
+//! [`backup`] has the targets and manifests of all backups, and backs up a standalone directory. [`dump`] exports one as JSON lines.
+//!
+//! To back up a cluster, a client process holds the store's credentials and calls the nodes through [`protocol`]. Nodes cut each
+//! segment into [`block`]s and seal them ([`sealing`]). A backup or the [`archive`] yields a [`Plan`], which is restored into a
+//! cluster or a directory. All functions block.
 
 pub mod archive;
-mod backup;
+pub mod backup;
 mod catalog;
 mod client;
+mod cluster_backup;
+pub mod dump;
 mod error;
 mod export;
 mod objects;
@@ -22,9 +26,9 @@ mod tests;
 
 pub use crate::layout::block::segment_layout::{SegmentLayout, divides};
 pub use crate::layout::block::{self, shared_bytes};
-pub use backup::backup;
 pub use catalog::{Base, Catalog, StoredBlock};
 pub use client::Client;
+pub use cluster_backup::backup_cluster;
 pub use error::RecoveryError;
 pub use export::export_database;
 pub use objects::{Content, Folder, Object, Sealed};

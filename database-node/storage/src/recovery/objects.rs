@@ -6,9 +6,9 @@ use pliantdb_core::sync::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::RecoveryError;
-use crate::backup::checksum::Hasher;
-use crate::backup::{BackupTarget, Reuse};
 use crate::encryption::backup_key::WrappedKey;
+use crate::recovery::backup::checksum::Hasher;
+use crate::recovery::backup::{BackupTarget, Reuse};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Object {

@@ -6,19 +6,19 @@ use std::time::{Duration, Instant};
 
 use pliantdb_core::shorten;
 
-use super::index::{Event, Index};
 use super::inventory::{Archive, BackupEntry, read_backups};
 use super::jobs::{self, Context};
-use super::ranges::Coverage;
+use super::planning::index::{Event, Index};
+use super::planning::ranges::Coverage;
 use super::segment::{Chunk, FORMAT, Segment};
 use super::status::Monitor;
 use super::store::{Store, is_cluster_id, is_recent, to_json};
 use super::workers::{Lane, Workers};
 use super::writers::admit_cluster;
-use crate::backup::BackupTarget;
-use crate::backup::checksum::Hasher;
 use crate::encryption::backup_key::WrappedKey;
 use crate::layout::catalog::DatabaseId;
+use crate::recovery::backup::BackupTarget;
+use crate::recovery::backup::checksum::Hasher;
 use crate::recovery::protocol::{self, Describe, Description, PollDeletions, Transport};
 use crate::recovery::{Object, RecoveryError};
 

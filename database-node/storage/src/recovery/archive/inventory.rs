@@ -5,15 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use pliantdb_core::{DatabaseName, Timestamp};
 use serde::Serialize;
 
-use super::planner::{self, Manifests};
-use super::ranges::{BaseSource, Coverage};
+use super::Selector;
+use super::planning::planner::{self, Manifests};
+use super::planning::ranges::{BaseSource, Coverage};
 use super::segment::Segment;
-use super::selection::Selector;
 use super::store::{self, Store};
 use super::time::Time;
 use super::writers::Record;
-use crate::backup::{BackupError, BackupTarget};
 use crate::layout::catalog::DatabaseId;
+use crate::recovery::backup::{BackupError, BackupTarget};
 use crate::recovery::protocol::DatabaseDescription;
 use crate::recovery::{Base, Catalog, Object, Plan, RecoveryError};
 

@@ -6,12 +6,12 @@ use std::time::Duration;
 use pliantdb_core::{Subslot, Timestamp};
 
 use super::Settings;
-use super::index::{Event, Index, OwnBase};
-use super::ranges::Coverage;
+use super::planning::index::{Event, Index, OwnBase};
+use super::planning::ranges::Coverage;
 use super::segment::{Chunk, Segment};
 use super::store::{Store, to_json};
-use crate::backup::BackupTarget;
 use crate::encryption::backup_key::WrappedKey;
+use crate::recovery::backup::BackupTarget;
 use crate::recovery::protocol::{
     CallError, DatabaseDescription, Description, ReadArchive, StartArchive, Transport, TrimArchive,
 };

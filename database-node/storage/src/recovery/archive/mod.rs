@@ -8,20 +8,13 @@
 //! A segment is written last, and only if its number is unused. That orders all archivers and prunes without a lock. The newest
 //! segment, the *head*, and the backups determine the recoverable ranges. Nothing is stored in `files/`, where earlier releases
 //! delete every object that no backup lists.
-//!
-//! `index`, `ranges`, `histories`, `selection`, `planner` and `retention` perform no I/O.
 
 mod archiver;
-mod histories;
-mod index;
 mod inventory;
 mod jobs;
-mod planner;
+mod planning;
 mod prune;
-mod ranges;
-mod retention;
 mod segment;
-mod selection;
 mod status;
 mod store;
 #[cfg(test)]
@@ -31,10 +24,10 @@ mod workers;
 mod writers;
 
 pub use archiver::{Archiver, Settings};
-pub use index::Gap;
 pub use inventory::{Archive, BackupEntry, Inventory};
+pub use planning::index::Gap;
+pub use planning::selection::{Choice, Goal, Selector};
 pub(crate) use prune::prune;
-pub use selection::{Choice, Goal, Selector};
 pub use status::{DatabaseSummary, Monitor, Status, Summary};
 pub use time::{Span, Time};
 pub use writers::Writer;

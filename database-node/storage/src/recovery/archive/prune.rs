@@ -5,12 +5,12 @@ use std::fs;
 
 use object_store::ObjectMeta;
 
-use super::index::Timeline;
 use super::inventory::{BackupEntry, read_backups};
-use super::retention::retain;
+use super::planning::index::Timeline;
+use super::planning::retention::retain;
 use super::segment::{Log, Segment};
 use super::store::{self, SEGMENTS_PER_FOLDER, Store};
-use crate::backup::{BackupError, BackupTarget};
+use crate::recovery::backup::{BackupError, BackupTarget};
 use crate::recovery::{RecoveryError, parallel};
 
 const DELETERS: usize = 16;

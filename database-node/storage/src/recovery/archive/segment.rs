@@ -6,9 +6,9 @@ use pliantdb_core::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use super::index::Index;
-use crate::backup::checksum::Hasher;
+use super::planning::index::Index;
 use crate::encryption::backup_key::WrappedKey;
+use crate::recovery::backup::checksum::Hasher;
 use crate::recovery::{Object, RecoveryError};
 
 /// The format that this build writes, and the newest that it reads.

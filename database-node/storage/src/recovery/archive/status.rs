@@ -6,9 +6,9 @@ use pliantdb_core::DatabaseName;
 use pliantdb_core::sync::Mutex;
 use serde::Serialize;
 
-use super::index::Gap;
+use super::Gap;
 use super::inventory::{Archive, Inventory};
-use super::ranges::Coverage;
+use super::planning::ranges::Coverage;
 use super::time::{Span, Time};
 
 /// A request that takes longer is reported as an error while it lasts.

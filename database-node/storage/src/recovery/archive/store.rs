@@ -9,8 +9,8 @@ use serde::de::DeserializeOwned;
 
 use super::inventory::Archive;
 use super::segment::{DecodeError, FORMAT, Log, Segment};
-use crate::backup::BackupTarget;
-use crate::backup::checksum::{Hasher, digits};
+use crate::recovery::backup::BackupTarget;
+use crate::recovery::backup::checksum::{Hasher, digits};
 use crate::recovery::{Object, RecoveryError};
 
 const ROOT: &str = "archive";

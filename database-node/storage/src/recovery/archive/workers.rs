@@ -6,8 +6,8 @@ use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread;
 use std::time::Instant;
 
-use super::index::Event;
 use super::jobs::{Context, Job, Task};
+use super::planning::index::Event;
 use crate::layout::catalog::DatabaseId;
 
 /// A job holds a page of a few MiB, and a base holds several.

@@ -5,12 +5,12 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::histories::History;
 use super::inventory::{BackupEntry, Inventory};
+use super::planning::histories::History;
 use super::store::to_json;
 use super::time::Time;
-use crate::backup::{BackupError, BackupTarget, is_id};
 use crate::recovery::RecoveryError;
+use crate::recovery::backup::{BackupError, BackupTarget, is_id};
 
 /// An archiver counts as running for this long, plus two of its intervals, after its last segment.
 const ACTIVE_MILLIS: u64 = 15_000;

@@ -4,9 +4,9 @@ use pliantdb_core::{DatabaseName, Subslot};
 
 use super::loads;
 use super::reader::{Reader, Source, check_complete};
-use crate::backup::BackupTarget;
 use crate::encryption::KeyVault;
 use crate::layout::block;
+use crate::recovery::backup::BackupTarget;
 use crate::recovery::parallel::{self, Meter};
 use crate::recovery::protocol::{BeginRestore, Describe, FinishRestore, Load, RestoreAccounts, RestoreState};
 use crate::recovery::{

@@ -9,17 +9,18 @@ use std::{fs, io};
 
 use super::ingestion;
 use super::reader::{Reader, Source, check_complete, fetch_each};
-use crate::backup::{BackupError, BackupTarget};
 use crate::directory::disk_space::DiskSpace;
 use crate::directory::key_file::create_directory_key;
 use crate::directory::{
-    DataDirectory, PLAN_FILE, RestoredDirectory, SEED_FILE, STATE_DIRECTORY, UNPACKING_DIRECTORY,
-    awaits_unpacking, create_synced, permissions, sync_directory,
+    DataDirectory, PLAN_FILE, SEED_FILE, STATE_DIRECTORY, UNPACKING_DIRECTORY, awaits_unpacking,
+    create_synced, permissions, sync_directory,
 };
 use crate::embedded::storage::{Options, Storage};
 use crate::encryption::{EncryptionError, KeyVault};
 use crate::error::StorageError;
-use crate::recovery::backup::to_json;
+use crate::recovery::backup::{BackupError, BackupTarget};
+use crate::recovery::cluster_backup::to_json;
+use crate::recovery::restore::restored_directory::RestoredDirectory;
 use crate::recovery::sealing::KeyError;
 use crate::recovery::{Plan, Progress, RecoveryError};
 use crate::resources::memory::{self, MemoryPlan};

@@ -1,4 +1,4 @@
-//! Executing a restore plan. The caller holds [`crate::backup::Lock::for_restore`].
+//! Executing a restore plan. The caller holds [`crate::recovery::backup::Lock::for_restore`].
 
 pub(crate) mod cluster;
 pub(crate) mod directory;
@@ -7,4 +7,5 @@ mod loads;
 pub(crate) mod plaintext;
 pub(crate) mod plan;
 mod reader;
+pub(crate) mod restored_directory;
 pub(crate) mod verification;

@@ -6,10 +6,10 @@ use pliantdb_core::Body;
 use pliantdb_core::sync::Mutex;
 
 use super::reader::{Reader, Source};
-use crate::backup::BackupTarget;
 use crate::engine::declared;
 use crate::layout::{block, records};
 use crate::machine::schema_records;
+use crate::recovery::backup::BackupTarget;
 use crate::recovery::parallel::Meter;
 use crate::recovery::{DatabasePlan, Plan, RecoveryError};
 use crate::store::{Batch, Change};

@@ -7,13 +7,13 @@ use std::{fs, io};
 use pliantdb_core::access::Accounts;
 
 use super::loads::{self, Replay, Replayed, SegmentLoads};
-use crate::backup::BackupTarget;
 use crate::encryption::KeyVault;
 use crate::encryption::backup_key::WrappedKey;
 use crate::error::StorageError;
 use crate::layout::block;
 use crate::layout::catalog::DatabaseMetadata;
 use crate::layout::segment::Segment;
+use crate::recovery::backup::BackupTarget;
 use crate::recovery::parallel::{self, Meter};
 use crate::recovery::sealing::{self, BackupKey, KeyError};
 use crate::recovery::{Base, DatabasePlan, Object, Plan, RecoveryError, StoredBlock};

@@ -1,9 +1,9 @@
 //! A restore that discards its data.
 
 use super::reader::{Reader, Source, check_complete, fetch_each};
-use crate::backup::BackupTarget;
 use crate::encryption::KeyVault;
 use crate::layout::block;
+use crate::recovery::backup::BackupTarget;
 use crate::recovery::parallel::{self, Meter};
 use crate::recovery::{Plan, Progress, RecoveryError};
 

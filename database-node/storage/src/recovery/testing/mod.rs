@@ -14,13 +14,13 @@ use pliantdb_core::{Body, DatabaseName, Revision, SlotCount, Subslot, Timestamp}
 
 use super::protocol::{CallError, Transport};
 use super::{Client, SegmentLayout};
-use crate::backup::BackupTarget;
 use crate::encryption::MasterKey;
 use crate::encryption::backup_key::WrappedKey;
 use crate::layout::block::WriteKind;
 use crate::layout::catalog::{DatabaseEntry, DatabaseId, DatabaseMetadata};
 use crate::layout::records;
 use crate::layout::reserved::Policy;
+use crate::recovery::backup::BackupTarget;
 
 /// The start of the keys of the collection `items`, which has all documents.
 const ITEMS: &[u8] = b"\x01items\0";

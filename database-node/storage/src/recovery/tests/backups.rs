@@ -2,12 +2,12 @@ use std::sync::mpsc::channel;
 use std::time::Duration;
 
 use super::{back_up, flip_bit, inject, refuse, shop};
-use crate::backup::{BackupError, BackupTarget, Lock, prune};
 use crate::layout::catalog::DatabaseId;
+use crate::recovery::backup::{BackupError, BackupTarget, Lock, prune};
 use crate::recovery::export::with_lease;
 use crate::recovery::protocol::{CallError, OpenExport};
 use crate::recovery::testing::{MemoryCluster, memory_target, vault};
-use crate::recovery::{Client, backup, restore_into, verify};
+use crate::recovery::{Client, backup_cluster, restore_into, verify};
 
 #[test]
 fn second_backup_uploads_only_the_changed_block_and_the_catalog() {
@@ -32,7 +32,7 @@ fn second_backup_uploads_only_the_changed_block_and_the_catalog() {
 fn interrupted_backup_is_invisible_and_its_blocks_are_reused() {
     let (cluster, target) = (shop(Some(1)), memory_target());
     inject(&cluster, "read-export", 15, refuse);
-    backup(cluster.client(), &target, None, &|_, _| {}).unwrap_err();
+    backup_cluster(cluster.client(), &target, None, &|_, _| {}).unwrap_err();
     assert!(target.backups().unwrap().is_empty() && cluster.state.lock().exports.is_empty());
     let (report, _) = back_up(&cluster, &target);
     assert!(report.sent_files + 10 < report.backup.files.len(), "{report:?}");
@@ -79,7 +79,7 @@ fn only_a_deleted_database_is_left_out() {
         "open-export" => Err(CallError::Gone("injected".to_owned())),
         _ => Ok(()),
     });
-    let error = backup(cluster.client(), &target, None, &|_, _| {}).unwrap_err();
+    let error = backup_cluster(cluster.client(), &target, None, &|_, _| {}).unwrap_err();
     assert!(error.to_string().contains("shop"), "{error}");
     inject(&cluster, "read-export", 3, |cluster| {
         cluster.delete("shop");
@@ -94,7 +94,7 @@ fn retries_an_unavailable_cluster_and_rejects_an_invalid_name() {
     inject(&cluster, "describe", 0, |_| {
         Err(CallError::Unavailable(String::new()))
     });
-    let named = |name| backup(Client::new(&cluster), &target, Some(name), &|_, _| {});
+    let named = |name| backup_cluster(Client::new(&cluster), &target, Some(name), &|_, _| {});
     assert!(named("a/b").unwrap_err().to_string().contains("a/b"));
     named("daily").unwrap();
     assert_eq!(target.backups().unwrap(), ["daily"]);
@@ -127,14 +127,14 @@ fn verify_names_every_damaged_file() {
         for listed in back_up(&shop(key), &target).0.backup.files {
             let path = format!("files/{}", listed.sha256);
             flip_bit(&target, &path);
-            let error = crate::backup::verify(&target, None).unwrap_err();
+            let error = crate::recovery::backup::verify(&target, None).unwrap_err();
             assert!(
                 matches!(&error, BackupError::Damaged { file, .. } if *file == listed.path),
                 "{error}"
             );
             flip_bit(&target, &path);
         }
-        crate::backup::verify(&target, None).unwrap();
+        crate::recovery::backup::verify(&target, None).unwrap();
     }
 }
 
@@ -158,5 +158,5 @@ fn prune_keeps_the_blocks_of_a_running_restore() {
     std::fs::remove_dir(root.path().join("locks")).unwrap();
     std::fs::write(root.path().join("locks"), "").unwrap();
     assert!(Lock::for_restore(&target).unwrap().is_none());
-    crate::backup::verify(&target, None).unwrap();
+    crate::recovery::backup::verify(&target, None).unwrap();
 }

@@ -5,8 +5,8 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 use super::{archive, back_up, flip_bit, inject, large_body, refuse, shop};
-use crate::backup::BackupTarget;
 use crate::encryption::KeyVault;
+use crate::recovery::backup::BackupTarget;
 use crate::recovery::testing::{MemoryCluster, memory_target, vault};
 use crate::recovery::{Plan, RecoveryError, restore_into};
 

@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::protocol::{CallError, ReadArchive, StartArchive};
 use super::testing::{MemoryCluster, vault};
-use super::{Catalog, Folder, Plan, Sealed, backup};
-use crate::backup::{BackupReport, BackupTarget};
+use super::{Catalog, Folder, Plan, Sealed, backup_cluster};
+use crate::recovery::backup::{BackupReport, BackupTarget};
 
 /// A cluster with a role, and the database `shop` with 100 documents. `key` selects its master key.
 fn shop(key: Option<u8>) -> MemoryCluster {
@@ -29,7 +29,7 @@ fn shop(key: Option<u8>) -> MemoryCluster {
 }
 
 fn back_up(cluster: &MemoryCluster, target: &BackupTarget) -> (BackupReport, Plan) {
-    let report = backup(cluster.client(), target, None, &|done, total| {
+    let report = backup_cluster(cluster.client(), target, None, &|done, total| {
         assert!(done <= total);
     })
     .unwrap();

@@ -8,7 +8,7 @@ use pliantdb_core::Error;
 use pliantdb_core::protocol::BackupSummary;
 use pliantdb_storage::backup::BackupTarget;
 use pliantdb_storage::recovery::protocol::{CallError, Transport};
-use pliantdb_storage::recovery::{Client, RecoveryError, backup};
+use pliantdb_storage::recovery::{Client, RecoveryError, backup_cluster};
 use tokio::task::spawn_blocking;
 
 use super::ClusterNode;
@@ -52,7 +52,7 @@ impl ClusterNode {
                 transport: &transport,
                 retry_timeout: RETRY_TIMEOUT,
             };
-            match backup(client, &target, None, &|_, _| {}) {
+            match backup_cluster(client, &target, None, &|_, _| {}) {
                 Ok(report) => Ok(report.summary()),
                 Err(RecoveryError::Backup(error)) => Err(backup_error(error)),
                 Err(RecoveryError::Call(error)) => {

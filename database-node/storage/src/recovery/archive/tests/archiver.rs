@@ -9,11 +9,11 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::model::name;
-use crate::backup::{self, BackupTarget, Lock};
 use crate::encryption::KeyVault;
 use crate::recovery::archive::store::Store;
 use crate::recovery::archive::workers::{Lane, Workers};
 use crate::recovery::archive::{Archiver, Inventory, Selector, Settings, Time};
+use crate::recovery::backup::{self, BackupTarget, Lock};
 use crate::recovery::protocol::{self, CallError, ReadArchive, Request, Transport};
 use crate::recovery::testing::{Contents, MemoryCluster, memory_target, vault};
 use crate::recovery::{self, RecoveryError};
@@ -329,7 +329,7 @@ fn prune_spares_running_restores_and_the_running_archiver() {
     let (mut archiver, expired) = (fixture.started(), fixture.write());
     fixture.catch_up(&mut archiver);
     assert_eq!(backup::prune(&fixture.target, &[]).unwrap().files, 0);
-    recovery::backup(fixture.cluster.client(), &fixture.target, None, &|_, _| {}).unwrap();
+    recovery::backup_cluster(fixture.cluster.client(), &fixture.target, None, &|_, _| {}).unwrap();
     let (time, kept) = (expired.0, fixture.write());
     fixture.catch_up(&mut archiver);
     let inventory = Inventory::read(&fixture.target).unwrap();

@@ -6,11 +6,11 @@ use std::time::Duration;
 use object_store::memory::InMemory;
 
 use super::model::name;
-use crate::backup::checksum::Hasher;
-use crate::backup::{BackupFile, BackupInfo, BackupTarget, origin_file, upload};
 use crate::recovery::archive::{Archiver, Choice, Inventory, Selector, Settings, Time, Writer};
+use crate::recovery::backup::checksum::Hasher;
+use crate::recovery::backup::{BackupFile, BackupInfo, BackupTarget, origin_file, upload};
 use crate::recovery::testing::MemoryCluster;
-use crate::recovery::{RecoveryError, backup};
+use crate::recovery::{RecoveryError, backup_cluster};
 
 #[derive(Default)]
 struct Location(Arc<InMemory>);
@@ -49,7 +49,7 @@ impl Location {
     }
 
     fn back_up(&self, cluster: &MemoryCluster, writer: &Writer) -> Result<(), RecoveryError> {
-        backup(cluster.client(), &self.target(writer), None, &|_, _| {}).map(drop)
+        backup_cluster(cluster.client(), &self.target(writer), None, &|_, _| {}).map(drop)
     }
 
     /// Appends a segment, and returns the archiver's error.

@@ -7,10 +7,10 @@ use pliantdb_core::{DatabaseName, SlotCount, Timestamp};
 
 use crate::layout::catalog::{DatabaseEntry, DatabaseId};
 use crate::layout::reserved::Policy;
-use crate::recovery::archive::index::{Event, Index, OwnBase};
 use crate::recovery::archive::inventory::BaseEntry;
 use crate::recovery::archive::jobs::{self, Task};
-use crate::recovery::archive::ranges::Coverage;
+use crate::recovery::archive::planning::index::{Event, Index, OwnBase};
+use crate::recovery::archive::planning::ranges::Coverage;
 use crate::recovery::archive::segment::{Chunk, FORMAT, Log, Segment};
 use crate::recovery::archive::{Archive, BackupEntry, Inventory, Time};
 use crate::recovery::protocol::{DatabaseDescription, Description};

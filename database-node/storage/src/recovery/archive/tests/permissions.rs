@@ -5,8 +5,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::backup::BackupTarget;
 use crate::recovery::archive::{Archiver, Settings};
+use crate::recovery::backup::BackupTarget;
 use crate::recovery::testing::MemoryCluster;
 
 #[test]

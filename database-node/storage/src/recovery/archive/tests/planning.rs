@@ -2,10 +2,11 @@ use std::sync::atomic::Ordering;
 
 use super::model::{Fault, INTERVAL, Model, inventory, name};
 use crate::encryption::backup_key::WrappedKey;
-use crate::recovery::archive::ranges::BaseSource;
+use crate::recovery::archive::planning::planner;
+use crate::recovery::archive::planning::ranges::BaseSource;
 use crate::recovery::archive::segment::{DecodeError, Segment};
 use crate::recovery::archive::writers::Record;
-use crate::recovery::archive::{Choice, Goal, Inventory, Selector, Time, planner};
+use crate::recovery::archive::{Choice, Goal, Inventory, Selector, Time};
 
 const START: Time = Time(1_000_000);
 

@@ -9,8 +9,9 @@ use rand::{RngExt, SeedableRng};
 use super::model::{Fault, INTERVAL, Model, name, range_of};
 use crate::encryption::backup_key::WrappedKey;
 use crate::layout::catalog::DatabaseId;
-use crate::recovery::archive::retention::retain;
-use crate::recovery::archive::{Span, Time, planner};
+use crate::recovery::archive::planning::planner;
+use crate::recovery::archive::planning::retention::retain;
+use crate::recovery::archive::{Span, Time};
 
 const NAMES: [&str; 3] = ["shop", "logs", "mail"];
 const START: Time = Time(1_000_000);

@@ -6,8 +6,8 @@ use pliantdb_core::Timestamp;
 
 use super::index::Index;
 use super::ranges::{BaseSource, Replay};
-use super::segment::{Log, Segment, bisect};
-use super::time::Time;
+use crate::recovery::archive::Time;
+use crate::recovery::archive::segment::{Log, Segment, bisect};
 use crate::recovery::protocol::DatabaseDescription;
 use crate::recovery::{Base, DatabasePlan, Object, Plan, RecoveryError, Sealed, parallel};
 
@@ -15,12 +15,12 @@ use crate::recovery::{Base, DatabasePlan, Object, Plan, RecoveryError, Sealed, p
 const SEGMENT_READERS: usize = 16;
 const SEGMENTS_PER_BATCH: usize = 1_024;
 
-pub(super) trait Manifests: Log {
+pub(crate) trait Manifests: Log {
     fn bases(&self, source: BaseSource<'_>) -> Result<Vec<Base>, RecoveryError>;
     fn descriptions(&self, object: &Object) -> Result<Vec<DatabaseDescription>, RecoveryError>;
 }
 
-pub(super) fn plan(
+pub(crate) fn plan(
     manifests: &impl Manifests,
     cluster: &str,
     head: &Segment,
@@ -71,7 +71,7 @@ pub(super) fn plan(
 }
 
 /// The lists of writes by timeline. Every segment that could have one must be intact.
-pub(super) fn writes(
+pub(crate) fn writes(
     log: &impl Log,
     head: &Segment,
     replays: &[Replay<'_>],

@@ -8,10 +8,10 @@ use super::archive::admit_cluster;
 use super::catalog::{CATALOG_FILE, FILES, file};
 use super::protocol::{Describe, Description};
 use super::{Base, Catalog, Client, Folder, Progress, RecoveryError, Sealed, export_database};
-use crate::backup::{
+use crate::encryption::backup_key::WrappedKey;
+use crate::recovery::backup::{
     BLOCKS_FORMAT, BackupInfo, BackupReport, BackupTarget, Lock, is_id, new_id, origin_file,
 };
-use crate::encryption::backup_key::WrappedKey;
 
 /// Backs up all databases and the accounts, and uploads only the blocks that the target lacks. The total of the progress
 /// grows with each database.
@@ -19,7 +19,7 @@ use crate::encryption::backup_key::WrappedKey;
 /// # Errors
 /// [`super::protocol::CallError::Unsupported`] for a standalone node, which writes format 1. After any error no backup is recorded,
 /// but the next one reuses the uploaded blocks.
-pub fn backup(
+pub fn backup_cluster(
     client: Client<'_>,
     target: &BackupTarget,
     name: Option<&str>,

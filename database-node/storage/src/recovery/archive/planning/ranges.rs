@@ -3,28 +3,28 @@
 use pliantdb_core::{DatabaseName, Timestamp};
 
 use super::index::{Database, Index, Timeline};
-use super::inventory::BackupEntry;
-use super::time::{Span, Time, intersection, union};
 use crate::layout::catalog::DatabaseId;
 use crate::recovery::Object;
+use crate::recovery::archive::time::{intersection, union};
+use crate::recovery::archive::{BackupEntry, Span, Time};
 
 /// An index, with the backups of all clusters in its location.
 #[derive(Clone, Copy)]
-pub(super) struct Coverage<'a> {
+pub(crate) struct Coverage<'a> {
     pub cluster: &'a str,
     pub index: &'a Index,
     pub backups: &'a [BackupEntry],
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum BaseSource<'a> {
+pub(crate) enum BaseSource<'a> {
     Archive(&'a Object),
     Backup(&'a str),
 }
 
 /// How to rebuild one database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Replay<'a> {
+pub(crate) struct Replay<'a> {
     pub database: &'a Database,
     pub timeline: u64,
     pub base: BaseSource<'a>,

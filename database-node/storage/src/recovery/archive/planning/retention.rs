@@ -2,12 +2,12 @@
 
 use super::index::{Database, Index, Timeline};
 use super::ranges::Coverage;
-use super::segment::{Log, Segment, bisect};
-use super::time::Time;
 use crate::recovery::RecoveryError;
+use crate::recovery::archive::Time;
+use crate::recovery::archive::segment::{Log, Segment, bisect};
 
 /// The index after a prune. It needs no write up to its `from`, and no segment before its `first_segment`.
-pub(super) fn retain(coverage: Coverage<'_>, log: &impl Log, head: &Segment) -> Result<Index, RecoveryError> {
+pub(crate) fn retain(coverage: Coverage<'_>, log: &impl Log, head: &Segment) -> Result<Index, RecoveryError> {
     let mut index = coverage.index.clone();
     let Some(horizon) = coverage.own_backups().map(|backup| backup.time).min() else {
         return Ok(index);

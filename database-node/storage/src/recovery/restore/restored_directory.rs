@@ -6,12 +6,12 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use super::{
+use crate::directory::{
     DirectoryKind, FORMAT_FILE, Format, LOCK_FILE, Lock, check, create_synced, lock, read_format,
     reject_node_format, sync_directory,
 };
-use crate::backup::BackupError;
 use crate::error::StorageError;
+use crate::recovery::backup::BackupError;
 
 /// The name of `FORMAT` until all other files are written and synced. A directory without `FORMAT` cannot be opened.
 const UNFINISHED_FORMAT: &str = "FORMAT.restored";

@@ -5,17 +5,16 @@ use std::collections::BTreeMap;
 
 use pliantdb_core::DatabaseName;
 
-use super::inventory::{Archive, BackupEntry, Inventory};
 use super::selection::{Goal, Selector};
-use super::time::Time;
-use crate::backup::BLOCKS_FORMAT;
 use crate::recovery::RecoveryError;
+use crate::recovery::archive::{Archive, BackupEntry, Inventory, Time};
+use crate::recovery::backup::BLOCKS_FORMAT;
 
 /// Keeps a refusal within a pod's termination message.
 const MAX_LISTED: usize = 5;
 
 #[derive(Debug, Clone, Copy)]
-pub(super) struct History<'a> {
+pub(crate) struct History<'a> {
     /// `None` for the backups of releases up to 0.1.1.
     pub origin: Option<&'a str>,
     /// The name that its writer has recorded.
@@ -37,7 +36,7 @@ impl std::fmt::Display for History<'_> {
 
 impl Inventory {
     /// The most recently written first.
-    pub(super) fn histories(&self) -> Vec<History<'_>> {
+    pub(crate) fn histories(&self) -> Vec<History<'_>> {
         let readable = self.backups.iter().filter(|backup| backup.format.is_some());
         // Backups without an origin that precede others date from before an upgrade.
         let has_unknown = readable
@@ -81,7 +80,7 @@ impl Inventory {
 
     /// The origins that a restore without `--cluster` may read. It is empty if none has the selected database. The error is a
     /// predicate of the location.
-    pub(super) fn eligible_origins(&self, selector: Selector<'_>) -> Result<Vec<Option<&str>>, String> {
+    pub(crate) fn eligible_origins(&self, selector: Selector<'_>) -> Result<Vec<Option<&str>>, String> {
         let mut histories = self.histories();
         let is_own =
             |history: &History<'_>| history.origin.is_some() && history.origin == selector.destination;
@@ -144,7 +143,7 @@ impl Inventory {
 
     /// Refuses the latest state of a name that has belonged to several databases of a cluster. The newest may be an empty
     /// replacement of the one that the user has lost.
-    pub(super) fn check_single_database(
+    pub(crate) fn check_single_database(
         &self,
         backups: &[&BackupEntry],
         archives: &[&Archive],

@@ -10,15 +10,15 @@ use pliantdb_core::{DatabaseName, Timestamp};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::segment::Chunk;
-use super::time::Time;
 use crate::encryption::backup_key::WrappedKey;
 use crate::layout::catalog::DatabaseId;
 use crate::recovery::Object;
+use crate::recovery::archive::Time;
+use crate::recovery::archive::segment::Chunk;
 use crate::recovery::protocol::Description;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Index {
+pub(crate) struct Index {
     /// Identifies this archive to the nodes.
     pub owner: u64,
     /// Nothing earlier is recoverable.
@@ -37,7 +37,7 @@ pub(super) struct Index {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Database {
+pub(crate) struct Database {
     pub id: DatabaseId,
     pub name: DatabaseName,
     /// A later state of the cluster is incomplete without this database.
@@ -56,7 +56,7 @@ pub(super) struct Database {
 
 /// The segments have every write in `from < timestamp <= until`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Timeline {
+pub(crate) struct Timeline {
     pub id: u64,
     pub lineage: u64,
     /// A restore has one master key, so a timeline and its bases share one.
@@ -69,7 +69,7 @@ pub(super) struct Timeline {
 
 /// A base that the archiver took.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct OwnBase {
+pub(crate) struct OwnBase {
     pub id: String,
     pub at: Timestamp,
     pub manifest: Object,
@@ -85,7 +85,7 @@ pub struct Gap {
 
 /// The result of a job.
 #[derive(Debug, Clone)]
-pub(super) enum Event {
+pub(crate) enum Event {
     Started {
         timeline: u64,
         lineage: u64,

@@ -9,9 +9,9 @@ use super::local_file::WriteBehind;
 use super::manifest::{BackupFile, BackupInfo};
 use super::transfer::{FetchError, concurrent_downloads};
 use super::{BackupError, BackupTarget, Lock, origin};
-use crate::directory::RestoredDirectory;
 use crate::error::StorageError;
 use crate::recovery::archive::Inventory;
+use crate::recovery::restore::restored_directory::RestoredDirectory;
 use crate::recovery::{self, Catalog, RecoveryError, parallel};
 
 /// Restores the backup `id`, or the newest one, into `path`, which must be empty or not exist. Every file is verified.

@@ -5,10 +5,10 @@ use std::str::FromStr;
 
 use pliantdb_core::{DatabaseName, shorten};
 
-use super::inventory::{Archive, BackupEntry, Inventory};
-use super::time::{Time, list_spans};
-use crate::backup::BackupError;
 use crate::recovery::RecoveryError;
+use crate::recovery::archive::time::list_spans;
+use crate::recovery::archive::{Archive, BackupEntry, Inventory, Time};
+use crate::recovery::backup::BackupError;
 
 /// A time that is further ahead of this process's clock counts as the future.
 const MAX_SKEW_MILLIS: u64 = 5_000;
@@ -252,7 +252,7 @@ impl Inventory {
         Err(self.unrecoverable(archives, database, time, &hint))
     }
 
-    pub(super) fn unrecoverable(
+    pub(crate) fn unrecoverable(
         &self,
         archives: &[&Archive],
         database: Option<&DatabaseName>,
