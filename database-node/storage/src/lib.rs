@@ -59,7 +59,7 @@ mod fuzz;
 mod layout;
 #[allow(missing_docs)]
 pub mod machine;
-pub mod node;
+mod opening;
 mod reads;
 #[doc(hidden)]
 pub mod recovery;
@@ -75,7 +75,6 @@ pub use sharding::cross_shard as shard;
 pub use sharding::replica as group;
 
 pub use directory::disk_space::DiskSpace;
-pub use directory::key_file::rotate_master_key;
 pub use embedded::apis::Apis;
 pub use embedded::asynchronous::{AsyncDatabase, AsyncStorage, AsyncSubscription};
 pub use embedded::database::{Database, Subscription};
@@ -95,6 +94,7 @@ pub use layout::accounts::SharedAccounts;
 pub use layout::catalog::{
     Catalog, DatabaseEntry, DatabaseId, DatabaseMetadata, DatabaseState, ViewRecord, ViewState,
 };
+pub use opening::{node, open_restored, rotate_master_key};
 pub use pliantdb_core::{
     APPLY_VERSION, Api, ApiName, Body, Change, ChangeAction, ChangeKind, ChangeOutcome, ChangedDocument,
     ChangesPage, Clock, Collection, CollectionName, CollectionSchema, Collections, Command,

@@ -359,7 +359,7 @@ fn revoke(data: &Path, args: &RestoreArgs, out: Output) -> Result<(), Failure> {
         encryption: args.master_key()?,
         ..Options::default()
     };
-    let storage = recovery::open_restored(data, options).map_err(Error::from)?;
+    let storage = pliantdb_storage::open_restored(data, options).map_err(Error::from)?;
     let (_, accounts) = storage.accounts().current();
     let found = Vec::from_iter(accounts.keys().filter(|(name, _)| keys.contains(name)));
     out.note(&format!(

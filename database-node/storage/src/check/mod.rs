@@ -9,10 +9,11 @@ use std::path::Path;
 
 use pliantdb_core::{DatabaseName, Order};
 
+use crate::directory::DataDirectory;
 use crate::directory::disk_space::DiskSpace;
-use crate::directory::{DataDirectory, key_file};
 use crate::encryption::KeyVault;
 use crate::error::StorageError;
+use crate::opening;
 use crate::resources::memory::{self, MemoryPlan};
 use crate::store::{Cursor, EncryptedStore, KeyRange, OrderedStore, RocksStore, Snapshot, StoreError};
 
@@ -147,7 +148,7 @@ pub enum Fault {
 /// Fails only if the directory cannot be opened. All other problems are in the report.
 pub fn check(path: &Path, encryption: Option<&dyn KeyVault>) -> Result<CheckReport, StorageError> {
     let directory = DataDirectory::open_existing(path)?;
-    let key = key_file::directory_key(&directory, encryption)?;
+    let key = opening::unlock(&directory, encryption)?;
     let memory = MemoryPlan::for_limit(memory::limit()).on_disk(DiskSpace::total(directory.path())?);
     let store = RocksStore::open_read_only(&directory.state(), memory)?;
     let store = match key {

@@ -27,13 +27,12 @@ const MAX_SIZE: u64 = 64 << 10;
 const FIRST_LINES: &str = "pliantdb encryption 1\ncipher XAES-256-GCM\n";
 
 /// Returns the directory key: generated for a new directory, otherwise unwrapped. `None` if the directory is not
-/// encrypted. It first finishes a restore that awaits the master key.
+/// encrypted.
 pub(crate) fn directory_key(
     directory: &DataDirectory,
     vault: Option<&dyn KeyVault>,
 ) -> Result<Option<SecretKey>, StorageError> {
     let path = directory.path();
-    crate::recovery::finish_pending_restore(path, vault)?;
     match (directory.is_new(), directory.is_encrypted(), vault) {
         (_, false, None) => Ok(None),
         (true, true, Some(vault)) => create_directory_key(path, vault).map(Some),
@@ -66,20 +65,6 @@ pub(crate) fn master_key_of(path: &Path) -> Result<Option<String>, StorageError>
     }
 }
 
-/// Rewraps the key of the data directory at `path` with the master key `new` instead of `old`. No data is re-encrypted,
-/// and existing backups still need the key that they were made with. The directory must not be in use. After a crash,
-/// exactly one of the two keys works.
-///
-/// # Errors
-/// [`StorageError::DirectoryInUse`], [`StorageError::Encryption`], and any error from opening the directory.
-pub fn rotate_master_key(path: &Path, old: &dyn KeyVault, new: &dyn KeyVault) -> Result<(), StorageError> {
-    let directory = DataDirectory::open_any(path)?;
-    if let Some(key) = directory_key(&directory, Some(old))? {
-        write(path, new, &key)?;
-    }
-    Ok(())
-}
-
 fn failed(path: &Path, vault: &dyn KeyVault, action: &'static str, reason: VaultError) -> EncryptionError {
     EncryptionError::Vault {
         path: path.to_owned(),
@@ -109,7 +94,7 @@ fn read(path: &Path, vault: &dyn KeyVault) -> Result<SecretKey, StorageError> {
 }
 
 /// Replaces the file atomically.
-fn write(path: &Path, vault: &dyn KeyVault, key: &SecretKey) -> Result<(), StorageError> {
+pub(crate) fn write(path: &Path, vault: &dyn KeyVault, key: &SecretKey) -> Result<(), StorageError> {
     let id = vault.key_id();
     if id.is_empty() || id.len() > 200 || id.chars().any(char::is_control) || id.trim() != id {
         let reason = VaultError("the key id must be one line of 1 to 200 printable characters".to_owned());

@@ -3,7 +3,6 @@
 //! Reads that hit the cache complete inline. Reads that need the disk run on tokio's blocking pool. Waiting for a group
 //! commit, for changes or for a view build occupies no thread. Dropping a future ends its wait.
 
-use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -17,7 +16,7 @@ use pliantdb_query::Additions;
 use tokio::sync::oneshot;
 
 use crate::embedded::database::Database;
-use crate::embedded::storage::{Options, Storage};
+use crate::embedded::storage::Storage;
 use crate::engine::retry::Retry;
 use crate::engine::writes::into_response;
 use crate::error::StorageError;
@@ -36,23 +35,6 @@ pub(crate) type Future<T> = Pin<Box<dyn std::future::Future<Output = Result<T, E
 pub struct AsyncStorage(Storage);
 
 impl AsyncStorage {
-    /// Async version of [`Storage::open`].
-    ///
-    /// # Errors
-    /// As [`Storage::open`].
-    pub async fn open(path: impl AsRef<Path>) -> Result<Self, Error> {
-        Self::open_with(path, Options::default()).await
-    }
-
-    /// Async version of [`Storage::open_with`].
-    ///
-    /// # Errors
-    /// As [`Storage::open_with`].
-    pub async fn open_with(path: impl AsRef<Path>, options: Options) -> Result<Self, Error> {
-        let path = path.as_ref().to_owned();
-        blocking(move || Ok(Self(Storage::open_with(path, options)?))).await
-    }
-
     /// Returns the blocking interface of this storage.
     #[must_use]
     pub fn blocking(&self) -> &Storage {
@@ -111,23 +93,6 @@ impl StorageConnection for AsyncStorage {
 pub struct AsyncDatabase(Database);
 
 impl AsyncDatabase {
-    /// Async version of [`Database::open`].
-    ///
-    /// # Errors
-    /// As [`Database::open`].
-    pub async fn open<S: Schema>(path: impl AsRef<Path>) -> Result<Self, Error> {
-        Self::open_with::<S>(path, Options::default()).await
-    }
-
-    /// Async version of [`Database::open_with`].
-    ///
-    /// # Errors
-    /// As [`Database::open_with`].
-    pub async fn open_with<S: Schema>(path: impl AsRef<Path>, options: Options) -> Result<Self, Error> {
-        let path = path.as_ref().to_owned();
-        blocking(move || Database::open_with::<S>(path, options).map(Self)).await
-    }
-
     /// Returns the blocking interface of this database.
     #[must_use]
     pub fn blocking(&self) -> &Database {

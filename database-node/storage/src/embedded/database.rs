@@ -1,18 +1,17 @@
 //! The blocking interface of one database.
 
-use std::path::Path;
 use std::sync::Arc;
 
 use pliantdb_core::protocol::SchemaOffer;
 use pliantdb_core::{
     Body, Change, ChangeAction, ChangeOutcome, CollectionName, Connection, DatabaseName, Document,
     DocumentId, Error, Inbox, Listing, Message, Operation, Outcome, Page, Precondition, Request, RequestId,
-    Response, Revision, Schema, Step, StorageConnection, Subscriber, TopicPattern, run_steps,
+    Response, Revision, Schema, Step, Subscriber, TopicPattern, run_steps,
 };
 
 use crate::embedded::apis::Apis;
 use crate::embedded::shard_replica::ShardReplica;
-use crate::embedded::storage::{Inner, Options, Storage};
+use crate::embedded::storage::{Inner, Storage};
 use crate::engine::Engine;
 use crate::engine::views::delete_matching;
 use crate::error::StorageError;
@@ -76,22 +75,6 @@ impl Database {
             router: Some(router),
             ..self.clone()
         }
-    }
-
-    /// Opens the database `default` with the schema `S`. Creates the data directory at `path` if it does not exist.
-    ///
-    /// # Errors
-    /// As [`Storage::open`], and [`Error::Invalid`] for an inconsistent schema.
-    pub fn open<S: Schema>(path: impl AsRef<Path>) -> Result<Self, Error> {
-        Self::open_with::<S>(path, Options::default())
-    }
-
-    /// [`Database::open`], with options.
-    ///
-    /// # Errors
-    /// As [`Database::open`].
-    pub fn open_with<S: Schema>(path: impl AsRef<Path>, options: Options) -> Result<Self, Error> {
-        Storage::open_with(path, options)?.database::<S>(DatabaseName::default_database().as_str())
     }
 
     /// Runs `local` if this replica can serve the whole database, and `routed` otherwise.

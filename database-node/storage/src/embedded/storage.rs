@@ -1,19 +1,18 @@
 //! The embedded storage: a directory of databases.
 
-use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use pliantdb_core::protocol::SchemaOffer;
 use pliantdb_core::{DatabaseName, Error, Operation, Outcome, Schema, SlotCount, StorageConnection};
 
+use crate::directory::DataDirectory;
 use crate::directory::disk_space::DiskSpace;
 use crate::directory::id::directory_id;
-use crate::directory::{DataDirectory, key_file};
 use crate::embedded::apis::Apis;
 use crate::embedded::database::Database;
 use crate::embedded::tuner::Tuner;
-use crate::encryption::KeyVault;
+use crate::encryption::{KeyVault, SecretKey};
 use crate::engine::Engine;
 use crate::engine::housekeeping::Housekeeper;
 use crate::engine::proposer::Proposer;
@@ -24,8 +23,8 @@ use crate::layout::accounts::SharedAccounts;
 use crate::layout::catalog::DatabaseId;
 use crate::reads::feed_history::FeedHistory;
 use crate::resources::memory::{self, MemoryPlan};
-use crate::store::encrypted::StateStore;
-use crate::store::{EncryptedStore, OrderedStore, RocksStats, RocksStore, TornLog};
+use crate::store::encrypted::{StateStore, with_encryption};
+use crate::store::{OrderedStore, RocksStats, RocksStore, TornLog};
 
 /// The default retention of the change log.
 pub const CHANGE_RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
@@ -122,32 +121,11 @@ pub struct Stats {
 }
 
 impl Storage {
-    /// Opens the data directory at `path`, or creates it with the empty database `default`.
-    ///
-    /// # Errors
-    /// Fails if the directory is in use, is not a PliantDB directory, has a newer format, is corrupt, or is
-    /// inaccessible.
-    pub fn open(path: impl AsRef<Path>) -> Result<Self, StorageError> {
-        Self::open_with(path, Options::default())
-    }
-
-    /// [`Storage::open`], with options.
-    ///
-    /// # Errors
-    /// As [`Storage::open`], and [`StorageError::InvalidApi`] for an API that cannot be registered.
-    pub fn open_with(path: impl AsRef<Path>, options: Options) -> Result<Self, StorageError> {
-        options.apis.check()?;
-        let directory = if options.must_exist {
-            DataDirectory::open_existing(path.as_ref())?
-        } else {
-            DataDirectory::open(path.as_ref(), options.encryption.is_some())?
-        };
-        directory.reject_seed()?;
-        Self::start(directory, options)
-    }
-
-    pub(crate) fn start(mut directory: DataDirectory, options: Options) -> Result<Self, StorageError> {
-        let key = key_file::directory_key(&directory, options.encryption.as_deref())?;
+    pub(crate) fn start(
+        mut directory: DataDirectory,
+        key: Option<&SecretKey>,
+        options: Options,
+    ) -> Result<Self, StorageError> {
         let memory = MemoryPlan::for_limit(options.memory_limit.unwrap_or_else(memory::limit));
         let memory = memory.on_disk(DiskSpace::total(directory.path())?);
         let store = if directory.is_new() {
@@ -156,10 +134,7 @@ impl Storage {
             RocksStore::open(&directory.state(), memory)?
         };
         crate::directory::upgrade::raise_format(&mut directory)?;
-        let store = match key {
-            Some(key) => EncryptedStore::open(store, key)?,
-            None => EncryptedStore::plain(store),
-        };
+        let store = with_encryption(store, key)?;
         let path = directory.path().to_owned();
         let disk = DiskSpace::new(path.clone(), options.min_free_space, memory);
         let observer = options.observer.unwrap_or_else(|| Box::new(|_| {}));

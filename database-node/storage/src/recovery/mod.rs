@@ -35,7 +35,7 @@ pub use objects::{Content, Folder, Object, Sealed};
 pub use parallel::Progress;
 pub use restore::cluster::restore_into;
 pub(crate) use restore::directory::finish_pending_restore;
-pub use restore::directory::{open_restored, restore_directory, restore_seed, seed_note};
+pub use restore::directory::{restore_directory, restore_seed, seed_note};
 pub use restore::plaintext::unlisted_key_fields;
 pub use restore::plan::{DatabasePlan, Plan};
 pub use restore::verification::verify;

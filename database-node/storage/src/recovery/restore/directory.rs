@@ -12,10 +12,9 @@ use super::reader::{Reader, Source, check_complete, fetch_each};
 use crate::directory::disk_space::DiskSpace;
 use crate::directory::key_file::create_directory_key;
 use crate::directory::{
-    DataDirectory, PLAN_FILE, SEED_FILE, STATE_DIRECTORY, UNPACKING_DIRECTORY, awaits_unpacking,
-    create_synced, permissions, sync_directory,
+    PLAN_FILE, SEED_FILE, STATE_DIRECTORY, UNPACKING_DIRECTORY, awaits_unpacking, create_synced, permissions,
+    sync_directory,
 };
-use crate::embedded::storage::{Options, Storage};
 use crate::encryption::{EncryptionError, KeyVault};
 use crate::error::StorageError;
 use crate::recovery::backup::{BackupError, BackupTarget};
@@ -57,12 +56,6 @@ pub fn restore_seed(
 #[must_use]
 pub fn seed_note(path: &Path) -> Option<String> {
     fs::read_to_string(path.join(SEED_FILE)).ok()
-}
-
-/// Opens a restored directory, even a seed, to change its accounts.
-pub fn open_restored(path: &Path, options: Options) -> Result<Storage, StorageError> {
-    options.apis.check()?;
-    Storage::start(DataDirectory::open_existing(path)?, options)
 }
 
 fn restore(

@@ -6,11 +6,11 @@ use super::{archive, back_up, flip_bit, large_body, shop};
 use crate::check::check;
 use crate::encryption::{EncryptionError, KeyVault};
 use crate::memory::MemoryPlan;
-use crate::node::{DirectoryConversion, NodeDirectory, NodeOptions, Opened};
+use crate::opening::node::{DirectoryConversion, NodeDirectory, NodeOptions, Opened};
 use crate::recovery::backup::{BackupError, restore};
 use crate::recovery::testing::{MemoryCluster, memory_target, vault};
-use crate::recovery::{open_restored, restore_directory, restore_seed, seed_note};
-use crate::{Options, Storage, StorageError};
+use crate::recovery::{restore_directory, restore_seed, seed_note};
+use crate::{Options, Storage, StorageError, open_restored};
 
 fn options(key: Option<u8>) -> Options {
     Options {

@@ -15,7 +15,7 @@ use std::time::Duration;
 pub use conversion::{BootstrapData, ConversionStep, DirectoryConversion, StandaloneContents};
 
 use crate::directory::disk_space::DiskSpace;
-use crate::directory::{DataDirectory, DirectoryKind, Format, key_file};
+use crate::directory::{DataDirectory, DirectoryKind, Format};
 use crate::encryption::{KeyVault, SecretKey};
 use crate::error::StorageError;
 use crate::resources::memory::MemoryPlan;
@@ -72,7 +72,7 @@ impl NodeDirectory {
             kind: DirectoryKind::Node,
         };
         let directory = DataDirectory::open_or_create(path, created)?;
-        let key = key_file::directory_key(&directory, options.encryption)?;
+        let key = super::unlock(&directory, options.encryption)?;
         let memory = options.memory.on_disk(DiskSpace::total(directory.path())?);
         let may_grow = options.may_grow;
         match (directory.kind(), directory.is_new()) {
