@@ -114,7 +114,7 @@ pub enum StorageError {
     /// retrying.
     #[error("the commit failed, and may or may not have been applied: {0}")]
     Commit(StoreError),
-    /// An earlier commit failed, and only recovery can determine what is stored. The storage rejects writes until it is
+    /// An earlier commit failed, and only reopening the store can determine what is stored. The storage rejects writes until it is
     /// reopened. Nothing was written.
     #[error("the storage failed and rejects writes until it is reopened: {0}")]
     Failed(StoreError),

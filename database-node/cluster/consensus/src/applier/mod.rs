@@ -15,7 +15,7 @@ use pliantdb_core::{Error, GroupId, Request, Response};
 use pliantdb_storage::StorageError;
 use pliantdb_storage::group::{
     GroupSnapshot, GroupState, Handover, HandoverCommand, Installation, LogEntry, Position, Receiver,
-    Released, Shard, Staged, hand_over, install, is_installing, recover, released_to,
+    Released, Shard, Staged, clean_up, hand_over, install, is_installing, released_to,
 };
 use pliantdb_storage::shard::Entry;
 use pliantdb_storage::store::{OrderedStore, StoreError};
@@ -138,7 +138,7 @@ impl<S: OrderedStore> Applier<S> {
             staged: BTreeMap::new(),
             failed: BTreeMap::new(),
         };
-        recover(store.as_ref())?;
+        clean_up(store.as_ref())?;
         let mut states = BTreeMap::new();
         for group in GroupState::list(store.as_ref())? {
             let opened = match is_installing(store.as_ref(), group) {

@@ -43,7 +43,7 @@ pub trait TransactionHost {
     /// Fails unless this node leads the home shard: a former leader would take locks for a commit that it cannot propose.
     async fn plan(&self, operation: &Operation) -> Result<Plan, Failure>;
 
-    /// Names a new attempt. Recovery leaves it alone until [`TransactionHost::end`].
+    /// Names a new attempt. The resolver leaves it alone until [`TransactionHost::end`].
     fn begin(&self, home_slot: Subslot) -> Result<TransactionId, Failure>;
 
     fn end(&self, transaction: TransactionId);
@@ -59,7 +59,7 @@ pub trait TransactionHost {
     /// Appends the commit to the home's log.
     async fn commit(&self, commit: ShardOperation, on_lock: OnLock) -> Result<ShardOutcome, Failure>;
 
-    /// Sends the decision to the groups, in the background unless `is_awaited`. Recovery makes up for any failure.
+    /// Sends the decision to the groups, in the background unless `is_awaited`. The resolver makes up for any failure.
     async fn resolve(&self, groups: Vec<GroupId>, resolve: ShardOperation, is_awaited: bool);
 }
 
@@ -107,7 +107,7 @@ async fn attempt(
     host.end(transaction);
 
     let decision = match &concluded {
-        // The commit may be in the log. Recovery finds out.
+        // The commit may be in the log. The resolver finds out.
         Err(Failure::Ambiguous(_)) => return concluded.map(|_| None),
         Err(_) => Conclusion::RETRY.decision,
         Ok(conclusion) => conclusion.decision,

@@ -81,7 +81,8 @@ impl ClusterNode {
     /// Starts the recovery of a shard's transactions. A second task for the same replica is harmless.
     pub(super) fn start_recovery(&self, group: Arc<Group>, database: &Database) {
         if let Some(shard) = database.shard() {
-            let recovery = Arc::clone(&self.router).recover_transactions(group, Arc::clone(shard.monitor()));
+            let recovery =
+                Arc::clone(&self.router).resolve_abandoned_transactions(group, Arc::clone(shard.monitor()));
             self.runtime
                 .spawn(self.stop.clone().run_until_cancelled_owned(recovery));
         }

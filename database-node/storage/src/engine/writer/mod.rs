@@ -229,7 +229,7 @@ struct Committer<S> {
     written_since_reclaim: bool,
     last_reclaim: Option<Instant>,
     on_failure: Option<OnFailure>,
-    /// Set by a failed commit whose effect only recovery can determine.
+    /// Set by a failed commit whose effect only reopening the store can determine.
     failed: Option<StorageError>,
 }
 

@@ -1,4 +1,4 @@
-//! Appends one segment per interval. Each round starts from the store's head, so the process can be killed at any point.
+//! Appends one manifest per interval. Each round starts from the store's head, so the process can be killed at any point.
 
 use std::mem;
 use std::sync::Arc;
@@ -8,9 +8,9 @@ use pliantdb_core::shorten;
 
 use super::inventory::{Archive, BackupEntry, read_backups};
 use super::jobs::{self, Context};
+use super::manifest::{Chunk, FORMAT, Manifest};
 use super::planning::index::{Event, Index};
 use super::planning::ranges::Coverage;
-use super::segment::{Chunk, FORMAT, Segment};
 use super::status::Monitor;
 use super::store::{Store, is_cluster_id, is_recent, to_json};
 use super::workers::{Lane, Workers};
@@ -35,7 +35,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// How long a segment waits for a database.
+    /// How long a manifest waits for a database.
     pub(super) fn round_timeout(self) -> Duration {
         (self.interval / 2).min(MAX_ROUND_TIMEOUT)
     }
@@ -58,7 +58,7 @@ pub(super) enum Next {
     AfterInterval,
 }
 
-/// The next segment.
+/// The next manifest.
 struct Draft {
     index: Index,
     chunks: Vec<Chunk>,
@@ -179,13 +179,13 @@ impl Archiver {
         let appended = self.monitor.waiting_for(STORE, || {
             append(store, stored.as_ref(), draft, &description, accounts)
         });
-        let Ok(Some(segment)) = &appended else {
+        let Ok(Some(manifest)) = &appended else {
             // Everything else is cheap to repeat.
             self.workers.events.extend(events.into_iter().filter(is_base));
             return appended.map(|_| Next::Now);
         };
-        self.workers.enqueue(jobs::trims(segment, &description));
-        let index = &segment.index;
+        self.workers.enqueue(jobs::trims(manifest, &description));
+        let index = &manifest.index;
         let coverage = Coverage {
             cluster: &cluster,
             index,
@@ -235,7 +235,7 @@ impl Archiver {
         draft.apply(events.iter().filter(|event| !is_loss(event)));
         draft.index.observe(description);
         draft.apply(events.iter().filter(|event| is_loss(event)));
-        // The first segment only settles the owner.
+        // The first manifest only settles the owner.
         if let Some(archive) = stored {
             let coverage = Coverage {
                 cluster: &archive.cluster,
@@ -296,7 +296,7 @@ fn append(
     Draft { index, chunks }: Draft,
     description: &Description,
     accounts: Vec<u8>,
-) -> Result<Option<Segment>, RecoveryError> {
+) -> Result<Option<Manifest>, RecoveryError> {
     let at = index.at;
     let put_if_changed = |previous: Option<&Object>, bytes: Vec<u8>| match previous {
         Some(previous)
@@ -307,7 +307,7 @@ fn append(
         }
         _ => store.put(at, bytes),
     };
-    let segment = Segment {
+    let manifest = Manifest {
         format: FORMAT,
         number: stored.map_or(0, |archive| archive.next),
         index,
@@ -318,5 +318,5 @@ fn append(
         )?,
         chunks,
     };
-    Ok(store.append(&segment)?.then_some(segment))
+    Ok(store.append(&manifest)?.then_some(manifest))
 }

@@ -6,9 +6,9 @@ use pliantdb_core::{DatabaseName, Timestamp};
 use serde::Serialize;
 
 use super::Selector;
+use super::manifest::Manifest;
 use super::planning::planner::{self, Manifests};
 use super::planning::ranges::{BaseSource, Coverage};
-use super::segment::Segment;
 use super::store::{self, Store};
 use super::time::Time;
 use super::writers::Record;
@@ -30,11 +30,11 @@ pub struct Inventory {
 #[derive(Debug, Clone)]
 pub struct Archive {
     pub cluster: String,
-    /// The newest intact segment.
-    pub(super) head: Segment,
-    /// The first unused segment number.
+    /// The newest intact manifest.
+    pub(super) head: Manifest,
+    /// The first unused manifest number.
     pub(super) next: u64,
-    /// Names a damaged segment after `head`.
+    /// Names a damaged manifest after `head`.
     pub damage: Option<String>,
 }
 

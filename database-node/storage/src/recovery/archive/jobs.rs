@@ -1,4 +1,4 @@
-//! The archiver's work on one database. A job only uploads; its event takes effect when a segment records it.
+//! The archiver's work on one database. A job only uploads; its event takes effect when a manifest records it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,9 +6,9 @@ use std::time::Duration;
 use pliantdb_core::{Subslot, Timestamp};
 
 use super::Settings;
+use super::manifest::{Chunk, Manifest};
 use super::planning::index::{Event, Index, OwnBase};
 use super::planning::ranges::Coverage;
-use super::segment::{Chunk, Segment};
 use super::store::{Store, to_json};
 use crate::encryption::backup_key::WrappedKey;
 use crate::recovery::backup::BackupTarget;
@@ -63,7 +63,7 @@ pub(super) enum Task {
     },
 }
 
-/// The jobs that the next segment's index, `draft`, calls for.
+/// The jobs that the next manifest's index, `draft`, calls for.
 pub(super) fn due(head: &Index, draft: Coverage<'_>, description: &Description) -> Vec<Job> {
     let mut jobs = Vec::new();
     for listed in &description.databases {
@@ -97,11 +97,11 @@ pub(super) fn due(head: &Index, draft: Coverage<'_>, description: &Description) 
     jobs
 }
 
-/// Frees the backlog that a stored segment has archived, an interval before the next read would.
-pub(super) fn trims(segment: &Segment, description: &Description) -> Vec<Job> {
+/// Frees the backlog that a stored manifest has archived, an interval before the next read would.
+pub(super) fn trims(manifest: &Manifest, description: &Description) -> Vec<Job> {
     let jobs = description.databases.iter().filter_map(|listed| {
-        let timeline = segment.index.database(listed.entry.id)?.open_timeline()?.id;
-        let until = segment
+        let timeline = manifest.index.database(listed.entry.id)?.open_timeline()?.id;
+        let until = manifest
             .chunks
             .iter()
             .rfind(|chunk| chunk.timeline == timeline)?

@@ -1,20 +1,20 @@
 //! The continuous archive, and the planning of restores to a point in time.
 //!
 //! ```text
-//! archive/CLUSTER/segments/THOUSANDS/NUMBER.json   a log; each segment has the whole index, and lists its own writes
+//! archive/CLUSTER/segments/THOUSANDS/NUMBER.json   a log; each manifest has the whole index, and lists its own writes
 //! archive/CLUSTER/objects/HOUR/TIMESTAMP-HASH      lists of writes, accounts and database descriptions
 //! archive/CLUSTER/bases/ID/CHECKSUM                the blocks and the manifest of a base that the archiver took
 //! ```
-//! A segment is written last, and only if its number is unused. That orders all archivers and prunes without a lock. The newest
-//! segment, the *head*, and the backups determine the recoverable ranges. Nothing is stored in `files/`, where earlier releases
+//! A manifest is written last, and only if its number is unused. That orders all archivers and prunes without a lock. The newest
+//! manifest, the *head*, and the backups determine the recoverable ranges. Nothing is stored in `files/`, where earlier releases
 //! delete every object that no backup lists.
 
 mod archiver;
 mod inventory;
 mod jobs;
+mod manifest;
 mod planning;
 mod prune;
-mod segment;
 mod status;
 mod store;
 #[cfg(test)]

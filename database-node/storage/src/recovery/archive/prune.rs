@@ -1,4 +1,4 @@
-//! Deletes what retention does not keep. A new segment shortens the ranges first, so an interrupted prune leaves only unused objects.
+//! Deletes what retention does not keep. A new manifest shortens the ranges first, so an interrupted prune leaves only unused objects.
 
 use std::collections::HashSet;
 use std::fs;
@@ -6,10 +6,10 @@ use std::fs;
 use object_store::ObjectMeta;
 
 use super::inventory::{BackupEntry, read_backups};
+use super::manifest::{Log, Manifest};
 use super::planning::index::Timeline;
 use super::planning::retention::retain;
-use super::segment::{Log, Segment};
-use super::store::{self, SEGMENTS_PER_FOLDER, Store};
+use super::store::{self, MANIFESTS_PER_FOLDER, Store};
 use crate::recovery::backup::{BackupError, BackupTarget};
 use crate::recovery::{RecoveryError, parallel};
 
@@ -40,7 +40,7 @@ pub(crate) fn prune(target: &BackupTarget) -> Result<(usize, u64), BackupError> 
     };
     for cluster in &clusters {
         let store = Store { target, cluster };
-        // Listed before the head is read, because a base starts only after its timeline is in a segment.
+        // Listed before the head is read, because a base starts only after its timeline is in a manifest.
         let bases = store::folders(target, &store.path("bases"))?;
         if let Some(head) = shorten(store, &backups)? {
             sweep.bases(store, &head, &bases)?;
@@ -51,7 +51,7 @@ pub(crate) fn prune(target: &BackupTarget) -> Result<(usize, u64), BackupError> 
 }
 
 /// Returns the new head, or `None` if the archive is to stay as it is.
-fn shorten(store: Store<'_>, backups: &[BackupEntry]) -> Result<Option<Segment>, RecoveryError> {
+fn shorten(store: Store<'_>, backups: &[BackupEntry]) -> Result<Option<Manifest>, RecoveryError> {
     for _ in 0..MAX_ATTEMPTS {
         let Some(archive) = store.head()?.filter(|archive| archive.damage.is_none()) else {
             return Ok(None);
@@ -60,14 +60,14 @@ fn shorten(store: Store<'_>, backups: &[BackupEntry]) -> Result<Option<Segment>,
         if index == archive.head.index {
             return Ok(Some(archive.head));
         }
-        let segment = Segment {
+        let manifest = Manifest {
             number: archive.next,
             index,
             chunks: Vec::new(),
             ..archive.head
         };
-        if store.append(&segment)? {
-            return Ok(Some(segment));
+        if store.append(&manifest)? {
+            return Ok(Some(manifest));
         }
     }
     Err(RecoveryError::Invalid(format!(
@@ -84,7 +84,7 @@ struct Sweep<'a> {
 }
 
 impl Sweep<'_> {
-    fn bases(&mut self, store: Store<'_>, head: &Segment, stored: &[String]) -> Result<(), RecoveryError> {
+    fn bases(&mut self, store: Store<'_>, head: &Manifest, stored: &[String]) -> Result<(), RecoveryError> {
         let id = |timeline: &Timeline| {
             timeline
                 .base
@@ -98,15 +98,15 @@ impl Sweep<'_> {
         Ok(())
     }
 
-    fn log(&mut self, store: Store<'_>, head: &Segment) -> Result<(), RecoveryError> {
-        let (from, first) = (head.index.from, head.index.first_segment);
-        self.numbered(&store.path("segments"), first / SEGMENTS_PER_FOLDER, |object| {
-            store::segment_number(object).is_some_and(|number| number < first)
+    fn log(&mut self, store: Store<'_>, head: &Manifest) -> Result<(), RecoveryError> {
+        let (from, first) = (head.index.from, head.index.first_manifest);
+        self.numbered(&store.path("segments"), first / MANIFESTS_PER_FOLDER, |object| {
+            store::manifest_number(object).is_some_and(|number| number < first)
         })?;
-        // Segments share these two objects until their contents change, so they can be older than `from`.
-        let shared = match store.segment(first) {
+        // Manifests share these two objects until their contents change, so they can be older than `from`.
+        let shared = match store.manifest(first) {
             Ok(oldest) => [oldest.accounts, oldest.descriptions].map(|object| self.target.path(&object.path)),
-            // A later prune starts after the damaged segment.
+            // A later prune starts after the damaged manifest.
             Err(RecoveryError::Object { .. }) => return Ok(()),
             Err(error) => return Err(error),
         };

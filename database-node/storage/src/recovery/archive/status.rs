@@ -28,7 +28,7 @@ pub struct Status {
     pub gaps: Option<u64>,
 }
 
-/// An archiver's status. It reflects only stored segments, and reading it never waits for I/O.
+/// An archiver's status. It reflects only stored manifests, and reading it never waits for I/O.
 pub struct Monitor(Mutex<State>);
 
 struct State {

@@ -8,14 +8,14 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::inventory::Archive;
-use super::segment::{DecodeError, FORMAT, Log, Segment};
+use super::manifest::{DecodeError, FORMAT, Log, Manifest};
 use crate::recovery::backup::BackupTarget;
 use crate::recovery::backup::checksum::{Hasher, digits};
 use crate::recovery::{Object, RecoveryError};
 
 const ROOT: &str = "archive";
 /// One page of an S3 listing.
-pub(super) const SEGMENTS_PER_FOLDER: u64 = 1_000;
+pub(super) const MANIFESTS_PER_FOLDER: u64 = 1_000;
 const HOUR_MILLIS: u64 = 3_600_000;
 /// The store's own timeout suits large parts, and would let one dead connection stall the archive for ten minutes.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -76,7 +76,7 @@ pub(super) fn hour(at: Timestamp) -> u64 {
     at.millis() / HOUR_MILLIS
 }
 
-pub(super) fn segment_number(object: &ObjectMeta) -> Option<u64> {
+pub(super) fn manifest_number(object: &ObjectMeta) -> Option<u64> {
     object.location.filename()?.strip_suffix(".json")?.parse().ok()
 }
 
@@ -90,7 +90,7 @@ fn parse_timestamp(name: &str) -> Option<Timestamp> {
     u64::from_str_radix(bits, 16).ok().map(Timestamp::from_bits)
 }
 
-/// Whether a segment may share an earlier object. A bucket's lifecycle rule can archive or delete one that is a day old.
+/// Whether a manifest may share an earlier object. A bucket's lifecycle rule can archive or delete one that is a day old.
 pub(super) fn is_recent(object: &Object, now: Timestamp) -> bool {
     let stored_at = object.path.rsplit('/').next().and_then(parse_timestamp);
     stored_at.is_some_and(|at| now.millis().saturating_sub(at.millis()) < 12 * HOUR_MILLIS)
@@ -109,10 +109,10 @@ impl Store<'_> {
         format!("{ROOT}/{}/{rest}", self.cluster)
     }
 
-    pub fn segment_path(&self, number: u64) -> String {
+    pub fn manifest_path(&self, number: u64) -> String {
         self.path(&format!(
             "segments/{:09}/{number:012}.json",
-            number / SEGMENTS_PER_FOLDER
+            number / MANIFESTS_PER_FOLDER
         ))
     }
 
@@ -120,17 +120,17 @@ impl Store<'_> {
         self.path(&format!("bases/{id}"))
     }
 
-    /// Reads the newest intact segment, which normally takes three requests.
+    /// Reads the newest intact manifest, which normally takes three requests.
     pub fn head(&self) -> Result<Option<Archive>, RecoveryError> {
         let (mut newest, mut damage) = (None, None::<RecoveryError>);
         let root = self.path("segments");
         for folder in folders(self.target, &root)?.iter().rev() {
             let objects = list(self.target, &format!("{root}/{folder}"))?.objects;
-            let mut numbers = Vec::from_iter(objects.iter().filter_map(segment_number));
+            let mut numbers = Vec::from_iter(objects.iter().filter_map(manifest_number));
             numbers.sort_unstable();
             for number in numbers.into_iter().rev() {
                 let next = newest.get_or_insert(number).saturating_add(1);
-                match self.segment(number) {
+                match self.manifest(number) {
                     Ok(head) => {
                         return Ok(Some(Archive {
                             cluster: self.cluster.to_owned(),
@@ -147,10 +147,10 @@ impl Store<'_> {
         damage.map_or(Ok(None), Err)
     }
 
-    /// Returns false if another process has written a segment with this number.
-    pub fn append(&self, segment: &Segment) -> Result<bool, RecoveryError> {
-        let bytes = segment.encode().map_err(unencodable)?;
-        self.write(&self.segment_path(segment.number), bytes, PutMode::Create)
+    /// Returns false if another process has written a manifest with this number.
+    pub fn append(&self, manifest: &Manifest) -> Result<bool, RecoveryError> {
+        let bytes = manifest.encode().map_err(unencodable)?;
+        self.write(&self.manifest_path(manifest.number), bytes, PutMode::Create)
     }
 
     /// Some S3-compatible stores ignore the condition that [`Self::append`] relies on.
@@ -216,9 +216,9 @@ impl Store<'_> {
 }
 
 impl Log for Store<'_> {
-    fn segment(&self, number: u64) -> Result<Segment, RecoveryError> {
-        let path = self.segment_path(number);
-        Segment::decode(number, &self.read(&path)?).map_err(|error| match error {
+    fn manifest(&self, number: u64) -> Result<Manifest, RecoveryError> {
+        let path = self.manifest_path(number);
+        Manifest::decode(number, &self.read(&path)?).map_err(|error| match error {
             DecodeError::Damaged(reason) => self.unusable(&path, &format!("is damaged: {reason}")),
             DecodeError::Newer(found) => RecoveryError::Invalid(format!(
                 "{path} has format {found}, but this version supports formats up to {FORMAT}; run the version that \

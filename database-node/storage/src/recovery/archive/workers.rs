@@ -15,7 +15,7 @@ const MAX_JOBS: usize = 20;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Lane {
-    /// A segment waits for these jobs, up to a deadline.
+    /// A manifest waits for these jobs, up to a deadline.
     Normal,
     /// The jobs that have missed that deadline, and their retries.
     Slow,
@@ -63,7 +63,7 @@ pub(super) struct Workers {
     last: BTreeMap<Key, Attempt>,
     sender: Sender<Outcome>,
     receiver: Receiver<Outcome>,
-    /// The results that no segment has recorded, in order.
+    /// The results that no manifest has recorded, in order.
     pub events: Vec<Event>,
 }
 

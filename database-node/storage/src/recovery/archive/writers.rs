@@ -12,7 +12,7 @@ use super::time::Time;
 use crate::recovery::RecoveryError;
 use crate::recovery::backup::{BackupError, BackupTarget, is_id};
 
-/// An archiver counts as running for this long, plus two of its intervals, after its last segment.
+/// An archiver counts as running for this long, plus two of its intervals, after its last manifest.
 const ACTIVE_MILLIS: u64 = 15_000;
 
 /// What the process that writes to a location knows about its cluster.

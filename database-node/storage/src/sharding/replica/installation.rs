@@ -6,7 +6,7 @@
 //! 2. The slots are wiped, and the staged chunks are written into them.
 //! 3. The snapshot's records replace the marker and the staged chunks.
 //!
-//! A crash keeps a prefix of the batches, so the steps need no sync between them. Recovery finds the old replica, the new
+//! A crash keeps a prefix of the batches, so the steps need no sync between them. A restart finds the old replica, the new
 //! one, or the marker together with all staged chunks. In the last case it restarts at step 2.
 //!
 //! A snapshot that is staged as tables is ingested in step 2. That is durable at once, so the marker and the wipe are synced

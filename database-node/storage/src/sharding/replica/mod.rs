@@ -14,16 +14,16 @@
 //! - `records`: a group's metadata
 //! - `snapshot`, `chunk`: sending a snapshot
 //! - `receiver`, `staging`, `installation`: receiving a snapshot
-//! - `recovery`: clean-up after a restart
+//! - `cleanup`: removes what a crash has left
 //! - `size`: the bytes that a snapshot would transfer
 
 mod apply;
 mod chunk;
+mod cleanup;
 mod installation;
 pub(super) mod local_data;
 mod receiver;
 pub(crate) mod records;
-mod recovery;
 mod requests;
 mod size;
 mod snapshot;
@@ -42,21 +42,21 @@ use crate::store::Batch;
 pub use chunk::Chunk;
 #[cfg(test)]
 pub(crate) use chunk::decode as decode_chunk;
+#[doc(hidden)]
+pub use cleanup::clean_up;
 #[cfg(feature = "mistakes")]
 pub use installation::install_unmarked;
 pub use installation::{Installation, install, is_installing};
+#[doc(hidden)]
+pub use receiver::Receiver;
 #[cfg(test)]
 pub(crate) use records::decode_all as decode_records;
 pub use size::SizeScan;
+#[doc(hidden)]
+pub use size::{ShardSize, estimate_size, rehearse_transfer};
 pub use snapshot::GroupSnapshot;
 pub use staging::{Staged, discard_staged, stage, staged};
 pub use state::GroupState;
-#[doc(hidden)]
-pub use {
-    receiver::Receiver,
-    recovery::recover,
-    size::{ShardSize, estimate_size, rehearse_transfer},
-};
 
 /// Adds a replica's metadata to `batch`, for a shard whose data is already in the store.
 pub(crate) fn put_head(

@@ -1,7 +1,7 @@
 //! Stages an incoming snapshot as tables, which its installation ingests without writing the data again.
 //!
 //! Progress is recorded whenever a table is finished. That record is buffered and the files are not, so after a crash it may
-//! list fewer tables than exist, or tables that were removed. [`recover_tables`] reconciles the two.
+//! list fewer tables than exist, or tables that were removed. [`reconcile_tables`] reconciles the two.
 
 use std::collections::BTreeSet;
 
@@ -183,7 +183,7 @@ pub(super) fn remove_tables(
 }
 
 /// Discards the staged snapshots that lack a table, and removes the tables of no snapshot.
-pub(super) fn recover_tables(store: &impl OrderedStore) -> Result<(), StorageError> {
+pub(super) fn reconcile_tables(store: &impl OrderedStore) -> Result<(), StorageError> {
     let Some(files) = store.tables() else {
         return Ok(());
     };

@@ -716,7 +716,7 @@ fn counters_are_rebuilt_after_an_older_release_has_written() {
         .unwrap()
         .unwrap();
     store.write(&batch, Durability::Buffered).unwrap();
-    group::recover(&*store).unwrap();
+    group::clean_up(&*store).unwrap();
     let replica = SingleReplica::new(GroupState::open(&store, GROUP).unwrap().unwrap());
     let database = replica.database();
     insert(&database, 50..60);

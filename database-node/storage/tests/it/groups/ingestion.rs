@@ -7,7 +7,7 @@ use pliantdb_core::{
 };
 use pliantdb_storage::encryption::SecretKey;
 use pliantdb_storage::group::{
-    GroupSnapshot, GroupState, Receiver, estimate_size, install, is_installing, recover,
+    GroupSnapshot, GroupState, Receiver, clean_up, estimate_size, install, is_installing,
 };
 use pliantdb_storage::memory::MemoryPlan;
 use pliantdb_storage::store::{
@@ -70,7 +70,7 @@ fn receive<S: OrderedStore>(
     target: &Arc<S>,
     snapshot: &GroupSnapshot<MemoryStore>,
 ) -> Result<GroupState<S>, StorageError> {
-    recover(&**target)?;
+    clean_up(&**target)?;
     let mut receiver = Receiver::new(GROUP);
     loop {
         let progress = receiver.progress(&**target)?;

@@ -29,7 +29,7 @@ const CONFLICT_TIMEOUT: Duration = Duration::from_secs(10);
 /// writes, so the holder of a lock can always take its next step.
 const MAX_QUEUING: usize = 32;
 
-/// The transactions that this node is coordinating. Recovery leaves them alone, however long they take.
+/// The transactions that this node is coordinating. The resolver leaves them alone, however long they take.
 pub(in crate::cluster::router) struct Coordinating {
     running: Mutex<BTreeSet<TransactionId>>,
     queuing: Semaphore,

@@ -6,7 +6,7 @@
 //!
 //! - `target`: which shard a request belongs to
 //! - `work`: what one shard does for another node
-//! - `coordinator`, `recovery`: two-phase commit, and finishing transactions whose coordinator failed
+//! - `coordinator`, `resolution`: two-phase commit, and finishing transactions whose coordinator failed
 //! - `lock_queue`: the writes that wait for a transaction
 //! - `session`, `snapshot`: reads from several shards at one timestamp; `reads`: those of plain requests
 //! - `observer`, `observed`: the two ends of a short read
@@ -27,9 +27,9 @@ mod observer;
 mod ordering;
 mod queries;
 mod reads;
-mod recovery;
 mod related_reads;
 mod replay;
+mod resolution;
 mod session;
 mod snapshot;
 pub(super) mod target;

@@ -14,7 +14,7 @@ use crate::encryption::backup_key::WrappedKey;
 use crate::layout::catalog::DatabaseId;
 use crate::recovery::Object;
 use crate::recovery::archive::Time;
-use crate::recovery::archive::segment::Chunk;
+use crate::recovery::archive::manifest::Chunk;
 use crate::recovery::protocol::Description;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,8 +25,9 @@ pub(crate) struct Index {
     pub from: Timestamp,
     /// The time of the database list. No chunk ends later.
     pub at: Timestamp,
-    /// Earlier segments are pruned.
-    pub first_segment: u64,
+    /// Earlier manifests are pruned.
+    #[serde(rename = "first_segment")]
+    pub first_manifest: u64,
     pub interval_millis: u64,
     pub key: Option<WrappedKey>,
     pub last_database: u32,
@@ -54,7 +55,7 @@ pub(crate) struct Database {
     pub timelines: Vec<Timeline>,
 }
 
-/// The segments have every write in `from < timestamp <= until`.
+/// The manifests have every write in `from < timestamp <= until`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Timeline {
     pub id: u64,

@@ -7,13 +7,13 @@ use pliantdb_core::Timestamp;
 use super::index::Index;
 use super::ranges::{BaseSource, Replay};
 use crate::recovery::archive::Time;
-use crate::recovery::archive::segment::{Log, Segment, bisect};
+use crate::recovery::archive::manifest::{Log, Manifest, bisect};
 use crate::recovery::protocol::DatabaseDescription;
 use crate::recovery::{Base, DatabasePlan, Object, Plan, RecoveryError, Sealed, parallel};
 
-/// Segments are small, so the store's latency limits their rate.
-const SEGMENT_READERS: usize = 16;
-const SEGMENTS_PER_BATCH: usize = 1_024;
+/// Manifests are small, so the store's latency limits their rate.
+const MANIFEST_READERS: usize = 16;
+const MANIFESTS_PER_BATCH: usize = 1_024;
 
 pub(crate) trait Manifests: Log {
     fn bases(&self, source: BaseSource<'_>) -> Result<Vec<Base>, RecoveryError>;
@@ -23,13 +23,13 @@ pub(crate) trait Manifests: Log {
 pub(crate) fn plan(
     manifests: &impl Manifests,
     cluster: &str,
-    head: &Segment,
+    head: &Manifest,
     replays: &[Replay<'_>],
     time: Time,
 ) -> Result<Plan, RecoveryError> {
     // The accounts and policies are the last from before the time, so they never reflect a later mistake.
     let later = bisect(manifests, head.retained(), |index| index.at > time.cutoff())?.end;
-    let state = manifests.segment(later.saturating_sub(1).max(head.index.first_segment))?;
+    let state = manifests.manifest(later.saturating_sub(1).max(head.index.first_manifest))?;
     let descriptions = manifests.descriptions(&state.descriptions)?;
     let mut writes = writes(manifests, head, replays)?;
     let (mut bases, mut databases) = (BTreeMap::new(), Vec::new());
@@ -70,10 +70,10 @@ pub(crate) fn plan(
     })
 }
 
-/// The lists of writes by timeline. Every segment that could have one must be intact.
+/// The lists of writes by timeline. Every manifest that could have one must be intact.
 pub(crate) fn writes(
     log: &impl Log,
-    head: &Segment,
+    head: &Manifest,
     replays: &[Replay<'_>],
 ) -> Result<HashMap<u64, Vec<Sealed>>, RecoveryError> {
     let end = |index: &Index, replay: &Replay<'_>| {
@@ -90,9 +90,9 @@ pub(crate) fn writes(
     let first = bisect(log, head.retained(), has_begun)?.start;
     let last = bisect(log, head.retained(), is_complete)?.end.min(head.number);
     let mut writes = HashMap::<u64, Vec<Sealed>>::new();
-    for numbers in Vec::from_iter(first..=last).chunks(SEGMENTS_PER_BATCH) {
-        let read = parallel::map(SEGMENT_READERS, numbers, |number| {
-            let mut chunks = log.segment(*number)?.chunks;
+    for numbers in Vec::from_iter(first..=last).chunks(MANIFESTS_PER_BATCH) {
+        let read = parallel::map(MANIFEST_READERS, numbers, |number| {
+            let mut chunks = log.manifest(*number)?.chunks;
             chunks.retain(|chunk| {
                 let replay = replays.iter().find(|replay| replay.timeline == chunk.timeline);
                 replay

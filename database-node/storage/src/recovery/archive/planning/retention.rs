@@ -4,10 +4,14 @@ use super::index::{Database, Index, Timeline};
 use super::ranges::Coverage;
 use crate::recovery::RecoveryError;
 use crate::recovery::archive::Time;
-use crate::recovery::archive::segment::{Log, Segment, bisect};
+use crate::recovery::archive::manifest::{Log, Manifest, bisect};
 
-/// The index after a prune. It needs no write up to its `from`, and no segment before its `first_segment`.
-pub(crate) fn retain(coverage: Coverage<'_>, log: &impl Log, head: &Segment) -> Result<Index, RecoveryError> {
+/// The index after a prune. It needs no write up to its `from`, and no manifest before its `first_manifest`.
+pub(crate) fn retain(
+    coverage: Coverage<'_>,
+    log: &impl Log,
+    head: &Manifest,
+) -> Result<Index, RecoveryError> {
     let mut index = coverage.index.clone();
     let Some(horizon) = coverage.own_backups().map(|backup| backup.time).min() else {
         return Ok(index);
@@ -27,9 +31,9 @@ pub(crate) fn retain(coverage: Coverage<'_>, log: &impl Log, head: &Segment) -> 
     index
         .databases
         .retain(|database| !database.timelines.is_empty() || database.deleted.is_none_or(|at| at > from));
-    // The last segment up to `from` has the accounts of that time.
+    // The last manifest up to `from` has the accounts of that time.
     let later = bisect(log, head.retained(), |index| index.at > from)?.start;
-    index.first_segment = later.saturating_sub(1).max(index.first_segment);
+    index.first_manifest = later.saturating_sub(1).max(index.first_manifest);
     Ok(index)
 }
 

@@ -125,7 +125,7 @@ impl Fixture {
             target: &self.target,
             cluster: &archive.cluster,
         }
-        .segment_path(archive.head.number)
+        .manifest_path(archive.head.number)
     }
 }
 
@@ -299,7 +299,7 @@ fn deletion_during_a_read_is_no_gap() {
 }
 
 #[test]
-fn damaged_or_missing_segment_is_named() {
+fn damaged_or_missing_manifest_is_named() {
     let fixture = Fixture::new(None);
     let (mut archiver, before) = (fixture.started(), fixture.write());
     fixture.catch_up(&mut archiver);

@@ -52,7 +52,7 @@ impl Location {
         backup_cluster(cluster.client(), &self.target(writer), None, &|_, _| {}).map(drop)
     }
 
-    /// Appends a segment, and returns the archiver's error.
+    /// Appends a manifest, and returns the archiver's error.
     fn archive(&self, cluster: &Arc<MemoryCluster>, writer: &Writer) -> Option<String> {
         let settings = Settings {
             interval: Duration::from_secs(300),

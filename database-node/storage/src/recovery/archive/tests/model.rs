@@ -9,9 +9,9 @@ use crate::layout::catalog::{DatabaseEntry, DatabaseId};
 use crate::layout::reserved::Policy;
 use crate::recovery::archive::inventory::BaseEntry;
 use crate::recovery::archive::jobs::{self, Task};
+use crate::recovery::archive::manifest::{Chunk, FORMAT, Log, Manifest};
 use crate::recovery::archive::planning::index::{Event, Index, OwnBase};
 use crate::recovery::archive::planning::ranges::Coverage;
-use crate::recovery::archive::segment::{Chunk, FORMAT, Log, Segment};
 use crate::recovery::archive::{Archive, BackupEntry, Inventory, Time};
 use crate::recovery::protocol::{DatabaseDescription, Description};
 use crate::recovery::{Object, RecoveryError};
@@ -27,7 +27,7 @@ pub enum Fault {
 pub struct Model {
     pub cluster: Description,
     pub backups: Vec<BackupEntry>,
-    pub segments: BTreeMap<u64, Segment>,
+    pub manifests: BTreeMap<u64, Manifest>,
     pub reads: AtomicUsize,
 }
 
@@ -81,7 +81,7 @@ impl Model {
         let mut model = Self {
             cluster,
             backups: Vec::new(),
-            segments: BTreeMap::new(),
+            manifests: BTreeMap::new(),
             reads: AtomicUsize::new(0),
         };
         model.create("shop");
@@ -107,8 +107,8 @@ impl Model {
         self.cluster.now
     }
 
-    pub fn head(&self) -> &Segment {
-        self.segments.last_key_value().unwrap().1
+    pub fn head(&self) -> &Manifest {
+        self.manifests.last_key_value().unwrap().1
     }
 
     pub fn coverage(&self) -> Coverage<'_> {
@@ -234,14 +234,17 @@ impl Model {
         self.append(index, chunks);
     }
 
-    /// Also deletes the segments that the index has pruned.
+    /// Also deletes the manifests that the index has pruned.
     pub fn append(&mut self, index: Index, chunks: Vec<Chunk>) {
-        let number = self.segments.last_key_value().map_or(0, |(number, _)| number + 1);
-        self.segments = self.segments.split_off(&index.first_segment);
+        let number = self
+            .manifests
+            .last_key_value()
+            .map_or(0, |(number, _)| number + 1);
+        self.manifests = self.manifests.split_off(&index.first_manifest);
         let (accounts, descriptions) = (object(String::new()), object(String::new()));
-        self.segments.insert(
+        self.manifests.insert(
             number,
-            Segment {
+            Manifest {
                 format: FORMAT,
                 number,
                 index,
@@ -254,9 +257,9 @@ impl Model {
 }
 
 impl Log for Model {
-    fn segment(&self, number: u64) -> Result<Segment, RecoveryError> {
+    fn manifest(&self, number: u64) -> Result<Manifest, RecoveryError> {
         self.reads.fetch_add(1, Ordering::Relaxed);
-        let missing = || object(format!("segment {number}")).error("store", "is missing".to_owned());
-        self.segments.get(&number).cloned().ok_or_else(missing)
+        let missing = || object(format!("manifest {number}")).error("store", "is missing".to_owned());
+        self.manifests.get(&number).cloned().ok_or_else(missing)
     }
 }

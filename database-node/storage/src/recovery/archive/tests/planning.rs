@@ -2,9 +2,9 @@ use std::sync::atomic::Ordering;
 
 use super::model::{Fault, INTERVAL, Model, inventory, name};
 use crate::encryption::backup_key::WrappedKey;
+use crate::recovery::archive::manifest::{DecodeError, Manifest};
 use crate::recovery::archive::planning::planner;
 use crate::recovery::archive::planning::ranges::BaseSource;
-use crate::recovery::archive::segment::{DecodeError, Segment};
 use crate::recovery::archive::writers::Record;
 use crate::recovery::archive::{Choice, Goal, Inventory, Selector, Time};
 
@@ -352,7 +352,7 @@ fn only_a_new_master_key_needs_new_bases() {
 }
 
 #[test]
-fn missing_segment_fails_exactly_the_restores_that_need_it() {
+fn missing_manifest_fails_exactly_the_restores_that_need_it() {
     let mut model = Model::new("one", START);
     model.rounds(10);
     model.back_up(0);
@@ -361,13 +361,13 @@ fn missing_segment_fails_exactly_the_restores_that_need_it() {
     let (time, last) = (model.now(), model.head().number);
     model.rounds(10);
     for number in 0..model.head().number {
-        let removed = model.segments.remove(&number).unwrap();
+        let removed = model.manifests.remove(&number).unwrap();
         let replays = model.coverage().replays(None, time).unwrap();
         let error = planner::writes(&model, model.head(), &replays).err();
-        // Only the segment before the first shows that it has no write after the base.
+        // Only the manifest before the first shows that it has no write after the base.
         assert_eq!(error.is_some(), (first - 1..=last).contains(&number), "{number}");
-        assert!(error.is_none_or(|error| error.to_string().contains(&format!("segment {number} "))));
-        model.segments.insert(number, removed);
+        assert!(error.is_none_or(|error| error.to_string().contains(&format!("manifest {number} "))));
+        model.manifests.insert(number, removed);
     }
 }
 
@@ -385,22 +385,22 @@ fn age_of_the_archive_grows_neither_the_head_nor_a_plan() {
 }
 
 #[test]
-fn segment_detects_corruption_and_a_later_format() {
-    let mut segment = Model::new("one", START).head().clone();
-    let (bytes, number) = (segment.encode().unwrap(), segment.number);
-    assert_eq!(Segment::decode(number, &bytes).unwrap(), segment);
-    assert!(Segment::decode(number + 1, &bytes).is_err());
+fn manifest_detects_corruption_and_a_later_format() {
+    let mut manifest = Model::new("one", START).head().clone();
+    let (bytes, number) = (manifest.encode().unwrap(), manifest.number);
+    assert_eq!(Manifest::decode(number, &bytes).unwrap(), manifest);
+    assert!(Manifest::decode(number + 1, &bytes).is_err());
     for position in 0..bytes.len() {
         let mut damaged = bytes.clone();
         damaged[position] ^= 1;
         assert!(
-            matches!(Segment::decode(number, &damaged), Err(DecodeError::Damaged(_))),
+            matches!(Manifest::decode(number, &damaged), Err(DecodeError::Damaged(_))),
             "{position}"
         );
     }
-    segment.format += 1;
+    manifest.format += 1;
     assert_eq!(
-        Segment::decode(number, &segment.encode().unwrap()),
-        Err(DecodeError::Newer(segment.format))
+        Manifest::decode(number, &manifest.encode().unwrap()),
+        Err(DecodeError::Newer(manifest.format))
     );
 }

@@ -168,7 +168,7 @@ fn regular_backups_and_prunes_bound_the_archive() {
         model.rounds(2);
         prune(&mut model);
         let index = &model.head().index;
-        assert_eq!((model.segments.len(), index.databases.len()), (4, 2));
+        assert_eq!((model.manifests.len(), index.databases.len()), (4, 2));
         assert!(index.timelines().all(|timeline| timeline.base.is_none()));
         assert_eq!(
             model.coverage().spans(None),

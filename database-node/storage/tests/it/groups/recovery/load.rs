@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use pliantdb_core::APPLY_VERSION;
 use pliantdb_storage::encryption::SecretKey;
-use pliantdb_storage::group::{GroupState, install, recover, stage};
+use pliantdb_storage::group::{GroupState, clean_up, install, stage};
 use pliantdb_storage::memory::MemoryPlan;
 use pliantdb_storage::shard::{EntryResult, RecoveryOperation, ShardOutcome};
 use pliantdb_storage::store::{Batch, EncryptedStore, OrderedStore, RocksStore, Tables};
@@ -114,7 +114,7 @@ fn loading_survives_a_crash_at_every_write() {
             let store = Arc::into_inner(node.store).unwrap().into_inner();
             store.crash_keeping(kept);
             node.store = Arc::new(encrypted(store));
-            recover(&*node.store).unwrap();
+            clean_up(&*node.store).unwrap();
             // Whatever has survived can be decrypted, and belongs to a replica.
             let state = GroupState::open(&node.store, GROUP).unwrap();
             assert!(node.records().is_empty() || state.is_some());

@@ -1,7 +1,7 @@
 //! Exports, the archive and restores with packed segments.
 
 use pliantdb_core::APPLY_VERSION;
-use pliantdb_storage::group::{GroupState, recover};
+use pliantdb_storage::group::{GroupState, clean_up};
 use pliantdb_storage::recovery::block;
 use pliantdb_storage::shard::{RecoveryOperation, RepackOperation, ShardOperation, ShardOutcome};
 use pliantdb_storage::store::{Change, MemoryStore, OrderedStore};
@@ -232,7 +232,7 @@ fn a_packed_restore_survives_a_crash_with_any_batching() {
             node.shards[0].apply_entries(APPLY_VERSION, entries).unwrap();
         }
         node.store.crash();
-        recover(&*node.store).unwrap();
+        clean_up(&*node.store).unwrap();
         node.shards[0] = GroupState::open(&node.store, GROUP).unwrap().unwrap();
         let applied = node.shards[0].position().index as usize;
         node.shards[0]

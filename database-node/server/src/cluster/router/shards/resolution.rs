@@ -21,8 +21,12 @@ const INHERITED_INTENT_TIMEOUT: Duration = Duration::from_millis(5);
 const PURGE_INTERVAL: Duration = Duration::from_secs(60);
 
 impl Router {
-    /// Runs recovery for a local replica until it closes.
-    pub(crate) async fn recover_transactions(self: Arc<Self>, group: Arc<Group>, monitor: Arc<Monitor>) {
+    /// Resolves the abandoned transactions of a local replica until it closes.
+    pub(crate) async fn resolve_abandoned_transactions(
+        self: Arc<Self>,
+        group: Arc<Group>,
+        monitor: Arc<Monitor>,
+    ) {
         let (replica, mut next_purge) = (self.replica(&group), Instant::now() + PURGE_INTERVAL);
         let is_leader = || {
             self.handle
@@ -45,12 +49,15 @@ impl Router {
                     .map(|(transaction, _)| transaction)
                     .filter(|transaction| locks.contains(*transaction))
                     .collect();
-                for failure in join_all(old.into_iter().map(|transaction| replica.recover(transaction)))
-                    .await
-                    .into_iter()
-                    .filter_map(Result::err)
+                for failure in join_all(
+                    old.into_iter()
+                        .map(|transaction| replica.finish_abandoned(transaction)),
+                )
+                .await
+                .into_iter()
+                .filter_map(Result::err)
                 {
-                    tracing::debug!(group = %group.id, %failure, "Transaction recovery failed; retrying");
+                    tracing::debug!(group = %group.id, %failure, "Failed to resolve an abandoned transaction; retrying");
                 }
             }
             if Instant::now() >= next_purge {
@@ -67,7 +74,7 @@ impl Router {
 }
 
 impl Replica<'_> {
-    async fn recover(self, transaction: TransactionId) -> Result<(), Failure> {
+    async fn finish_abandoned(self, transaction: TransactionId) -> Result<(), Failure> {
         let home = self.shard_map()?.group_of(transaction.home);
         if let ShardOutput::Applied(_, ShardOutcome::Decided(decision)) = self
             .router

@@ -1,6 +1,6 @@
 //! Cleans up what a crash or an older release has left in a store.
 
-use super::receiver::recover_tables;
+use super::receiver::reconcile_tables;
 use super::records::{self, Head};
 use crate::directory::upgrade;
 use crate::error::StorageError;
@@ -9,8 +9,8 @@ use crate::layout::shard;
 use crate::store::{Batch, Durability, OrderedStore};
 
 /// Must be called before any replica is opened.
-pub fn recover(store: &impl OrderedStore) -> Result<(), StorageError> {
-    recover_tables(store)?;
+pub fn clean_up(store: &impl OrderedStore) -> Result<(), StorageError> {
+    reconcile_tables(store)?;
     let (snapshot, mut batch) = (store.snapshot(), Batch::default());
     for group in records::groups(&snapshot)? {
         // Opening the group reports a damaged record.

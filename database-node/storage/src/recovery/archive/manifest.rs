@@ -15,10 +15,10 @@ use crate::recovery::{Object, RecoveryError};
 pub(super) const FORMAT: u32 = 1;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Segment {
+pub(super) struct Manifest {
     pub format: u32,
     pub number: u64,
-    /// The state after this segment.
+    /// The state after this manifest.
     pub index: Index,
     /// Sealed with the index's key.
     pub accounts: Object,
@@ -42,7 +42,8 @@ pub(super) struct Chunk {
 struct Envelope<'a> {
     sha256: String,
     #[serde(borrow)]
-    segment: &'a RawValue,
+    #[serde(rename = "segment")]
+    manifest: &'a RawValue,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -57,12 +58,12 @@ impl From<serde_json::Error> for DecodeError {
     }
 }
 
-impl Segment {
+impl Manifest {
     pub fn encode(&self) -> serde_json::Result<Vec<u8>> {
-        let segment = serde_json::value::to_raw_value(self)?;
+        let manifest = serde_json::value::to_raw_value(self)?;
         serde_json::to_vec(&Envelope {
-            sha256: Hasher::sha256().hash(segment.get().as_bytes()),
-            segment: &segment,
+            sha256: Hasher::sha256().hash(manifest.get().as_bytes()),
+            manifest: &manifest,
         })
     }
 
@@ -72,7 +73,7 @@ impl Segment {
             format: u32,
         }
         let envelope: Envelope<'_> = serde_json::from_slice(bytes)?;
-        let json = envelope.segment.get();
+        let json = envelope.manifest.get();
         if Hasher::sha256().hash(json.as_bytes()) != envelope.sha256 {
             return Err(DecodeError::Damaged("its checksum does not match".to_owned()));
         }
@@ -80,29 +81,29 @@ impl Segment {
         if format > FORMAT {
             return Err(DecodeError::Newer(format));
         }
-        let segment: Self = serde_json::from_str(json)?;
-        if segment.number != number {
+        let manifest: Self = serde_json::from_str(json)?;
+        if manifest.number != number {
             return Err(DecodeError::Damaged(format!(
                 "it has the number {}",
-                segment.number
+                manifest.number
             )));
         }
-        Ok(segment)
+        Ok(manifest)
     }
 
-    /// The numbers of the unpruned segments, if this is the head.
+    /// The numbers of the unpruned manifests, if this is the head.
     pub fn retained(&self) -> Range<u64> {
-        self.index.first_segment..self.number + 1
+        self.index.first_manifest..self.number + 1
     }
 }
 
 pub(super) trait Log: Sync {
-    /// Fails with [`RecoveryError::Object`] if the segment is missing or damaged.
-    fn segment(&self, number: u64) -> Result<Segment, RecoveryError>;
+    /// Fails with [`RecoveryError::Object`] if the manifest is missing or damaged.
+    fn manifest(&self, number: u64) -> Result<Manifest, RecoveryError>;
 }
 
 /// Finds where a monotonic condition becomes true. It is false before the returned range, and true from its end. The range is
-/// empty unless the segments in it are missing or damaged, so damage elsewhere does not affect a restore.
+/// empty unless the manifests in it are missing or damaged, so damage elsewhere does not affect a restore.
 pub(super) fn bisect(
     log: &impl Log,
     numbers: Range<u64>,
@@ -112,8 +113,8 @@ pub(super) fn bisect(
     'halve: loop {
         let middle = start.midpoint(end);
         for number in (middle..end).chain((start..middle).rev()) {
-            match log.segment(number) {
-                Ok(segment) if condition(&segment.index) => end = number,
+            match log.manifest(number) {
+                Ok(manifest) if condition(&manifest.index) => end = number,
                 Ok(_) => start = number + 1,
                 Err(RecoveryError::Object { .. }) => continue,
                 Err(error) => return Err(error),
