@@ -232,7 +232,7 @@ impl AsyncDatabase {
                     query,
                     with_documents: false,
                 } = &request
-                    && let Some(rows) = engine.query_cached(self.0.name(), query)
+                    && let Some(rows) = engine.views().query_cached(self.0.name(), query)
                 {
                     return Ok(Response::Rows(rows));
                 }

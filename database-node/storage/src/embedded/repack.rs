@@ -94,7 +94,7 @@ impl Database {
         while let Some(repack) = writer.advance_repack(self.name())? {
             let state = self.state()?;
             if repack.is_copied {
-                self.engine.refresh_outputs(&state);
+                self.engine.views().refresh_outputs(&state);
             }
             report.bytes = repack.copied_bytes;
             if progress(report.bytes).is_break() {

@@ -8,8 +8,8 @@ use pliantdb_core::{Error, Message};
 
 use crate::embedded::apis::Apis;
 use crate::embedded::database::Database;
-use crate::engine::housekeeping;
 use crate::engine::proposer::Proposer;
+use crate::engine::{housekeeping, recount};
 use crate::error::StorageError;
 use crate::sharding::replica::GroupState;
 use crate::store::encrypted::StateStore;
@@ -81,15 +81,15 @@ impl Database {
         if self.entry().is_ok()
             && let Ok(state) = self.engine.state(self.name())
         {
-            self.engine.refresh_eager_views(&state);
-            self.engine.update_lazy_views(self.name(), &state);
+            self.engine.views().refresh_eager_views(&state);
+            self.engine.views().update_lazy_views(self.name(), &state);
         }
     }
 
     /// Counts the documents that have no counter yet. Call it on every node, every few seconds.
     #[doc(hidden)]
     pub fn complete_counts(&self, keep_running: &dyn Fn() -> bool) -> Result<(), StorageError> {
-        self.engine.complete_counts(self.entry()?, keep_running)
+        recount::complete_counts(&self.engine, self.entry()?, keep_running)
     }
 
     /// Whether a view whose code this process has is waiting to be built. If so, call [`Database::run_maintenance`] on
@@ -99,7 +99,7 @@ impl Database {
     /// [`Error::UnknownDatabase`], and [`Error::Closed`] if the replica was removed.
     pub fn has_views_to_build(&self) -> Result<bool, Error> {
         self.entry()?;
-        self.engine.has_views_to_build(self.name())
+        self.engine.views().has_views_to_build(self.name())
     }
 
     /// Like [`Database::has_views_to_build`], for the indexes and conversions of the declared schema.
@@ -126,7 +126,7 @@ impl Database {
         if self.engine.monitor.status().is_loading {
             return Ok(());
         }
-        self.engine.build_views(keep_running);
+        self.engine.views().build_views(keep_running);
         let state = self.engine.state(self.name());
         let state = state.map_err(|_| StorageError::UnknownDatabase(self.name().clone()))?;
         housekeeping::propose_due(&self.engine, self.name(), &state, retention)

@@ -79,7 +79,7 @@ impl<'d> ShardReplica<'d> {
 
     /// Whether this replica has indexed all of the shard's documents for a view.
     pub fn is_view_built(self, view: ViewId) -> Result<bool, Error> {
-        Ok(self.0.engine.is_view_built(self.0.entry()?.id, view))
+        Ok(self.0.engine.views().is_view_built(self.0.entry()?.id, view))
     }
 
     /// Reads the revisions and unique keys of documents. May block.
@@ -209,7 +209,7 @@ impl<'d> ShardReplica<'d> {
     /// [`Rejection::ViewBuilding`] if the query must wait. May block if there is a query.
     pub fn open_snapshot(self, query: Option<&Query>) -> Result<ShardSnapshot<StateStore>, Error> {
         let (engine, name, id) = (&self.0.engine, self.0.name(), self.0.entry()?.id);
-        match query.map(|query| engine.prepare_view(name, query)) {
+        match query.map(|query| engine.views().prepare_view(name, query)) {
             // The snapshot computes what could not be stored.
             None | Some(Ok(()) | Err(Error::DiskFull(_))) => {}
             Some(Err(error)) => return Err(error),

@@ -59,7 +59,7 @@ impl DatabaseSnapshot {
     fn take(database: &Database) -> Result<Self, Error> {
         let (engine, name, id) = (&database.engine, database.name(), database.entry()?.id);
         // Leaves few view entries to compute in memory.
-        engine.update_lazy_views(name, &engine.state(name)?);
+        engine.views().update_lazy_views(name, &engine.state(name)?);
         let (owned, captured) = engine.take_snapshot(id, || {
             OwnedSnapshot::new(database.clone(), |database| database.engine.store.snapshot())
         })?;
@@ -100,7 +100,7 @@ impl TakeSnapshot for Database {
             self.entry()?;
             let engine = &self.engine;
             let (mut watch, start) = (engine.progress.watch(self.name()), Instant::now());
-            while engine.has_views_to_build(self.name())?
+            while engine.views().has_views_to_build(self.name())?
                 && watch.wait(VIEW_BUILD_TIMEOUT.saturating_sub(start.elapsed()))
             {}
             DatabaseSnapshot::take(self)
@@ -183,7 +183,7 @@ impl TakeSnapshot for AsyncDatabase {
             database.entry()?;
             let engine = &database.engine;
             let (mut watch, start) = (engine.progress.watch(database.name()), Instant::now());
-            while engine.has_views_to_build(database.name())?
+            while engine.views().has_views_to_build(database.name())?
                 && watch
                     .wait_async(VIEW_BUILD_TIMEOUT.saturating_sub(start.elapsed()))
                     .await

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use pliantdb_core::sync::Mutex;
 use pliantdb_core::{DatabaseName, Operation, Order, Timestamp};
 
-use crate::engine::Engine;
+use crate::engine::{Engine, recount};
 use crate::error::StorageError;
 use crate::layout::catalog::StoredDatabase;
 use crate::layout::keys;
@@ -91,7 +91,7 @@ fn run<S: OrderedStore>(
     let interval = EXPIRY_INTERVAL.min(trim_interval);
     let (mut expired, mut trimmed, mut purged) = (Instant::now(), Instant::now(), Instant::now());
     while keep_running() {
-        engine.build_views(&keep_running);
+        engine.views().build_views(&keep_running);
         let is_busy = engine
             .databases()
             .iter()
@@ -121,9 +121,9 @@ fn run<S: OrderedStore>(
                 is_due
             };
         if run_if_due(expired.elapsed() >= EXPIRY_INTERVAL, &|name, state| {
-            engine.refresh_eager_views(state);
+            engine.views().refresh_eager_views(state);
             remove_expired(engine, name, state)?;
-            engine.complete_counts(state.entry, &keep_running)
+            recount::complete_counts(engine, state.entry, &keep_running)
         }) {
             expired = Instant::now();
         }
@@ -190,7 +190,7 @@ fn trim<S: OrderedStore>(
     drop(snapshot);
     if oldest.is_some_and(|oldest| oldest.timestamp < before) {
         // Otherwise a lazy view that was not queried within the retention period would need a rebuild.
-        engine.update_lazy_views(name, state);
+        engine.views().update_lazy_views(name, state);
         let database = name.clone();
         engine.propose(Operation::TrimChanges { database, before })?;
     }

@@ -7,7 +7,6 @@ use pliantdb_core::{
 };
 use pliantdb_query::{Partial, Read, Schema};
 
-use crate::engine::Engine;
 use crate::engine::declared::{self, DeclaredSchemas};
 use crate::engine::schemas::SchemaVersions;
 use crate::engine::views::ViewsAt;
@@ -20,7 +19,7 @@ use crate::reads::declared::SnapshotStore;
 use crate::reads::declared::limit::Limit;
 use crate::reads::declared::part::Part;
 use crate::reads::{feed, reading, values};
-use crate::store::{OrderedStore, Snapshot, SnapshotReader};
+use crate::store::{Snapshot, SnapshotReader};
 
 /// The context needed to serve reads from a store snapshot.
 pub(crate) struct PointInTime {
@@ -41,39 +40,6 @@ pub(crate) struct CapturedState {
     pub(crate) synced: Timestamp,
     pub(crate) now_ms: u64,
     pub(crate) scope: Scope,
-}
-
-impl<S: OrderedStore> Engine<S> {
-    /// Takes a snapshot with `take`, and captures the matching engine state.
-    pub(crate) fn take_snapshot<T>(
-        &self,
-        database: DatabaseId,
-        take: impl FnOnce() -> T,
-    ) -> Result<(T, CapturedState), StorageError> {
-        // Read first, so that the snapshot includes everything up to it.
-        let (synced, now_ms) = (self.progress.applied(), self.log_clock.now_ms());
-        let taken = self.read(|| Ok::<_, StorageError>(take()))?;
-        let captured = CapturedState {
-            // Read last, so that the snapshot's schema is among the registered versions.
-            known: self.schemas.versions(database),
-            declared: Arc::clone(&self.declared),
-            synced,
-            now_ms,
-            scope: self.scope,
-        };
-        Ok((taken, captured))
-    }
-
-    /// Serves a view read without storing the view's pending updates.
-    pub(crate) fn read_view_in_memory(
-        &self,
-        name: &DatabaseName,
-        request: &Request,
-    ) -> Result<Response, Error> {
-        let database = self.entry(name)?.id;
-        let (snapshot, captured) = self.take_snapshot(database, || self.store.snapshot())?;
-        PointInTime::new(&snapshot, name, database, captured)?.read_stored(&snapshot, request)
-    }
 }
 
 impl PointInTime {
@@ -149,7 +115,7 @@ impl PointInTime {
         }
     }
 
-    fn read_stored(&self, snapshot: &impl Snapshot, request: &Request) -> Result<Response, Error> {
+    pub(crate) fn read_stored(&self, snapshot: &impl Snapshot, request: &Request) -> Result<Response, Error> {
         let segments = &self.state.segments;
         let read_only = |operation: &str| Err(Error::ReadOnlySnapshot(operation.to_owned()));
         let response = match request {

@@ -7,9 +7,7 @@ use std::time::Duration;
 use pliantdb_core::{DatabaseName, Error, Rejection, Response};
 use pliantdb_query::{Additions, Conclusion};
 
-use crate::engine::Engine;
 use crate::engine::progress::{Progress, Watch};
-use crate::store::OrderedStore;
 
 /// Maximum wait for a view build between attempts.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -74,7 +72,7 @@ impl<'p> Retry<'p> {
         self.settle_blocking(outcome)
     }
 
-    fn settle_blocking<T>(&mut self, outcome: Result<T, Error>) -> Option<Result<T, Error>> {
+    pub(crate) fn settle_blocking<T>(&mut self, outcome: Result<T, Error>) -> Option<Result<T, Error>> {
         match self.after(outcome) {
             ControlFlow::Break(done) => return Some(done),
             ControlFlow::Continue(Some(watch)) => {
@@ -122,22 +120,6 @@ impl<'p> Retry<'p> {
                 }
             }
             _ => ControlFlow::Break(outcome),
-        }
-    }
-}
-
-impl<S: OrderedStore> Engine<S> {
-    /// Retries `attempt` while a view is being built.
-    pub(crate) fn retry_while_building<T>(
-        &self,
-        name: &DatabaseName,
-        mut attempt: impl FnMut() -> Result<T, Error>,
-    ) -> Result<T, Error> {
-        let mut retry = Retry::new(&self.progress, name);
-        loop {
-            if let Some(done) = retry.settle_blocking(attempt()) {
-                return done;
-            }
         }
     }
 }

@@ -8,6 +8,7 @@ use pliantdb_core::{
 use pliantdb_query::{Additions, CORRECTED_SCHEMA_VERSION, RawDocument, Reader};
 
 use crate::engine::Engine;
+use crate::engine::declared::local_reader::LocalReader;
 use crate::error::StorageError;
 use crate::layout::catalog::{DatabaseMetadata, DatabaseState};
 use crate::store::OrderedStore;
@@ -61,7 +62,8 @@ impl<S: OrderedStore> Engine<S> {
                 }
                 let failed = self.failed_unique_indexes(&state.makeup, &changes);
                 let needs_reader = has_conflicted || !failed.is_empty() || schema.needs_reader(&changes);
-                let local = match (needs_reader && all_shards.is_none()).then(|| self.reader(name)) {
+                let local = match (needs_reader && all_shards.is_none()).then(|| LocalReader::new(self, name))
+                {
                     // The schema changed after the caller had decided that it needs no other shard.
                     Some(Err(Error::Closed)) if self.check_open().is_ok() => {
                         return Err(pliantdb_query::Schema::moved());
@@ -84,6 +86,22 @@ impl<S: OrderedStore> Engine<S> {
             operation(name, &state, (&schematic, declared.as_deref()), request, id)?,
             additions,
         ))
+    }
+
+    /// Like [`Engine::prepare`], for a caller that does not retry.
+    pub(crate) fn operation(
+        &self,
+        name: &DatabaseName,
+        request: Request,
+        id: Option<RequestId>,
+    ) -> Result<Operation, Error> {
+        let (operation, additions) = self.prepare(name, request, id, None, false)?;
+        if additions.is_preliminary() {
+            return Err(Error::invalid(
+                "this write replaces a document that a migration has not converted yet, so it cannot be prepared in advance; execute it as a request",
+            ));
+        }
+        Ok(operation)
     }
 }
 

@@ -4,6 +4,7 @@ use pliantdb_core::{Body, Error};
 use pliantdb_query::admin::FindRequest;
 
 use crate::embedded::database::Database;
+use crate::engine::declared::local_reader::LocalReader;
 
 impl Database {
     /// Runs a `find` that is already authorized.
@@ -13,7 +14,7 @@ impl Database {
     #[doc(hidden)]
     pub fn run_find(&self, request: &FindRequest) -> Result<Body, Error> {
         let schema = self.declared_schema()?;
-        let reader = self.engine.reader(self.name())?;
+        let reader = LocalReader::new(&self.engine, self.name())?;
         request.run(schema.as_deref(), self.now_ms(), &reader)
     }
 }

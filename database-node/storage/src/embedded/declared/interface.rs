@@ -17,7 +17,7 @@ use pliantdb_query::{
 
 use super::{record, tasks};
 use crate::embedded::database::Database;
-use crate::engine::declared::local_reader::InlineReader;
+use crate::engine::declared::local_reader::{InlineReader, LocalReader};
 use crate::engine::writes::generate_document_id;
 
 /// How long a call is repeated while its documents or the schema keep changing.
@@ -122,7 +122,7 @@ impl Database {
         if !call.is_write() {
             let local = || {
                 let schema = self.declared_schema()?.ok_or_else(Schema::moved)?;
-                schema.run_read(call, &self.engine.reader(self.name())?)
+                schema.run_read(call, &LocalReader::new(&self.engine, self.name())?)
             };
             return self.serve(local, |router| router.run_read(call));
         }
@@ -156,7 +156,10 @@ impl Database {
     #[doc(hidden)]
     pub fn plan_endpoints(&self, calls: &[Call]) -> Result<CombinedWrites, Error> {
         let schema = self.declared_schema()?.ok_or_else(Schema::moved)?;
-        let (reader, version) = (self.engine.reader(self.name())?, self.engine.apply_version());
+        let (reader, version) = (
+            LocalReader::new(&self.engine, self.name())?,
+            self.engine.apply_version(),
+        );
         Ok(schema.plan_writes(calls, (&reader, version), &|_| generate_document_id()))
     }
 
@@ -269,7 +272,7 @@ impl Host for Admin<'_> {
 
     fn read(&self, read: &Read) -> Result<Vec<Partial>, Error> {
         self.0.serve(
-            || self.0.engine.reader(self.0.name())?.read(read),
+            || LocalReader::new(&self.0.engine, self.0.name())?.read(read),
             |router| router.read(read),
         )
     }

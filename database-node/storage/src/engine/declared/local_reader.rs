@@ -36,23 +36,21 @@ fn open<S: OrderedStore, T: Snapshot>(
     Ok((point?, snapshot))
 }
 
-impl<S: OrderedStore> Engine<S> {
-    /// A snapshot of the whole database. Fails with [`Error::Closed`] on one of several shards.
-    pub(crate) fn reader(&self, name: &DatabaseName) -> Result<LocalReader<S>, Error> {
-        if !self.is_whole(name)? {
-            return Err(Error::Closed);
-        }
-        let (point, snapshot) = open(self, name, || S::keep(Arc::<S>::clone(&self.store)))?;
-        Ok(LocalReader { snapshot, point })
-    }
-}
-
 pub(crate) struct LocalReader<S: OrderedStore> {
     snapshot: S::Kept,
     point: PointInTime,
 }
 
 impl<S: OrderedStore> LocalReader<S> {
+    /// A snapshot of the whole database. Fails with [`Error::Closed`] on one of several shards.
+    pub(crate) fn new(engine: &Engine<S>, name: &DatabaseName) -> Result<Self, Error> {
+        if !engine.is_whole(name)? {
+            return Err(Error::Closed);
+        }
+        let (point, snapshot) = open(engine, name, || S::keep(Arc::<S>::clone(&engine.store)))?;
+        Ok(Self { snapshot, point })
+    }
+
     /// The number of documents, as far as the counters know it.
     fn counted(&self, collection: &CollectionName) -> i64 {
         let segments = &self.point.state.segments;

@@ -8,16 +8,15 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use pliantdb_core::sync::{Mutex, RwLock};
-use pliantdb_core::{Body, CollectionName, DatabaseName, Document, Error, Request, Response, ViewDefinition};
+use pliantdb_core::{Body, CollectionName, Document, Error, Request, Response, ViewDefinition};
 use pliantdb_query::Schema;
 use pliantdb_query::admin::Stored;
 
-use crate::engine::Engine;
 use crate::error::StorageError;
 use crate::layout::catalog::{DatabaseId, StoredDatabase};
 use crate::layout::segment_map::SegmentMap;
 use crate::machine::schema_records;
-use crate::store::{OrderedStore, PointReader, SnapshotReader};
+use crate::store::PointReader;
 
 /// The latest compiled schema of each database.
 #[derive(Default)]
@@ -62,40 +61,6 @@ impl DeclaredSchemas {
 
     pub(crate) fn forget(&self, database: DatabaseId) {
         self.compiled.write().remove(&database);
-    }
-}
-
-impl<S: OrderedStore> Engine<S> {
-    pub(crate) fn declared_at(&self, state: &StoredDatabase) -> Result<Option<Arc<Schema>>, Error> {
-        match self.declared.get(self.store.as_ref(), state) {
-            Err(_) if state.segments.is_retired() => {
-                let (snapshot, state) = self.snapshot_with(state.clone())?;
-                self.declared.get(&SnapshotReader(&snapshot), &state)
-            }
-            result => result,
-        }
-    }
-
-    pub(crate) fn declared(&self, name: &DatabaseName) -> Result<Option<Arc<Schema>>, Error> {
-        loop {
-            let state = self.state(name)?;
-            match self.read(|| self.declared_at(&state)) {
-                Err(_) if self.state(name)? != state => {}
-                result => return result,
-            }
-        }
-    }
-
-    /// Converts stored documents to the schema's current version. Call it after the read: a later schema knows how to
-    /// convert an earlier document, but not the reverse.
-    pub(crate) fn present<'d>(
-        &self,
-        name: &DatabaseName,
-        collection: &CollectionName,
-        documents: impl IntoIterator<Item = &'d mut Document>,
-    ) -> Result<(), Error> {
-        present(self.declared(name)?.as_deref(), collection, documents);
-        Ok(())
     }
 }
 

@@ -12,8 +12,7 @@ use pliantdb_query::{CONVERSION_VIEW, RawDocument};
 
 use super::ingestion::Ingestion;
 use super::update::BATCH_BYTES;
-use super::{ResolvedView, ViewRuntime, store_result};
-use crate::engine::Engine;
+use super::{ResolvedView, ViewRuntime, Views, store_result};
 use crate::engine::writes::MAX_WRITE_BYTES;
 use crate::error::StorageError;
 use crate::layout::catalog::{StoredDatabase, ViewState};
@@ -29,10 +28,10 @@ const DOCUMENTS_PER_COMMAND: usize = 2048;
 /// The same for a unique view. Across shards, such a command locks its documents and keys.
 const UNIQUE_DOCUMENTS_PER_COMMAND: usize = 512;
 
-impl<S: OrderedStore> Engine<S> {
+impl<S: OrderedStore> Views<'_, S> {
     /// Builds every unfinished view whose map function this process has. Stops when `keep_running` returns `false`.
     pub(crate) fn build_views(&self, keep_running: &dyn Fn() -> bool) {
-        for (name, state) in self.databases() {
+        for (name, state) in self.engine.databases() {
             let (conversions, indexes): (Vec<_>, Vec<_>) = self
                 .declared_builds(&state)
                 .into_iter()
@@ -62,7 +61,7 @@ impl<S: OrderedStore> Engine<S> {
                     Err(error) => {
                         let database = name.clone();
                         let (view, reason) = (view.id, error.to_string());
-                        let _ = self.propose(Operation::FailView {
+                        let _ = self.engine.propose(Operation::FailView {
                             database,
                             view,
                             reason,
@@ -84,7 +83,7 @@ impl<S: OrderedStore> Engine<S> {
             .iter()
             .filter_map(|view| Some((view, view.declared.as_ref()?)))
         {
-            let runtime = self.views.get(view.state.entry.id, view.id);
+            let runtime = self.runtimes.get(view.state.entry.id, view.id);
             if !runtime.is_built.load(Ordering::Acquire)
                 && !self.convert(name, state, view, schema, &runtime)?
             {
@@ -103,7 +102,7 @@ impl<S: OrderedStore> Engine<S> {
         view: &ResolvedView,
         keep_running: &dyn Fn() -> bool,
     ) -> Result<(), Error> {
-        let runtime = self.views.get(view.state.entry.id, view.id);
+        let runtime = self.runtimes.get(view.state.entry.id, view.id);
         // The last command fails until every shard of the database has come this far.
         if !runtime.is_built.load(Ordering::Acquire) {
             if view.record.definition.policy == ViewPolicy::Lazy {
@@ -129,7 +128,7 @@ impl<S: OrderedStore> Engine<S> {
         // The entries get no stale markers, so no partials may be computed from them before all are written.
         let guards = (runtime.partials.lock(), runtime.output_partials.lock());
         let map = &view.state.segments;
-        let mut pending = Pending::new(self.store.as_ref());
+        let mut pending = Pending::new(self.engine.store.as_ref());
         location::position_keys(map, view.id).for_each(|key| pending.delete_unread(key));
         for range in EntryLocation::Local.ranges(map, view.id) {
             if map.filling().is_empty() {
@@ -141,7 +140,7 @@ impl<S: OrderedStore> Engine<S> {
         }
         self.write_pending(
             view,
-            std::mem::replace(&mut pending, Pending::new(self.store.as_ref())),
+            std::mem::replace(&mut pending, Pending::new(self.engine.store.as_ref())),
         )?;
         let (snapshot, now) = self.resolved_snapshot(view)?;
         for segment in map.iter() {
@@ -158,13 +157,14 @@ impl<S: OrderedStore> Engine<S> {
                     None,
                 )?;
                 let processed = runtime.documents.fetch_add(1, Ordering::Relaxed);
-                if processed.is_multiple_of(DOCUMENTS_PER_COMMAND as u64) && self.progress.is_closed() {
+                if processed.is_multiple_of(DOCUMENTS_PER_COMMAND as u64) && self.engine.progress.is_closed()
+                {
                     return Err(Error::Closed);
                 }
                 if pending.size() > BATCH_BYTES {
                     self.write_pending(
                         view,
-                        std::mem::replace(&mut pending, Pending::new(self.store.as_ref())),
+                        std::mem::replace(&mut pending, Pending::new(self.engine.store.as_ref())),
                     )?;
                 }
             }
@@ -187,7 +187,7 @@ impl<S: OrderedStore> Engine<S> {
     ) -> Result<(), Error> {
         tracing::info!(database = %name, view = %view.record.definition.name, "building a view");
         runtime.reset_progress();
-        let snapshot = self.store.snapshot();
+        let snapshot = self.engine.store.snapshot();
         let mut found = Vec::new();
         let mut bytes = 0;
         let per_command = match view.record.definition.policy {
@@ -196,7 +196,7 @@ impl<S: OrderedStore> Engine<S> {
         };
         // The next documents are mapped while the previous ones are written.
         let mut in_flight = None;
-        let mut ingestion = Ingestion::new(self, name, view, runtime, &snapshot, keep_running);
+        let mut ingestion = Ingestion::new(self.engine, name, view, runtime, &snapshot, keep_running);
         // Commands name documents by id, so a repack that commits after the snapshot does not affect them.
         for segment in store_result(view.state.at(&snapshot))?.segments.iter() {
             let ingested = ingestion
@@ -269,7 +269,8 @@ impl<S: OrderedStore> Engine<S> {
             is_last,
         };
         let (done, outcome) = sync_channel(1);
-        self.submit(operation, Box::new(move |result| drop(done.send(result))))
+        self.engine
+            .submit(operation, Box::new(move |result| drop(done.send(result))))
             .map_err(build_error)?;
         Ok(outcome)
     }

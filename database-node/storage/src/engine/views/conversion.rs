@@ -10,8 +10,8 @@ use pliantdb_core::{
 use pliantdb_query::Schema;
 
 use super::build::SegmentDocuments;
-use super::{ResolvedView, ViewRuntime, store_result};
-use crate::engine::{Engine, writes};
+use super::{ResolvedView, ViewRuntime, Views, store_result};
+use crate::engine::writes;
 use crate::layout::catalog::StoredDatabase;
 use crate::layout::segment::Segment;
 use crate::store::OrderedStore;
@@ -35,7 +35,7 @@ pub(super) struct ConversionCursor {
     last_run: Option<Instant>,
 }
 
-impl<S: OrderedStore> Engine<S> {
+impl<S: OrderedStore> Views<'_, S> {
     /// Converts as many documents as the rate allows since the last call. Returns whether the shard is finished.
     pub(super) fn convert(
         &self,
@@ -49,12 +49,13 @@ impl<S: OrderedStore> Engine<S> {
         let elapsed = cursor
             .last_run
             .map_or(1.0, |last| last.elapsed().as_secs_f64().min(1.0));
-        let mut budget = (f64::from(schema.conversion_rate(self.log_clock.now_ms())) * elapsed) as usize;
+        let mut budget =
+            (f64::from(schema.conversion_rate(self.engine.log_clock.now_ms())) * elapsed) as usize;
         if budget > 0 {
             cursor.last_run = Some(started);
         }
         while budget > 0 && started.elapsed() < TIME_SLICE {
-            let (snapshot, collection) = (self.store.snapshot(), &view.record.definition.collection);
+            let (snapshot, collection) = (self.engine.store.snapshot(), &view.record.definition.collection);
             let current = store_result(state.at(&snapshot))?;
             if cursor.segments != current.segments.active() {
                 // A repack has mixed finished and unfinished documents.
@@ -96,7 +97,7 @@ impl<S: OrderedStore> Engine<S> {
             budget -= changes.len();
             if !changes.is_empty() {
                 // It bypasses validation, because a document that did not fit before must be converted too.
-                self.propose(writes::operation(
+                self.engine.propose(writes::operation(
                     name,
                     state,
                     (&Schematic::default(), Some(schema)),

@@ -32,7 +32,6 @@ use crate::engine::Engine;
 use crate::error::StorageError;
 use crate::layout::catalog::{DatabaseId, StoredDatabase, ViewRecord, ViewState};
 use crate::layout::location::{self, EntryLocation};
-use crate::layout::segment_map::SegmentMap;
 use crate::store::{OrderedStore, Snapshot, StoreError};
 
 /// The in-memory state of all views.
@@ -156,11 +155,17 @@ fn failed(record: &ViewRecord, reason: impl std::fmt::Display) -> Error {
     }
 }
 
-impl<S: OrderedStore> Engine<S> {
+/// Builds, updates and queries the views of an engine's databases.
+pub(crate) struct Views<'e, S> {
+    pub(super) engine: &'e Engine<S>,
+    pub(super) runtimes: &'e ViewRuntimes,
+}
+
+impl<S: OrderedStore> Views<'_, S> {
     /// Resolves a view for a query and updates it as needed. Fails with [`Rejection::ViewBuilding`] if the caller must
     /// wait for a build.
     fn resolve_view(&self, name: &DatabaseName, query: &Query) -> Result<ResolvedView, Error> {
-        let (state, schematic) = self.state_and_schematic(name)?;
+        let (state, schematic) = self.engine.state_and_schematic(name)?;
         let record = state
             .makeup
             .view(&query.collection, &query.view)
@@ -200,7 +205,7 @@ impl<S: OrderedStore> Engine<S> {
 
     /// Whether this node has entries of a lazy view, from this process or an earlier one.
     fn has_local_entries(&self, view: &ResolvedView) -> Result<bool, Error> {
-        let runtime = self.views.get(view.state.entry.id, view.id);
+        let runtime = self.runtimes.get(view.state.entry.id, view.id);
         // If the lock is held, another thread is updating the view right now.
         let is_known = runtime.up_to.try_lock().is_some_and(|up_to| up_to.is_some());
         Ok(is_known || store_result(self.lazy_position(view))?.is_some())
@@ -220,7 +225,7 @@ impl<S: OrderedStore> Engine<S> {
             name: view_name,
             ..
         } = &view.record.definition;
-        let state = self.state(name)?;
+        let state = self.engine.state(name)?;
         let current = state.makeup.view(collection, view_name);
         if current.is_some_and(|current| current.id == view.record.id) {
             Err(error)
@@ -234,7 +239,7 @@ impl<S: OrderedStore> Engine<S> {
     pub(crate) fn prepare_view(&self, name: &DatabaseName, query: &Query) -> Result<(), Error> {
         let view = self.resolve_view(name, query)?;
         if view.id == view.record.id && view.record.state == ViewState::Ready {
-            let refreshed = self.refresh_partials(&view, &self.views.get(view.state.entry.id, view.id));
+            let refreshed = self.refresh_partials(&view, &self.runtimes.get(view.state.entry.id, view.id));
             self.unless_replaced(name, &view, refreshed)?;
         }
         Ok(())
@@ -242,14 +247,7 @@ impl<S: OrderedStore> Engine<S> {
 
     /// Whether this process has indexed all documents of this engine for a view.
     pub(crate) fn is_view_built(&self, database: DatabaseId, view: ViewId) -> bool {
-        self.views.get(database, view).is_built.load(Ordering::Acquire)
-    }
-
-    /// The current segments of a database, unless it was deleted.
-    pub(crate) fn segment_map(&self, database: DatabaseId) -> Option<SegmentMap> {
-        let catalog = self.catalog.read();
-        let found = catalog.all_stored().find(|(_, state)| state.entry.id == database);
-        found.map(|(_, state)| state.segments.clone())
+        self.runtimes.get(database, view).is_built.load(Ordering::Acquire)
     }
 
     /// Runs `work`, which writes local data. Repeats it with the new segments if a repack begins or ends meanwhile.
@@ -261,12 +259,13 @@ impl<S: OrderedStore> Engine<S> {
         let mut view = Cow::Borrowed(view);
         loop {
             match work(&view) {
-                Err(Error::Busy) if view.state.segments.is_retired() => self.check_open()?,
+                Err(Error::Busy) if view.state.segments.is_retired() => self.engine.check_open()?,
                 done => return done,
             }
             // The writer updates the catalog right after the store.
             std::thread::yield_now();
             view.to_mut().state.segments = self
+                .engine
                 .segment_map(view.state.entry.id)
                 .ok_or(StorageError::ViewGone)?;
         }
@@ -276,14 +275,14 @@ impl<S: OrderedStore> Engine<S> {
     /// not those of `view`.
     fn resolved_snapshot(&self, view: &ResolvedView) -> Result<(S::Snapshot<'_>, Timestamp), Error> {
         // A shard can still receive commits that are earlier than its last entry.
-        let (resolved, snapshot) = (self.progress.applied(), self.store.snapshot());
+        let (resolved, snapshot) = (self.engine.progress.applied(), self.engine.store.snapshot());
         if store_result(view.state.at(&snapshot))?.segments != view.state.segments {
             return Err(Error::Busy);
         }
-        let applied = store_result(self.scope.applied_at(&snapshot))?;
+        let applied = store_result(self.engine.scope.applied_at(&snapshot))?;
         Ok((
             snapshot,
-            if self.scope.is_shard() {
+            if self.engine.scope.is_shard() {
                 resolved.min(applied)
             } else {
                 applied
@@ -293,14 +292,14 @@ impl<S: OrderedStore> Engine<S> {
 
     /// Whether a database has an unfinished view that this process can build.
     pub(crate) fn has_views_to_build(&self, name: &DatabaseName) -> Result<bool, Error> {
-        let views = self.known_views(&self.state(name)?);
+        let views = self.known_views(&self.engine.state(name)?);
         Ok(views.iter().any(|view| view.record.state == ViewState::Building))
     }
 
     /// The unfinished views of a database's declared schema.
     fn declared_builds(&self, state: &StoredDatabase) -> Vec<ResolvedView> {
         let resolve = |record| {
-            let declared = Some(self.declared_at(state).ok()??);
+            let declared = Some(self.engine.declared_at(state).ok()??);
             Some(ResolvedView {
                 declared,
                 ..ResolvedView::current(state, record, &Arc::default())
@@ -311,20 +310,21 @@ impl<S: OrderedStore> Engine<S> {
 
     /// Resolves a lazy view for a query, only if it is already up to date.
     fn resolve_if_current(&self, name: &DatabaseName, query: &Query) -> Option<ResolvedView> {
-        let (state, schematic) = self.state_and_schematic(name).ok()?;
+        let (state, schematic) = self.engine.state_and_schematic(name).ok()?;
         let record = state.makeup.view(&query.collection, &query.view)?;
         let is_lazy = record.definition.policy == ViewPolicy::Lazy && record.state == ViewState::Ready;
         if !is_lazy || query.freshness == Freshness::Stale {
             return None;
         }
-        let runtime = self.views.get(state.entry.id, record.id);
+        let runtime = self.runtimes.get(state.entry.id, record.id);
         let up_to = *runtime.up_to.try_lock()?;
-        (up_to >= Some(self.progress.applied())).then(|| ResolvedView::current(&state, record, &schematic))
+        (up_to >= Some(self.engine.progress.applied()))
+            .then(|| ResolvedView::current(&state, record, &schematic))
     }
 
     /// The views of a database whose map function this process has.
     fn known_views(&self, state: &StoredDatabase) -> Vec<ResolvedView> {
-        let schematic = self.schemas.current(state.entry.id, &state.makeup);
+        let schematic = self.engine.schemas.current(state.entry.id, &state.makeup);
         let records = state.makeup.views.iter();
         records
             .filter(|record| find(&schematic, record).is_some())

@@ -9,8 +9,7 @@ use pliantdb_core::{
 
 use super::entries::Entries;
 use super::partials::{MarkedFrom, Reducer, SegmentPartials};
-use super::{ResolvedView, store_error, store_result};
-use crate::engine::Engine;
+use super::{ResolvedView, Views, store_error, store_result};
 use crate::layout::inspect::parse_id;
 use crate::layout::keys;
 use crate::layout::location::EntryLocation;
@@ -32,7 +31,7 @@ const LARGE_GROUP: usize = 128;
 /// The half-open range of entries `start..end`.
 type EntryRange = (Vec<u8>, Option<Vec<u8>>);
 
-impl<S: OrderedStore> Engine<S> {
+impl<S: OrderedStore> Views<'_, S> {
     /// Reads entries of a view.
     pub(crate) fn query(
         &self,
@@ -42,9 +41,9 @@ impl<S: OrderedStore> Engine<S> {
     ) -> Result<Rows, Error> {
         loop {
             let view = self.resolve_view(name, query)?;
-            let snapshot = self.store.snapshot();
+            let snapshot = self.engine.store.snapshot();
             // If the version is gone, a newer one has replaced it or the replica was removed.
-            if store_result(version_exists(self.scope, &snapshot, &view))? {
+            if store_result(version_exists(self.engine.scope, &snapshot, &view))? {
                 return rows(
                     &snapshot,
                     &view.at(&snapshot)?,
@@ -54,11 +53,11 @@ impl<S: OrderedStore> Engine<S> {
                     |_| {},
                 );
             }
-            self.check_open()?;
+            self.engine.check_open()?;
         }
     }
 
-    /// A fast path for [`Engine::query`] without documents, for small queries that need no disk I/O. Returns `None`
+    /// A fast path for [`Views::query`] without documents, for small queries that need no disk I/O. Returns `None`
     /// otherwise, and on any error, so that the caller falls back to the blocking path.
     pub(crate) fn query_cached(&self, name: &DatabaseName, query: &Query) -> Option<Rows> {
         let view = self.resolve_if_current(name, query)?;
@@ -69,8 +68,8 @@ impl<S: OrderedStore> Engine<S> {
         if !is_short {
             return None;
         }
-        let snapshot = self.store.snapshot_cached();
-        if !version_exists(self.scope, &snapshot, &view).ok()? {
+        let snapshot = self.engine.store.snapshot_cached();
+        if !version_exists(self.engine.scope, &snapshot, &view).ok()? {
             return None;
         }
         let rows = rows(
@@ -84,7 +83,7 @@ impl<S: OrderedStore> Engine<S> {
         .ok()?;
         // The size limit cut the result short, so it is not a full page.
         let is_truncated = rows.next.is_some() && query.limit.is_none_or(|limit| rows.len() < limit);
-        (!is_truncated && self.check_open().is_ok()).then_some(rows)
+        (!is_truncated && self.engine.check_open().is_ok()).then_some(rows)
     }
 
     /// Reduces entries of a view to one value.
@@ -109,16 +108,16 @@ impl<S: OrderedStore> Engine<S> {
             let view = self.resolve_view(name, query)?;
             check_reducible(&view, query)?;
             if view.id == view.record.id {
-                let runtime = self.views.get(view.state.entry.id, view.id);
+                let runtime = self.runtimes.get(view.state.entry.id, view.id);
                 let refreshed = self.refresh_partials(&view, &runtime);
                 self.unless_replaced(name, &view, refreshed)?;
             }
             let marked_from = self.marked_from(&view);
-            let snapshot = self.store.snapshot();
-            if store_result(version_exists(self.scope, &snapshot, &view))? {
+            let snapshot = self.engine.store.snapshot();
+            if store_result(version_exists(self.engine.scope, &snapshot, &view))? {
                 return Ok((view.at(&snapshot)?, marked_from, snapshot));
             }
-            self.check_open()?;
+            self.engine.check_open()?;
         }
     }
 }

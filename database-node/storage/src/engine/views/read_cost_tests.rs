@@ -173,7 +173,7 @@ fn engine(documents: u64) -> Arc<Engine<CountingStore>> {
         put(&engine, first..documents.min(first + 1000));
     }
     engine.define_schema::<Step>(&name()).unwrap();
-    engine.build_views(&|| true);
+    engine.views().build_views(&|| true);
     engine
 }
 
@@ -191,7 +191,7 @@ fn put(engine: &Engine<CountingStore>, numbers: impl Iterator<Item = u64>) {
 }
 
 fn reduced(engine: &Engine<CountingStore>, keys: KeySelection) -> u64 {
-    let group = engine.reduce(&name(), &query(keys)).unwrap();
+    let group = engine.views().reduce(&name(), &query(keys)).unwrap();
     serde_json::from_slice(&group.value).unwrap()
 }
 
@@ -243,7 +243,7 @@ fn a_query_of_a_lazy_view_opens_one_cursor() {
     // The first query checks for commits since the build.
     assert_eq!(reduced(&engine, KeySelection::All), 1_000);
     let (values, cursors) = engine.store.count(|| {
-        let rows = engine.query(&name(), &query(keys), false).unwrap();
+        let rows = engine.views().query(&name(), &query(keys), false).unwrap();
         assert_eq!(rows.len(), 100);
     });
     assert!(

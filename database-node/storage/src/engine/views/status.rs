@@ -4,20 +4,19 @@ use std::sync::atomic::Ordering;
 
 use pliantdb_core::{CollectionName, DatabaseName, Error, ViewName, ViewStatus};
 
-use super::{ViewRuntime, store_result};
-use crate::engine::Engine;
+use super::{ViewRuntime, Views, store_result};
 use crate::layout::catalog::{StoredDatabase, ViewState};
 use crate::layout::{counts, keys};
 use crate::store::{OrderedStore, StoreError};
 
-impl<S: OrderedStore> Engine<S> {
+impl<S: OrderedStore> Views<'_, S> {
     pub(crate) fn view_status(
         &self,
         name: &DatabaseName,
         collection: &CollectionName,
         view: &ViewName,
     ) -> Result<ViewStatus, Error> {
-        let state = self.state(name)?;
+        let state = self.engine.state(name)?;
         let record = state
             .makeup
             .view(collection, view)
@@ -25,14 +24,14 @@ impl<S: OrderedStore> Engine<S> {
                 collection: collection.clone(),
                 view: view.clone(),
             })?;
-        let runtime = self.views.get(state.entry.id, record.id);
+        let runtime = self.runtimes.get(state.entry.id, record.id);
         Ok(match &record.state {
             ViewState::Ready => ViewStatus::Ready,
             ViewState::Failed(reason) => ViewStatus::Failed(reason.clone()),
             ViewState::Building => ViewStatus::Building {
                 documents: runtime.documents.load(Ordering::Relaxed),
                 slots_done: store_result(self.slots_done(&state, collection, &runtime))?,
-                slots: self.scope.extent(state.entry).slot_count(),
+                slots: self.engine.scope.extent(state.entry).slot_count(),
                 serves_previous: record.previous.is_some(),
             },
         })
@@ -49,7 +48,7 @@ impl<S: OrderedStore> Engine<S> {
         if runtime.is_built.load(Ordering::Acquire) {
             return Ok(slots);
         }
-        let (snapshot, mut total) = (self.store.snapshot(), 0);
+        let (snapshot, mut total) = (self.engine.store.snapshot(), 0);
         for segment in state.at(&snapshot)?.segments.iter() {
             let tally = counts::read(
                 &snapshot,

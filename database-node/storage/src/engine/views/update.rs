@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 
 use pliantdb_core::{DatabaseName, Document, DocumentId, Error, Order, Timestamp, ViewEntry};
 
-use super::{ResolvedView, ViewRuntime, store_result};
-use crate::engine::Engine;
+use super::{ResolvedView, ViewRuntime, Views, store_result};
 use crate::layout::catalog::{StoredDatabase, ViewState};
 use crate::layout::partitioner::Partitioner;
 use crate::layout::{keys, location, records};
@@ -18,7 +17,7 @@ const DOCUMENTS_PER_STEP: usize = 10_000;
 /// Bytes written per batch.
 pub(super) const BATCH_BYTES: usize = 1 << 20;
 
-impl<S: OrderedStore> Engine<S> {
+impl<S: OrderedStore> Views<'_, S> {
     /// Updates all lazy views of a database to include everything committed so far. Failures are only logged.
     pub(crate) fn update_lazy_views(&self, name: &DatabaseName, state: &StoredDatabase) {
         let views = self.known_views(state).into_iter();
@@ -34,9 +33,9 @@ impl<S: OrderedStore> Engine<S> {
 
     /// Stores a lazy view's position, even if no change affected the view.
     fn store_lazy_position(&self, view: &ResolvedView) -> Result<(), Error> {
-        let runtime = self.views.get(view.state.entry.id, view.id);
+        let runtime = self.runtimes.get(view.state.entry.id, view.id);
         let up_to = runtime.up_to.lock();
-        let mut pending = Pending::new(self.store.as_ref());
+        let mut pending = Pending::new(self.engine.store.as_ref());
         if let Some(up_to) = *up_to {
             view.put_position(&mut pending, up_to)?;
         }
@@ -47,7 +46,7 @@ impl<S: OrderedStore> Engine<S> {
     pub(crate) fn refresh_eager_views(&self, state: &StoredDatabase) {
         let views = self.known_views(state).into_iter();
         for view in views.filter(|view| view.is_ready() && !view.is_lazy()) {
-            let runtime = self.views.get(view.state.entry.id, view.id);
+            let runtime = self.runtimes.get(view.state.entry.id, view.id);
             if let Err(error) = self.refresh_partials(&view, &runtime) {
                 tracing::warn!(view = %view.record.definition.name, %error, "failed to refresh partial reduce results");
             }
@@ -57,7 +56,7 @@ impl<S: OrderedStore> Engine<S> {
 
     /// Updates a lazy view to include everything committed so far.
     pub(super) fn update_lazy_view(&self, name: &DatabaseName, view: &ResolvedView) -> Result<(), Error> {
-        let runtime = self.views.get(view.state.entry.id, view.id);
+        let runtime = self.runtimes.get(view.state.entry.id, view.id);
         if self.across_repacks(view, |view| self.catch_up(name, view, &runtime))? {
             self.refresh_partials(view, &runtime)?;
         }
@@ -79,7 +78,7 @@ impl<S: OrderedStore> Engine<S> {
                 None => self.build_lazy_view(name, view, runtime)?,
             });
         }
-        let target = self.progress.applied();
+        let target = self.engine.progress.applied();
         if up_to.is_some_and(|up_to| up_to >= target) {
             return Ok(false);
         }
@@ -99,7 +98,7 @@ impl<S: OrderedStore> Engine<S> {
 
     /// Reads a lazy view's stored position.
     pub(super) fn lazy_position(&self, view: &ResolvedView) -> Result<Option<Timestamp>, StoreError> {
-        let snapshot = self.store.snapshot();
+        let snapshot = self.engine.store.snapshot();
         location::position(&snapshot, &view.state.at(&snapshot)?.segments, view.id)
     }
 
@@ -107,7 +106,7 @@ impl<S: OrderedStore> Engine<S> {
     /// trimmed.
     fn read_changes(&self, view: &ResolvedView, since: Timestamp) -> Result<Option<Timestamp>, Error> {
         let (snapshot, now) = self.resolved_snapshot(view)?;
-        let metadata = store_result(self.scope.metadata_at(&snapshot, view.state.entry))?;
+        let metadata = store_result(self.engine.scope.metadata_at(&snapshot, view.state.entry))?;
         if since.bits().saturating_add(1) < metadata.changes_from.bits() {
             return Ok(None);
         }
@@ -125,13 +124,13 @@ impl<S: OrderedStore> Engine<S> {
                 break;
             }
         }
-        let mut pending = Pending::new(self.store.as_ref());
+        let mut pending = Pending::new(self.engine.store.as_ref());
         for id in changed {
             view.update(&snapshot, &mut pending, &id, now)?;
             if pending.size() > BATCH_BYTES {
                 self.write_pending(
                     view,
-                    std::mem::replace(&mut pending, Pending::new(self.store.as_ref())),
+                    std::mem::replace(&mut pending, Pending::new(self.engine.store.as_ref())),
                 )?;
             }
         }
@@ -149,7 +148,7 @@ impl<S: OrderedStore> Engine<S> {
         pending: &mut Pending<'_, S>,
         range: KeyRange,
     ) -> Result<(), StoreError> {
-        let snapshot = self.store.snapshot();
+        let snapshot = self.engine.store.snapshot();
         if snapshot.scan(range.clone(), Order::Ascending)?.entry().is_some() {
             pending.delete_range(range);
         }
@@ -158,7 +157,9 @@ impl<S: OrderedStore> Engine<S> {
 
     /// Fails with [`Error::Busy`] if the segments of `view` are outdated.
     pub(super) fn write_pending(&self, view: &ResolvedView, pending: Pending<'_, S>) -> Result<(), Error> {
-        Ok(self.write_local(pending.into_batch(), view.state.segments.generation())?)
+        Ok(self
+            .engine
+            .write_local(pending.into_batch(), view.state.segments.generation())?)
     }
 }
 

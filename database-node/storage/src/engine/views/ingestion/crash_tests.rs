@@ -104,7 +104,7 @@ fn build_until_killed(step: usize, directory: &Path) {
     });
     node.engine.define_schema::<Item>(&name()).unwrap();
     put(node.engine.as_ref(), 0..6, 1);
-    node.engine.build_views(&|| true);
+    node.engine.views().build_views(&|| true);
 }
 
 #[test]
@@ -115,7 +115,7 @@ fn build_resumes_after_a_kill_at_each_step() {
     }
     let model = start(MemoryStore::default());
     model.engine.define_schema::<Item>(&name()).unwrap();
-    model.engine.build_views(&|| true);
+    model.engine.views().build_views(&|| true);
     put(model.engine.as_ref(), 0..12, 1);
     put(model.engine.as_ref(), 12..MIN_DOCUMENTS, 0);
     let expected = view_records(model.engine.as_ref());
@@ -159,7 +159,7 @@ fn build_resumes_after_a_kill_at_each_step() {
         engine.define_schema::<Item>(&name()).unwrap();
         // An update removes ingested entries only if their emitted records have survived too.
         put(engine, 6..12, 1);
-        engine.build_views(&|| true);
+        engine.views().build_views(&|| true);
         assert!(view_records(engine) == expected, "{state}");
         node.close();
     }

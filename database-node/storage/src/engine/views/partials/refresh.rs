@@ -5,9 +5,8 @@ use std::collections::BTreeSet;
 use pliantdb_core::{Error, Order, Timestamp};
 
 use super::{LEVELS, MAX_STALE, MarkedFrom, Reducer, SegmentPartials, level_of};
-use crate::engine::Engine;
 use crate::engine::views::update::BATCH_BYTES;
-use crate::engine::views::{ResolvedView, ViewRuntime, store_result};
+use crate::engine::views::{ResolvedView, ViewRuntime, Views, store_result};
 use crate::layout::catalog::StoredDatabase;
 use crate::layout::records::{self, Partial};
 use crate::layout::segment::Segment;
@@ -21,11 +20,11 @@ const REFRESH_THRESHOLD: usize = 64;
 /// With more than this in an original segment, a full rebuild is faster. Other segments hold more entries.
 const REBUILD_THRESHOLD: usize = 4096;
 
-impl<S: OrderedStore> Engine<S> {
+impl<S: OrderedStore> Views<'_, S> {
     /// Rebuilds the partials of all segments from scratch.
     pub(in crate::engine::views) fn rebuild_partials(&self, view: &ResolvedView) -> Result<(), Error> {
         if view.record.definition.reduces {
-            let runtime = self.views.get(view.state.entry.id, view.id);
+            let runtime = self.runtimes.get(view.state.entry.id, view.id);
             // Otherwise a concurrent refresh could overwrite them with older values.
             let _guard = runtime.partials.lock();
             let reducer = Reducer::new(view)?;
@@ -39,7 +38,7 @@ impl<S: OrderedStore> Engine<S> {
 
     /// The earliest timestamps at which a view may have stale markers.
     pub(in crate::engine::views) fn marked_from(&self, view: &ResolvedView) -> MarkedFrom {
-        let runtime = self.views.get(view.state.entry.id, view.id);
+        let runtime = self.runtimes.get(view.state.entry.id, view.id);
         runtime.partials.lock().clone()
     }
 
@@ -72,7 +71,7 @@ impl<S: OrderedStore> Engine<S> {
         if view.is_lazy() {
             *runtime.up_to.lock()
         } else {
-            Some(self.progress.applied())
+            Some(self.engine.progress.applied())
         }
     }
 
@@ -93,9 +92,9 @@ impl<S: OrderedStore> Engine<S> {
     }
 
     fn refresh_outputs_of(&self, view: &ResolvedView, first: Segment) -> Result<(), Error> {
-        let runtime = self.views.get(view.state.entry.id, view.id);
+        let runtime = self.runtimes.get(view.state.entry.id, view.id);
         let complete = self.marked_up_to(view, &runtime);
-        let (mut marked_from, snapshot) = (runtime.output_partials.lock(), self.store.snapshot());
+        let (mut marked_from, snapshot) = (runtime.output_partials.lock(), self.engine.store.snapshot());
         let progress = store_result(Progress::read(
             &SnapshotReader(&snapshot),
             view.state.entry.id,
@@ -130,7 +129,7 @@ impl<S: OrderedStore> Engine<S> {
         let (reducer, from, snapshot) = (
             Reducer::new(view)?,
             marked_from.get(&segment).copied(),
-            self.store.snapshot(),
+            self.engine.store.snapshot(),
         );
         let partials = store_result(SegmentPartials::open(&snapshot, view, segment, from))?;
         let rebuild_threshold = if view.is_lazy() || segment.is_packed() {
@@ -166,7 +165,7 @@ impl<S: OrderedStore> Engine<S> {
         stale: &BTreeSet<Vec<u8>>,
         marked_from: Option<Timestamp>,
     ) -> Result<(), Error> {
-        let snapshot = self.store.snapshot();
+        let snapshot = self.engine.store.snapshot();
         let segment_partials = store_result(SegmentPartials::open(&snapshot, view, segment, marked_from))?;
         let mut starts = BTreeSet::new();
         for entry in stale {
@@ -177,7 +176,7 @@ impl<S: OrderedStore> Engine<S> {
                 starts.insert(entry.clone());
             }
         }
-        let mut pending = Pending::new(self.store.as_ref());
+        let mut pending = Pending::new(self.engine.store.as_ref());
         for start in starts {
             let exists = start.is_empty() || store_result(segment_partials.can_start_run(level, &start))?;
             let run = if exists {
@@ -201,9 +200,9 @@ impl<S: OrderedStore> Engine<S> {
         segment: Segment,
         marked_from: Option<Timestamp>,
     ) -> Result<(), Error> {
-        let snapshot = self.store.snapshot();
+        let snapshot = self.engine.store.snapshot();
         let segment_partials = store_result(SegmentPartials::open(&snapshot, view, segment, marked_from))?;
-        let mut pending = Pending::new(self.store.as_ref());
+        let mut pending = Pending::new(self.engine.store.as_ref());
         store_result(
             self.delete_range_if_present(&mut pending, KeyRange::prefixed(&segment_partials.partials)),
         )?;
@@ -252,14 +251,14 @@ impl<S: OrderedStore> Engine<S> {
         view: &ResolvedView,
         seen: &SegmentPartials<'_, impl Snapshot>,
     ) -> Result<(), Error> {
-        let mut pending = Pending::new(self.store.as_ref());
+        let mut pending = Pending::new(self.engine.store.as_ref());
         let mut markers = store_result(seen.snapshot.scan(seen.markers.clone(), Order::Ascending))?;
         while let Some((marker, _)) = markers.entry() {
             pending.delete_unread(marker);
             if pending.size() > BATCH_BYTES {
                 self.write_pending(
                     view,
-                    std::mem::replace(&mut pending, Pending::new(self.store.as_ref())),
+                    std::mem::replace(&mut pending, Pending::new(self.engine.store.as_ref())),
                 )?;
             }
             store_result(markers.advance())?;
