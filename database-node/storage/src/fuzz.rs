@@ -9,6 +9,7 @@ use pliantdb_fuzzing::{Input, RUNS, bytes};
 use crate::error::StorageError;
 use crate::layout::catalog::{DatabaseEntry, DatabaseId};
 use crate::layout::segment::{Descriptor, Segment};
+use crate::layout::segment_id::SegmentId;
 use crate::layout::shard::{Position, Shard};
 use crate::layout::{inspect, keys, records};
 use crate::sharding::replica::{self, Chunk, GroupState};
@@ -67,7 +68,7 @@ fn stored_records() {
             decodes(records::decode_last_database(&bytes));
             decodes(records::decode_lazy_view(&bytes));
             if let Some(descriptor) = decodes(Descriptor::decode(&bytes)) {
-                let _ = Segment::from_parts(entry.slots, 8192, descriptor.range);
+                let _ = Segment::from_parts(entry.slots, SegmentId::from_bytes([0x20, 0]), descriptor.range);
             }
             if let Some(applied) = decodes(records::decode_applied(&bytes)) {
                 let again = records::encode_applied(&applied).unwrap();

@@ -76,16 +76,6 @@ impl TryFrom<u16> for SlotCount {
 pub struct Slot(u16);
 
 impl Slot {
-    /// A pseudo-slot for node-local data that is derived from all slots. No database has it.
-    pub const LOCAL: Self = Self(u16::MAX);
-
-    /// Like [`Slot::LOCAL`], for the shard that starts at `first_slot`.
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn local(first_slot: u16) -> Self {
-        Self(u16::MAX - first_slot % MAX_SLOTS)
-    }
-
     /// The number, from 0.
     #[must_use]
     pub const fn get(self) -> u16 {
@@ -101,7 +91,7 @@ impl fmt::Display for Slot {
 
 #[cfg(test)]
 mod tests {
-    use super::{MAX_SLOTS, Slot, SlotCount};
+    use super::{MAX_SLOTS, SlotCount};
 
     #[test]
     fn has_bounds() {
@@ -109,7 +99,6 @@ mod tests {
         assert!(SlotCount::try_from(MAX_SLOTS + 1).is_err());
         let max = SlotCount::try_from(MAX_SLOTS).unwrap();
         assert_eq!(max.slots().count(), 4096);
-        assert!(max.slots().all(|slot| slot < Slot::LOCAL));
     }
 
     /// The layout on disk depends on these values, so they must never change.

@@ -4,8 +4,8 @@ use pliantdb_core::Subslot;
 
 use crate::layout::catalog::{DatabaseEntry, DatabaseState};
 use crate::layout::keys;
-use crate::layout::location::LOCAL_OFFSET;
 use crate::layout::segment::Segment;
+use crate::layout::segment_id::SegmentId;
 use crate::layout::segment_map::SegmentMap;
 use crate::machine::repack::{Owner, Progress, owner};
 use crate::store::key_prefixes::Space;
@@ -70,9 +70,9 @@ impl Segments {
         key: &[u8],
         value: &[u8],
     ) -> Result<(), String> {
-        let id = keys::segment_in(state.entry.id, key).unwrap_or_default();
+        let id = keys::segment_in(state.entry.id, key).unwrap_or(SegmentId::original(0));
         let is_lazy_view =
-            id >= LOCAL_OFFSET && keys::is_in(key, &[Space::Entries, Space::Emitted, Space::Position]);
+            id.is_local() && keys::is_in(key, &[Space::Entries, Space::Emitted, Space::Position]);
         if is_lazy_view || !keys::is_replicated(key) {
             return Ok(());
         }

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::layout::catalog::DatabaseEntry;
 use crate::layout::segment::Segment;
+use crate::layout::segment_id::SegmentId;
 use crate::layout::{keys, records};
 use crate::store::key_prefixes::{self, Space};
 use crate::store::{
@@ -163,10 +164,11 @@ pub(crate) fn mark_maintained(mut position: Vec<u8>) -> Vec<u8> {
 
 /// Deletes a database's counters.
 pub(crate) fn discard(snapshot: &impl Snapshot, database: DatabaseEntry, batch: &mut Batch) {
-    let packed = |boundary| Segment::packed_id(database.slots, boundary);
+    let packed = |boundary| SegmentId::packed(database.slots, boundary);
     let subslots = database.slots.subslots();
+    let originals = (0..database.slots.get()).map(SegmentId::original);
     // A node may have only some of the shards, so there is no segment map of the database.
-    for id in (0..database.slots.get()).chain(packed(subslots.start)..packed(subslots.end)) {
+    for id in originals.chain(packed(subslots.start).until(packed(subslots.end))) {
         let range = KeyRange::prefixed(&keys::view(
             database.id,
             Segment::pseudo(id),

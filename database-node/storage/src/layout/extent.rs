@@ -7,6 +7,7 @@ use pliantdb_core::{Rejection, Subslot};
 use crate::layout::catalog::DatabaseEntry;
 use crate::layout::keys;
 use crate::layout::segment::Segment;
+use crate::layout::segment_id::SegmentId;
 use crate::store::KeyRange;
 
 /// A contiguous range of a database's subslots: all of them, or one shard's.
@@ -46,15 +47,15 @@ impl Extent {
     }
 
     /// The ids that its original and its packed segments can have.
-    fn segment_ids(self) -> [Range<u16>; 2] {
-        let packed = |boundary| Segment::packed_id(self.database.slots, boundary);
+    fn segment_ids(self) -> [Range<SegmentId>; 2] {
+        let packed = |boundary| SegmentId::packed(self.database.slots, boundary);
         [
-            self.first.next_slot()..self.end.slot(),
+            SegmentId::original(self.first.next_slot())..SegmentId::original(self.end.slot()),
             packed(self.first)..packed(self.end),
         ]
     }
 
-    fn keys_of(self, ids: Range<u16>) -> KeyRange {
+    fn keys_of(self, ids: Range<SegmentId>) -> KeyRange {
         let bound = |id| keys::id_prefix(self.database.id, id).to_vec();
         KeyRange {
             start: bound(ids.start),
@@ -81,12 +82,11 @@ impl Extent {
 
     /// Rejects a key whose segment is outside this range.
     pub(crate) fn check(self, key: &[u8]) -> Result<(), Rejection> {
-        let id = key.get(4..).and_then(<[u8]>::first_chunk);
-        let id = id.map_or(u16::MAX, |id| u16::from_be_bytes(*id));
+        let id = SegmentId::in_key(key).unwrap_or(Segment::LOCAL.id());
         if self.segment_ids().iter().any(|ids| ids.contains(&id)) {
             Ok(())
         } else {
-            Err(self.wrong_shard(Segment::start_of(self.database.slots, id)))
+            Err(self.wrong_shard(id.start(self.database.slots)))
         }
     }
 

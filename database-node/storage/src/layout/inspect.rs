@@ -13,20 +13,23 @@ use crate::store::{Cursor, KeyRange, Snapshot, StoreError};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ParsedKey<'a> {
     /// A record in the meta range.
-    Meta { kind: u8, rest: &'a [u8] },
+    Meta {
+        kind: u8,
+        rest: &'a [u8],
+    },
     Document {
-        segment: u16,
         collection: &'a [u8],
         id: &'a [u8],
     },
     /// A value of the key-value store.
     Value {
-        segment: u16,
         namespace: &'a [u8],
         key: &'a [u8],
     },
     /// Any other key of a database.
-    Other { space: u8 },
+    Other {
+        space: u8,
+    },
 }
 
 impl<'a> ParsedKey<'a> {
@@ -38,8 +41,7 @@ impl<'a> ParsedKey<'a> {
             let (kind, rest) = rest.split_first()?;
             return Some((database, Self::Meta { kind: *kind, rest }));
         }
-        let (segment, rest) = rest.split_first_chunk::<2>()?;
-        let segment = u16::from_be_bytes(*segment);
+        let (_segment, rest) = rest.split_first_chunk::<2>()?;
         let (space, rest) = rest.split_first()?;
         let split_name = || {
             let end = rest.iter().position(|byte| *byte == 0)?;
@@ -48,19 +50,11 @@ impl<'a> ParsedKey<'a> {
         let parsed = match *space {
             space if space == Space::Documents as u8 => {
                 let (collection, id) = split_name()?;
-                Self::Document {
-                    segment,
-                    collection,
-                    id,
-                }
+                Self::Document { collection, id }
             }
             space if space == Space::Values as u8 => {
                 let (namespace, key) = split_name()?;
-                Self::Value {
-                    segment,
-                    namespace,
-                    key,
-                }
+                Self::Value { namespace, key }
             }
             space => Self::Other { space },
         };

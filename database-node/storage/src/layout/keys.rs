@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! database id   u32, big-endian     0 for the meta range
-//! segment       u16, big-endian     stores a range of subslots, or node-local data; `segment` lists the ids
+//! segment       u16, big-endian     stores a range of subslots, or node-local data; `segment_id` lists the ids
 //! space         u8                  the kind of data:
 //!
 //!   0 descriptor                                         the subslots and the state of a packed segment
@@ -64,6 +64,7 @@ use pliantdb_core::{
 use crate::layout::catalog::{DatabaseEntry, DatabaseId, DatabaseState, StoredDatabase};
 use crate::layout::partitioner::Partitioner;
 use crate::layout::segment::Segment;
+use crate::layout::segment_id::SegmentId;
 use crate::store::KeyRange;
 use crate::store::key_prefixes::{Space, collection_of};
 
@@ -211,10 +212,10 @@ pub(crate) fn segment_prefix(database: DatabaseId, segment: Segment) -> [u8; 6] 
 }
 
 /// The prefix of the segment with this id.
-pub(crate) fn id_prefix(database: DatabaseId, id: u16) -> [u8; 6] {
+pub(crate) fn id_prefix(database: DatabaseId, id: SegmentId) -> [u8; 6] {
     let mut key = [0; 6];
     key[..4].copy_from_slice(&database.get().to_be_bytes());
-    key[4..].copy_from_slice(&id.to_be_bytes());
+    key[4..].copy_from_slice(&id.to_bytes());
     key
 }
 
@@ -224,9 +225,9 @@ pub(crate) fn relative(key: &[u8]) -> &[u8] {
 }
 
 /// The segment id of a key, if it belongs to this database.
-pub(crate) fn segment_in(database: DatabaseId, key: &[u8]) -> Option<u16> {
+pub(crate) fn segment_in(database: DatabaseId, key: &[u8]) -> Option<SegmentId> {
     let segment = key.strip_prefix(&database.get().to_be_bytes())?.first_chunk()?;
-    Some(u16::from_be_bytes(*segment))
+    Some(SegmentId::from_bytes(*segment))
 }
 
 /// The key of the only record in a space.
@@ -250,7 +251,7 @@ pub(crate) fn is_descriptor(key: &[u8]) -> bool {
 pub(crate) fn is_packed(key: &[u8]) -> bool {
     match key {
         [0, 0, 0, 0, ..] => false,
-        [_, _, _, _, high, low, ..] => Segment::is_packed_id(u16::from_be_bytes([*high, *low])),
+        [_, _, _, _, high, low, ..] => SegmentId::from_bytes([*high, *low]).is_packed(),
         _ => false,
     }
 }
@@ -271,7 +272,7 @@ pub(crate) fn is_in(key: &[u8], spaces: &[Space]) -> bool {
 pub(crate) fn space(database: DatabaseId, segment: Segment, space: Space, extra_capacity: usize) -> Vec<u8> {
     let mut key = Vec::with_capacity(7 + extra_capacity);
     key.extend_from_slice(&database.get().to_be_bytes());
-    key.extend_from_slice(&segment.id().to_be_bytes());
+    key.extend_from_slice(&segment.id().to_bytes());
     key.push(space as u8);
     key
 }
@@ -322,7 +323,7 @@ pub(crate) fn document(
 pub(crate) fn change(database: DatabaseId, segment: Segment, timestamp: Timestamp, number: u32) -> [u8; 19] {
     let mut key = [0; 19];
     key[..4].copy_from_slice(&database.get().to_be_bytes());
-    key[4..6].copy_from_slice(&segment.id().to_be_bytes());
+    key[4..6].copy_from_slice(&segment.id().to_bytes());
     key[6] = Space::Changes as u8;
     key[7..15].copy_from_slice(&timestamp.bits().to_be_bytes());
     key[15..].copy_from_slice(&number.to_be_bytes());

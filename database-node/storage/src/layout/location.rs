@@ -5,17 +5,15 @@
 
 use std::ops::Range;
 
-use pliantdb_core::{Slot, Timestamp, ViewId, ViewPolicy};
+use pliantdb_core::{Timestamp, ViewId, ViewPolicy};
 
 use crate::layout::catalog::DatabaseId;
 use crate::layout::extent::Extent;
 use crate::layout::segment::Segment;
+use crate::layout::segment_id::SegmentId;
 use crate::layout::segment_map::SegmentMap;
 use crate::layout::{keys, records};
 use crate::store::{KeyRange, Snapshot, StoreError};
-
-/// Added to the id of a packed segment. No lower id is that of a local segment.
-pub(crate) const LOCAL_OFFSET: u16 = 0x8000;
 
 /// Where a view version stores its entries and related records.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -40,8 +38,11 @@ impl EntryLocation {
     pub(crate) fn of(self, map: &SegmentMap, segment: Segment) -> Segment {
         match self {
             Self::WithDocuments => segment,
-            Self::Local if segment.is_packed() => Segment::pseudo(segment.id() + LOCAL_OFFSET),
-            Self::Local => Segment::pseudo(Slot::local(originals(map).next().unwrap_or(segment).id()).get()),
+            Self::Local if segment.is_packed() => Segment::pseudo(SegmentId::local_of_packed(segment.id())),
+            Self::Local => {
+                let first = originals(map).next().unwrap_or(segment);
+                Segment::pseudo(SegmentId::local_of_originals(first.range().start.slot()))
+            }
         }
     }
 
@@ -82,20 +83,20 @@ pub(crate) fn local_ranges(database: DatabaseId, local: Segment) -> impl Iterato
 /// All keys of the local segments that an extent can have, in any layout.
 pub(crate) fn possible_local_ranges(extent: Extent) -> Vec<KeyRange> {
     let (Range { start, end }, database) = (extent.range(), extent.database);
-    let inclusive = |first, last| KeyRange {
-        start: keys::id_prefix(database.id, first).to_vec(),
-        ..KeyRange::prefixed(&keys::id_prefix(database.id, last))
-    };
-    let of_packed = |boundary| Segment::packed_id(database.slots, boundary) + LOCAL_OFFSET;
+    let prefix = |id| keys::id_prefix(database.id, id);
+    let of_packed = |boundary| SegmentId::local_of_packed(SegmentId::packed(database.slots, boundary));
     let (slots, mut ranges) = (start.next_slot()..end.slot(), Vec::new());
     if start < end {
-        ranges.push(inclusive(of_packed(start), of_packed(end) - 1));
+        ranges.push(KeyRange {
+            start: prefix(of_packed(start)).to_vec(),
+            end: Some(prefix(of_packed(end)).to_vec()),
+        });
     }
     if !slots.is_empty() {
-        ranges.push(inclusive(
-            Slot::local(slots.end - 1).get(),
-            Slot::local(slots.start).get(),
-        ));
+        ranges.push(KeyRange {
+            start: prefix(SegmentId::local_of_originals(slots.end - 1)).to_vec(),
+            ..KeyRange::prefixed(&prefix(SegmentId::local_of_originals(slots.start)))
+        });
     }
     ranges.extend(slots.contains(&0).then(|| keys::lazy_views(database.id)));
     ranges

@@ -12,6 +12,7 @@ pub(crate) mod partitioner;
 pub(crate) mod records;
 pub(crate) mod reserved;
 pub(crate) mod segment;
+pub(crate) mod segment_id;
 pub(crate) mod segment_map;
 pub(crate) mod shard;
 #[cfg(test)]

@@ -1,39 +1,28 @@
-//! Segments: the key ranges that store a database's subslots.
-//!
-//! ```text
-//!      0..4,096     original: one whole slot, by its number
-//!  8,192..16,384    packed: 8,192 + 2 * index of its first subslot + parity
-//! 16,384..20,480    never stored: stands for a subslot of another shard, by its index
-//! 40,960..49,152    local data of a packed segment: 32,768 + its id
-//! 61,440..          local data of a shard's original segments: 65,535 - the first of them
-//! ```
+//! Segments: the key ranges that store a database's subslots. `segment_id` has their numbering.
 
 use std::ops::Range;
 
-use pliantdb_core::{Slot, SlotCount, Subslot};
+use pliantdb_core::{SlotCount, Subslot};
 use serde::{Deserialize, Serialize};
 
 use crate::layout::records;
+use crate::layout::segment_id::SegmentId;
 use crate::store::StoreError;
-
-const PACKED: u16 = 8192;
-const FOREIGN: u16 = 16_384;
-const FOREIGN_END: u16 = 20_480;
 
 /// A key prefix that stores a range of subslots, interleaved. Segments sort by their first subslot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Segment {
     start: Subslot,
     end: Subslot,
-    id: u16,
+    id: SegmentId,
 }
 
 impl Segment {
     /// The pseudo-segment for the node-local data of the original segments from slot 0 on.
-    pub(crate) const LOCAL: Self = Self::pseudo(Slot::LOCAL.get());
+    pub(crate) const LOCAL: Self = Self::pseudo(SegmentId::local_of_originals(0));
 
     /// A key prefix that stores no subslots.
-    pub(crate) const fn pseudo(id: u16) -> Self {
+    pub(crate) const fn pseudo(id: SegmentId) -> Self {
         Self {
             start: Subslot::ZERO,
             end: Subslot::ZERO,
@@ -43,7 +32,7 @@ impl Segment {
 
     /// Stands for a subslot of another shard. Its keys are never stored, and `Extent::check` rejects them.
     pub(super) fn foreign(slots: SlotCount, subslot: Subslot) -> Self {
-        Self::pseudo(FOREIGN + subslot.index(slots))
+        Self::pseudo(SegmentId::foreign(slots, subslot))
     }
 
     /// A slot as it was stored before apply version 11.
@@ -51,7 +40,7 @@ impl Segment {
         Self {
             start: Subslot::from_code(slot),
             end: Subslot::from_code(slot + 1),
-            id: slot,
+            id: SegmentId::original(slot),
         }
     }
 
@@ -60,49 +49,30 @@ impl Segment {
         Self {
             start: range.start,
             end: range.end,
-            id: Self::packed_id(slots, range.start),
+            id: SegmentId::packed(slots, range.start),
         }
     }
 
     pub(super) fn with_other_parity(self) -> Self {
         Self {
-            id: self.id ^ 1,
+            id: self.id.with_other_parity(),
             ..self
         }
     }
 
     /// Validates a stored or received segment, original or packed.
-    pub(crate) fn from_parts(slots: SlotCount, id: u16, range: Range<Subslot>) -> Option<Self> {
+    pub(crate) fn from_parts(slots: SlotCount, id: SegmentId, range: Range<Subslot>) -> Option<Self> {
         let Range { start, end } = range;
         let segment = Self { start, end, id };
+        let even = SegmentId::packed(slots, start);
         let is_valid = start < end
             && slots.has_boundary(start)
             && slots.has_boundary(end)
-            && (id & !1 == Self::packed_id(slots, start) || segment == Self::original(start.slot()));
+            && (id == even || id == even.with_other_parity() || segment == Self::original(start.slot()));
         is_valid.then_some(segment)
     }
 
-    /// The lower of the two ids for a packed segment that starts at `start`.
-    pub(crate) fn packed_id(slots: SlotCount, start: Subslot) -> u16 {
-        PACKED + 2 * start.index(slots)
-    }
-
-    pub(crate) fn is_packed_id(id: u16) -> bool {
-        (PACKED..FOREIGN).contains(&id)
-    }
-
-    /// The first subslot of the segment with this id, or the end of the database if there is none.
-    pub(crate) fn start_of(slots: SlotCount, id: u16) -> Subslot {
-        match id {
-            ..PACKED => Subslot::from_code(id),
-            PACKED..FOREIGN => slots.subslot((id - PACKED) / 2),
-            FOREIGN..FOREIGN_END => slots.subslot(id - FOREIGN),
-            _ => slots.subslots().end,
-        }
-    }
-
-    /// Bytes 4..6 of its keys.
-    pub(crate) const fn id(self) -> u16 {
+    pub(crate) const fn id(self) -> SegmentId {
         self.id
     }
 
@@ -112,7 +82,7 @@ impl Segment {
     }
 
     pub(crate) fn is_packed(self) -> bool {
-        Self::is_packed_id(self.id)
+        self.id.is_packed()
     }
 
     pub(crate) fn overlaps(self, range: &Range<Subslot>) -> bool {

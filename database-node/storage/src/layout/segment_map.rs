@@ -112,7 +112,7 @@ impl SegmentMap {
                     format!("segment {id} has data, but no descriptor"),
                 ));
             }
-            rest.start = keys::id_prefix(database.id, id + 1).to_vec();
+            rest.start = keys::id_prefix(database.id, id.next()).to_vec();
         }
         Self::new(extent, active, filling)
     }
@@ -178,7 +178,7 @@ impl SegmentMap {
     /// The active segment that a key is stored in.
     pub(crate) fn containing(&self, key: &[u8]) -> Option<Segment> {
         let id = keys::segment_in(self.database(), key)?;
-        let start = Segment::start_of(self.0.extent.database.slots, id);
+        let start = id.start(self.0.extent.database.slots);
         self.get(start).filter(|segment| segment.id() == id)
     }
 

@@ -217,7 +217,7 @@ impl<S: OrderedStore> Applier<'_, S> {
         let extent = self.scope.extent(state.entry);
         if self.scope.is_shard() && view.definition.policy == ViewPolicy::Lazy && !documents.is_empty() {
             // Lazy view entries are node-local, so a command cannot write them.
-            let (slot, range) = (Segment::LOCAL.id(), extent.range());
+            let (slot, range) = (u16::from_be_bytes(Segment::LOCAL.id().to_bytes()), extent.range());
             return Err(Rejection::WrongShard {
                 slot,
                 first_slot: range.start.code(),

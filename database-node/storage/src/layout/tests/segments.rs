@@ -8,6 +8,7 @@ use crate::layout::catalog::{DatabaseEntry, DatabaseId};
 use crate::layout::extent::Extent;
 use crate::layout::keys;
 use crate::layout::segment::{Descriptor, Segment};
+use crate::layout::segment_id::SegmentId;
 use crate::layout::segment_map::SegmentMap;
 use crate::store::key_prefixes::Space;
 use crate::store::{Batch, Durability, MemoryStore, OrderedStore, StoreError};
@@ -52,7 +53,12 @@ fn an_extent_has_the_keys_of_its_whole_slots_and_of_its_packed_segments() {
     ] {
         let extent = extent(indexes);
         for id in (0..20).chain(8190..8710).chain([16_384 + 52, u16::MAX]) {
-            let key = keys::space(ID, Segment::pseudo(id), Space::Documents, 0);
+            let key = keys::space(
+                ID,
+                Segment::pseudo(SegmentId::from_bytes(id.to_be_bytes())),
+                Space::Documents,
+                0,
+            );
             let is_in = extent
                 .keys()
                 .any(|range| range.start <= key && key < range.end.unwrap());
@@ -100,7 +106,7 @@ fn a_map_is_read_from_the_descriptors_of_its_extent() {
         batch.put(keys::space(ID, segment, Space::Documents, 0), b"");
     }
     let output = read(&batch).unwrap().output(range(8..72));
-    assert_eq!(output.id(), packed(8..32).id() + 1);
+    assert_eq!(output.id(), packed(8..32).id().next());
     let filling = Descriptor {
         range: output.range(),
         filling: Some(Vec::new()),

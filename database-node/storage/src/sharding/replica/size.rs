@@ -57,7 +57,7 @@ fn active_ranges(snapshot: &impl Snapshot, extent: Extent) -> Result<Vec<KeyRang
         let Some(id) = keys::segment_in(extent.database.id, key) else {
             break;
         };
-        rest.start = keys::id_prefix(extent.database.id, id + 1).to_vec();
+        rest.start = keys::id_prefix(extent.database.id, id.next()).to_vec();
         if keys::is_descriptor(key) && Descriptor::decode(value)?.filling.is_none() {
             ranges.push(KeyRange {
                 start: [key, &[0]].concat(),
