@@ -22,22 +22,22 @@
 //!
 //! The items of `pliantdb-core` are re-exported here.
 //!
-//! Modules, from the bottom up:
-//! - [`store`]: the ordered key-value store trait, on RocksDB and in memory
-//! - [`encryption`]: envelope encryption of values
-//! - `layout`: the stable on-disk encoding of keys and values, and the catalog
-//! - [`machine`]: the state machine, the only code that changes state; `repack`: its rewriting of segments
-//! - `reads`, `views`: reads, ordered across all segments; `declared`: declared schemas
-//! - `sharding`: the replicas of shards ([`group`]), splits and merges, and transactions across shards
-//! - `engine`: request handling on any store, group commit, background maintenance and publish/subscribe
-//! - `directory`: the data directory; `resources`: budgets for disk space, [`memory`] and [`open_files`]
-//! - `upgrade`: the steps at open for data of earlier releases
-//! - [`node`]: the data directory of a cluster node, and the conversion of a standalone directory into one
-//! - [`backup`]: online backup to a directory or an object store, and restore
-//! - `recovery`: backups of a cluster by shard, its continuous archive, and restores from both
-//! - [`dump`]: export and import as JSON lines
-//! - [`check`]: integrity check of a data directory
+//! Each module imports only those below it:
+//!
+//! - [`check`]: the integrity check of a data directory
+//! - `opening`: opens a data directory as an embedded storage or as a cluster node
+//! - `recovery`: disaster recovery: [`backup`]s, the continuous archive, restores and [`dump`]s
 //! - `embedded`: the blocking interface ([`Storage`], [`Database`]) and the async one ([`AsyncStorage`], [`AsyncDatabase`])
+//! - `sharding`: the replicas of shards, splits and merges, and reads and transactions across shards
+//! - `engine`: request handling on any store: writes and group commit, views, maintenance and publish/subscribe
+//! - `machine`: the state machine, the only code that changes replicated state
+//! - `reads`: reads of documents, keys and the change feed, ordered across all segments
+//! - `directory`: the data directory: its lock, format, key file and free space
+//! - `layout`: the stable encoding of keys, values and backup blocks, and the catalog
+//! - `error`: [`StorageError`]
+//! - `store`: the ordered key-value store trait, on RocksDB and in memory
+//! - [`encryption`]: master keys and ciphers
+//! - `resources`: budgets for memory, file descriptors and processor time
 
 #![warn(missing_docs)]
 // Warn about slicing and indexing that can panic, except in tests.

@@ -5,18 +5,20 @@
 //! its outputs. The server's driver uses real threads, disks and sockets. The simulator's driver uses a virtual clock,
 //! disks and network, and injects faults.
 //!
-//! Modules, from the bottom up:
-//! - [`ids`]: identifiers of nodes, replicas, incarnations and epochs
-//! - [`timing`]: clocks, timeouts and lease durations
-//! - [`membership`]: the voters and learners of a group
-//! - [`meta`]: the meta group's state machine
-//! - [`wire`]: messages between nodes, and the contents of log entries
-//! - [`log`]: the Raft logs of all groups, in one store
-//! - [`group`]: one Raft replica and its membership changes
-//! - [`applier`]: the state machines of a node's shards
-//! - [`node`]: a node, which combines all of the above
-//! - [`routing`]: where a request goes, and when it is retried
+//! Each module imports only those below it:
+//!
 //! - [`coordinator`]: transactions and reads across shards
+//! - [`routing`]: where a request goes, and when it is retried
+//! - [`node`]: a node, which combines all of the above
+//! - [`applier`]: the state machines of a node's shards
+//! - [`group`]: one Raft replica and its membership changes
+//! - [`log`]: the Raft logs of all groups, in one store
+//! - [`wire`]: messages between nodes, and the contents of log entries
+//! - [`meta`]: the meta group's state machine
+//! - [`membership`]: the voters and learners of a group
+//! - [`timing`]: clocks, timeouts and lease durations
+//! - [`ids`]: identifiers of nodes, replicas, incarnations and epochs
+//! - `applier_bugs`: the seeded bugs of the applier
 //! - [`seeded_bugs`]: deliberate bugs that the simulator must detect
 
 #![cfg_attr(not(test), warn(clippy::indexing_slicing, clippy::string_slice))]
