@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use anyhow::Context;
 use pliantdb_storage::dump::{self, Totals};
 use pliantdb_storage::encryption::MasterKey;
-use pliantdb_storage::encryption::key_source::{VARIABLE, master_key};
+use pliantdb_storage::internal::key_source::{VARIABLE, master_key};
 use pliantdb_storage::{Options, Storage, check, encryption as keys};
 use serde_json::json;
 

@@ -1,10 +1,9 @@
 //! The target of a command: a server, or the data directory of a stopped node.
 
-use std::env;
-use std::fs;
 use std::io::{IsTerminal, stdin};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use std::{env, fs};
 
 use aws_lc_rs::digest::{SHA256, digest};
 use pliantdb_client::{
@@ -14,7 +13,7 @@ use pliantdb_core::{
     Connection, DatabaseName, Error, Message, Request, Response, Schema, Step, StorageConnection, Subscriber,
     TakeSnapshot, TopicPattern,
 };
-use pliantdb_storage::encryption::key_source::master_key;
+use pliantdb_storage::internal::key_source::master_key;
 use pliantdb_storage::{Database, DatabaseSnapshot, Storage, Subscription};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;

@@ -69,7 +69,6 @@ pub use client::{
 };
 pub use definition::{api, collection, schema, view};
 pub use machine::{command, group_id, outcome, request_id};
-#[doc(hidden)]
 pub use util::{backoff, failure, sync, units};
 pub use values::{body, document, document_id, id, key, key_json, name, revision, slot, timestamp};
 
@@ -121,6 +120,5 @@ pub use values::name::{
 };
 pub use values::revision::{InvalidRevision, Revision};
 pub use values::slot::{InvalidSlotCount, Slot, SlotCount};
-#[doc(hidden)]
 pub use values::subslot::{SEGMENTS_VERSION, Subslot};
 pub use values::timestamp::{Clock, Timestamp};

@@ -59,5 +59,4 @@ pub use schema::views::{
 };
 pub use schema::{Record, Schema};
 pub use values::json::parse_timestamp;
-#[doc(hidden)]
 pub use values::merge::merge as merge_patch;

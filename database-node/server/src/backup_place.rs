@@ -1,21 +1,14 @@
 //! Backup destinations.
 
-use pliantdb_core::protocol::BackupSummary;
 use pliantdb_core::{Error, shorten};
-use pliantdb_storage::backup::{BackupError, BackupReport, BackupTarget};
+use pliantdb_storage::backup::{BackupError, BackupTarget};
 
 /// Opens a backup destination. Only its own `AWS_*`, `GOOGLE_*` or `AZURE_*` environment variables are passed to the object store.
 ///
 /// # Errors
 /// [`BackupError::InvalidTarget`].
-pub fn open(destination: &str) -> Result<BackupTarget, BackupError> {
+pub(crate) fn open(destination: &str) -> Result<BackupTarget, BackupError> {
     BackupTarget::from_env(destination)
-}
-
-/// Summarizes a backup report.
-#[must_use]
-pub fn summary(report: &BackupReport) -> BackupSummary {
-    report.summary()
 }
 
 pub(crate) fn backup_error(error: BackupError) -> Error {

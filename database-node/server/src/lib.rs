@@ -23,7 +23,7 @@
 
 mod access;
 mod backend;
-pub mod backup_place;
+mod backup_place;
 mod cli;
 mod cluster;
 pub mod config;
@@ -43,10 +43,25 @@ pub use cluster::admin::{
     ClusterError, JOIN_TOKEN_VARIABLE, JoinTokenError, PlacementNode, PlacementRule, Suitability,
 };
 pub use config::role::{Role, StorageNodes};
-pub use pliantdb_storage::*;
+pub use pliantdb_storage::{
+    Api, ApiName, Apis, AsyncDatabase, AsyncDatabaseSnapshot, AsyncStorage, AsyncSubscription, Body,
+    CHANGE_RETENTION, Change, ChangeAction, ChangeKind, ChangeOutcome, ChangedDocument, ChangesPage,
+    Collection, CollectionName, CollectionSchema, Collections, Commit, CommittedTransaction, Connection,
+    DEDUPLICATION_WINDOW, Database, DatabaseName, DatabaseSnapshot, Document, DocumentId, Documents, Emit,
+    EndpointPage, Error, Expiry, FeedCursor, FeedStart, Freshness, Group, GroupOf, Id, InvalidBody,
+    InvalidDocumentId, InvalidFeedCursor, InvalidKey, InvalidKeyName, InvalidName, InvalidRequestId,
+    InvalidRevision, InvalidSchema, InvalidSlotCount, InvalidTopic, Key, KeyAction, KeyCondition, KeyList,
+    KeyListing, KeyName, KeyOutcome, KeyPage, KeySelection, KeyStatus, KeyValue, List, Listing, MAX_CHANGES,
+    MAX_NESTING, MAX_WRITE_BYTES, Map, Message, Named, NamespaceName, Number, Options, Order, Page,
+    Precondition, Query, RawRow, Reduce, ReduceFn, Rejection, RepackReport, Request, RequestId, Response,
+    Revision, Row, RowCursor, RowOf, RowWithDocument, Rows, Schema, SchemaName, Schematic, Slot, SlotCount,
+    Stats, Step, Storage, StorageConnection, StorageError, StorageOutput, Stored, Subscriber, Subscription,
+    TakeSnapshot, Timestamp, Topic, TopicPattern, Transaction, TypedDocument, View, ViewDefinition, ViewId,
+    ViewName, ViewPolicy, ViewQuery, ViewSchema, ViewStatus, Views, encryption, query,
+};
+pub use security::certificate;
 pub use security::certificate::CertificateError;
 pub use security::token::TokenError;
-pub use security::{certificate, encryption};
 pub use server::{Addresses, Builder, Embedded, Server, StartError};
 pub use telemetry::logging;
 

@@ -20,10 +20,11 @@
 //! # }
 //! ```
 //!
-//! The items of `pliantdb-core` are re-exported here.
+//! The items of `pliantdb-core` that programs use are re-exported here.
 //!
 //! Each module imports only those below it:
 //!
+//! - `internal`: what the other crates of the workspace need; unstable
 //! - [`check`]: the integrity check of a data directory
 //! - `opening`: opens a data directory as an embedded storage or as a cluster node
 //! - `recovery`: disaster recovery: [`backup`]s, the continuous archive, restores and [`dump`]s
@@ -55,68 +56,50 @@ mod engine;
 mod error;
 #[cfg(test)]
 mod fuzz;
+#[doc(hidden)]
+pub mod internal;
 #[allow(missing_docs)]
 mod layout;
 #[allow(missing_docs)]
-pub mod machine;
+mod machine;
 mod opening;
 mod reads;
-#[doc(hidden)]
-pub mod recovery;
+#[allow(missing_docs)]
+mod recovery;
 mod resources;
+#[allow(missing_docs)]
 mod sharding;
-pub mod store;
+#[allow(missing_docs)]
+mod store;
 
-pub use embedded::{asynchronous, database, snapshot, storage};
 pub use recovery::{backup, dump};
-pub use resources::{memory, open_files};
-#[doc(hidden)]
-pub use sharding::cross_shard as shard;
-pub use sharding::replica as group;
 
-pub use directory::disk_space::DiskSpace;
 pub use embedded::apis::Apis;
 pub use embedded::asynchronous::{AsyncDatabase, AsyncStorage, AsyncSubscription};
 pub use embedded::database::{Database, Subscription};
 pub use embedded::repack::RepackReport;
-#[doc(hidden)]
-pub use embedded::shard_replica::ShardReplica;
 pub use embedded::snapshot::{AsyncDatabaseSnapshot, DatabaseSnapshot};
 pub use embedded::storage::{CHANGE_RETENTION, Options, Stats, Storage};
-pub use engine::broker::Broker;
-pub use engine::proposer::{Done, Proposer};
-pub use engine::writer::{Commit, QUEUE_CAPACITY};
-#[doc(hidden)]
-pub use engine::writes::into_response;
-pub use engine::writes::{MAX_CHANGES, MAX_WRITE_BYTES, generate_document_id};
+pub use engine::writer::Commit;
+pub use engine::writes::{MAX_CHANGES, MAX_WRITE_BYTES};
 pub use error::StorageError;
-pub use layout::accounts::SharedAccounts;
-pub use layout::catalog::{
-    Catalog, DatabaseEntry, DatabaseId, DatabaseMetadata, DatabaseState, ViewRecord, ViewState,
-};
-pub use opening::{node, open_restored, rotate_master_key};
+pub use opening::rotate_master_key;
 pub use pliantdb_core::{
-    APPLY_VERSION, Api, ApiName, Body, Change, ChangeAction, ChangeKind, ChangeOutcome, ChangedDocument,
-    ChangesPage, Clock, Collection, CollectionName, CollectionSchema, Collections, Command,
-    CommittedTransaction, Connection, DEDUPLICATION_WINDOW, DatabaseName, Document, DocumentAction,
-    DocumentChange, DocumentId, Documents, Emit, Emitted, EndpointPage, Error, Expiry, FeedCursor, FeedStart,
-    Freshness, Group, GroupId, GroupOf, Id, IndexedDocument, InvalidBody, InvalidDocumentId,
-    InvalidFeedCursor, InvalidKey, InvalidKeyName, InvalidName, InvalidRequestId, InvalidRevision,
-    InvalidSchema, InvalidSlotCount, InvalidTopic, Key, KeyAction, KeyCondition, KeyList, KeyListing,
-    KeyName, KeyOutcome, KeyPage, KeySelection, KeyStatus, KeyValue, List, Listing, MAX_NESTING, Map,
-    Message, Named, NamespaceName, Number, Operation, Order, Outcome, Page, Precondition, Query, RawRow,
-    Reduce, ReduceFn, Rejection, Request, RequestId, Response, Revision, Row, RowCursor, RowOf,
-    RowWithDocument, Rows, Schema, SchemaName, Schematic, Slot, SlotCount, Step, StorageConnection,
-    StorageOutput, Stored, Subscriber, TakeSnapshot, Timestamp, Topic, TopicPattern, Transaction,
-    TypedDocument, View, ViewDefinition, ViewEntry, ViewId, ViewName, ViewPolicy, ViewQuery, ViewSchema,
-    ViewStatus, Views, WriteAction,
+    Api, ApiName, Body, Change, ChangeAction, ChangeKind, ChangeOutcome, ChangedDocument, ChangesPage,
+    Collection, CollectionName, CollectionSchema, Collections, CommittedTransaction, Connection,
+    DEDUPLICATION_WINDOW, DatabaseName, Document, DocumentId, Documents, Emit, EndpointPage, Error, Expiry,
+    FeedCursor, FeedStart, Freshness, Group, GroupOf, Id, InvalidBody, InvalidDocumentId, InvalidFeedCursor,
+    InvalidKey, InvalidKeyName, InvalidName, InvalidRequestId, InvalidRevision, InvalidSchema,
+    InvalidSlotCount, InvalidTopic, Key, KeyAction, KeyCondition, KeyList, KeyListing, KeyName, KeyOutcome,
+    KeyPage, KeySelection, KeyStatus, KeyValue, List, Listing, MAX_NESTING, Map, Message, Named,
+    NamespaceName, Number, Order, Page, Precondition, Query, RawRow, Reduce, ReduceFn, Rejection, Request,
+    RequestId, Response, Revision, Row, RowCursor, RowOf, RowWithDocument, Rows, Schema, SchemaName,
+    Schematic, Slot, SlotCount, Step, StorageConnection, StorageOutput, Stored, Subscriber, TakeSnapshot,
+    Timestamp, Topic, TopicPattern, Transaction, TypedDocument, View, ViewDefinition, ViewId, ViewName,
+    ViewPolicy, ViewQuery, ViewSchema, ViewStatus, Views,
 };
 /// Declared schemas: see [`Database::apply_schema`].
 pub use pliantdb_query as query;
-#[doc(hidden)]
-pub use reads::feed_history::FeedHistory;
-pub use reads::reading::Found;
-pub use store::encrypted::StateStore;
 
 /// Runs the guide's code as doctests.
 #[cfg(doctest)]

@@ -10,8 +10,9 @@ use std::time::Duration;
 use load::clients::{Run, tasks, threads};
 use load::job::{Job, serve};
 use load::{Failure, loaded_id, next_random, text};
-use pliantdb_storage::memory::{self, MemoryPlan};
-use pliantdb_storage::store::RocksStore;
+use pliantdb_storage::internal::memory;
+use pliantdb_storage::internal::memory::MemoryPlan;
+use pliantdb_storage::internal::store::RocksStore;
 use rocksdb::{Cache, DB, Env, Options, WriteBatch, WriteOptions};
 use tokio::runtime::Runtime;
 use tokio::sync::oneshot;
@@ -44,7 +45,7 @@ struct Contender {
 /// `api` is `async` or `blocking`.
 pub fn run(directory: &str, api: &str) -> Result<(), Failure> {
     let db = Arc::new(open(Path::new(directory))?);
-    let (queue, requests) = sync_channel(pliantdb_storage::QUEUE_CAPACITY);
+    let (queue, requests) = sync_channel(pliantdb_storage::internal::QUEUE_CAPACITY);
     let writer = std::thread::spawn({
         let db = Arc::clone(&db);
         move || commit(&db, &requests)

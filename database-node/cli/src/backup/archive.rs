@@ -11,9 +11,9 @@ use axum::http::header::CONTENT_TYPE;
 use axum::routing::get;
 use axum::{Json, Router};
 use pliantdb_core::{shorten, units};
-use pliantdb_storage::recovery::Client;
-use pliantdb_storage::recovery::archive::{Archiver, Monitor, Settings, Status, Time};
-use pliantdb_storage::recovery::protocol::{self, CallError, Describe, StopArchive};
+use pliantdb_storage::internal::recovery::archive::{Archiver, Monitor, Settings, Status, Time};
+use pliantdb_storage::internal::recovery::protocol::{CallError, Describe, StopArchive};
+use pliantdb_storage::internal::recovery::{Client, protocol};
 use serde_json::json;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
@@ -205,7 +205,7 @@ fn metrics(status: &Status) -> String {
 
 #[cfg(test)]
 mod tests {
-    use pliantdb_storage::recovery::archive::Span;
+    use pliantdb_storage::internal::recovery::archive::Span;
 
     use super::*;
 

@@ -5,7 +5,8 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use pliantdb_storage::backup::{self, BackupFile, BackupInfo, BackupReport, BackupTarget};
+use pliantdb_storage::backup::{BackupFile, BackupInfo, BackupReport, BackupTarget};
+use pliantdb_storage::internal::backup::upload_concurrently;
 use serde::Deserialize;
 
 use super::{failed, progress};
@@ -30,7 +31,7 @@ pub(super) fn run(
         name.clone_into(&mut manifest.id);
     }
     let report = progress("copied", out);
-    let upload = || backup::upload_concurrently(manifest, location, |file| Ok(export.open(file)), report);
+    let upload = || upload_concurrently(manifest, location, |file| Ok(export.open(file)), report);
     export.while_renewing(upload).map_err(failed)
 }
 

@@ -1,7 +1,7 @@
 //! The `backups` command.
 
 use pliantdb_core::admin::display;
-use pliantdb_storage::recovery::archive::{BackupEntry, Inventory, Span, Summary, Time};
+use pliantdb_storage::internal::recovery::archive::{BackupEntry, Inventory, Span, Summary, Time};
 use serde_json::json;
 
 use super::{failed, open_existing};

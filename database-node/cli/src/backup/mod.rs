@@ -16,9 +16,11 @@ use pliantdb_core::admin::display;
 use pliantdb_core::protocol::{BackupSummary, Reply, ServerRequest};
 use pliantdb_core::sync::Mutex;
 use pliantdb_core::{Error, shorten};
-use pliantdb_storage::backup::{self, BackupError, BackupTarget, Origins};
-use pliantdb_storage::recovery::RecoveryError;
-use pliantdb_storage::recovery::protocol::CallError;
+use pliantdb_storage::backup;
+use pliantdb_storage::backup::{BackupError, BackupTarget};
+use pliantdb_storage::internal::backup::Origins;
+use pliantdb_storage::internal::recovery::RecoveryError;
+use pliantdb_storage::internal::recovery::protocol::CallError;
 use serde_json::{Value, json};
 use url::Url;
 

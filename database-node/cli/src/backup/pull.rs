@@ -4,8 +4,9 @@ use std::path::PathBuf;
 
 use pliantdb_core::protocol::BackupSummary;
 use pliantdb_storage::backup::{self, BackupReport, BackupTarget};
-use pliantdb_storage::recovery::protocol::CallError;
-use pliantdb_storage::recovery::{self, Client, RecoveryError};
+use pliantdb_storage::internal::recovery;
+use pliantdb_storage::internal::recovery::protocol::CallError;
+use pliantdb_storage::internal::recovery::{Client, RecoveryError};
 
 use super::transport::HttpTransport;
 use super::writer::WriterArgs;

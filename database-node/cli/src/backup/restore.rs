@@ -6,13 +6,15 @@ use std::sync::Arc;
 
 use pliantdb_core::access::AccountsChange;
 use pliantdb_core::{ApiKeyName, Error, Operation};
-use pliantdb_storage::Options;
-use pliantdb_storage::backup::{self, BackupTarget, Lock};
+use pliantdb_storage::backup::BackupTarget;
 use pliantdb_storage::encryption::KeyVault;
-use pliantdb_storage::encryption::key_source::master_key;
-use pliantdb_storage::recovery::archive::Inventory;
-use pliantdb_storage::recovery::protocol::{Describe, Description};
-use pliantdb_storage::recovery::{self, Client, Plan};
+use pliantdb_storage::internal::backup::Lock;
+use pliantdb_storage::internal::key_source::master_key;
+use pliantdb_storage::internal::recovery;
+use pliantdb_storage::internal::recovery::archive::Inventory;
+use pliantdb_storage::internal::recovery::protocol::{Describe, Description};
+use pliantdb_storage::internal::recovery::{Client, Plan};
+use pliantdb_storage::{Options, backup};
 use serde_json::{Value, json};
 
 use super::source::{Report, Source, SourceArgs};
@@ -359,7 +361,7 @@ fn revoke(data: &Path, args: &RestoreArgs, out: Output) -> Result<(), Failure> {
         encryption: args.master_key()?,
         ..Options::default()
     };
-    let storage = pliantdb_storage::open_restored(data, options).map_err(Error::from)?;
+    let storage = pliantdb_storage::internal::open_restored(data, options).map_err(Error::from)?;
     let (_, accounts) = storage.accounts().current();
     let found = Vec::from_iter(accounts.keys().filter(|(name, _)| keys.contains(name)));
     out.note(&format!(

@@ -2,8 +2,8 @@
 
 use pliantdb_core::DatabaseName;
 use pliantdb_storage::backup::{BackupInfo, BackupTarget};
-use pliantdb_storage::recovery::archive::{Choice, Goal, Inventory, Selector, Time};
-use pliantdb_storage::recovery::{Catalog, Plan};
+use pliantdb_storage::internal::recovery::archive::{Choice, Goal, Inventory, Selector, Time};
+use pliantdb_storage::internal::recovery::{Catalog, Plan};
 use serde::Serialize;
 
 use super::failed;

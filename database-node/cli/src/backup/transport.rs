@@ -5,7 +5,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use pliantdb_core::sync::Mutex;
-use pliantdb_storage::recovery::protocol::{self, CallError, Describe, Description, Request, Transport};
+use pliantdb_storage::internal::recovery::protocol;
+use pliantdb_storage::internal::recovery::protocol::{CallError, Describe, Description, Request, Transport};
 
 use crate::cluster::connection::{Access, AdminClient, AdminResponse, base_url};
 use crate::failure::{Failure, Kind};

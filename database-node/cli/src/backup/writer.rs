@@ -1,7 +1,7 @@
 //! The options that identify the writer of a backup location.
 
 use pliantdb_storage::backup::BackupTarget;
-use pliantdb_storage::recovery::archive::{Time, Writer};
+use pliantdb_storage::internal::recovery::archive::{Time, Writer};
 
 use super::failed;
 use crate::failure::Failure;

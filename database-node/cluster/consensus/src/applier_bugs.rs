@@ -3,7 +3,7 @@
 use std::cell::Cell;
 
 use pliantdb_core::{Operation, Timestamp};
-use pliantdb_storage::shard::Entry;
+use pliantdb_storage::internal::shard::Entry;
 
 use crate::seeded_bugs::{SeededBug, has};
 

@@ -172,7 +172,7 @@ impl SeededBug {
 mod injection {
     use std::cell::Cell;
 
-    use pliantdb_storage::shard::seeded_bugs as storage;
+    use pliantdb_storage::internal::shard::seeded_bugs as storage;
 
     use super::SeededBug;
 

@@ -8,7 +8,7 @@ use std::thread::{self, JoinHandle};
 use pliantdb_cluster::applier::StateObserver;
 use pliantdb_cluster::node::Event;
 use pliantdb_cluster::{Applier, Node, Settings};
-use pliantdb_storage::store::OrderedStore;
+use pliantdb_storage::internal::store::OrderedStore;
 use tokio::sync::{Semaphore, watch};
 
 use crate::budget::Budget;

@@ -10,8 +10,8 @@ use pliantdb_cluster::applier::Task;
 use pliantdb_cluster::node::{BootstrapError, Event, NodeRequest};
 use pliantdb_cluster::{Input, Instant, Node, Output};
 use pliantdb_core::{GroupId, Operation};
-use pliantdb_storage::shard::{Entry, ShardOperation};
-use pliantdb_storage::store::OrderedStore;
+use pliantdb_storage::internal::shard::{Entry, ShardOperation};
+use pliantdb_storage::internal::store::OrderedStore;
 use tokio::sync::{oneshot, watch};
 
 use crate::budget::{Budget, SharedBudget};

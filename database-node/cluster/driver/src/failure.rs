@@ -1,7 +1,7 @@
 //! Errors that stop a node or prevent it from starting.
 
 use pliantdb_storage::StorageError;
-use pliantdb_storage::store::StoreError;
+use pliantdb_storage::internal::store::StoreError;
 
 /// A fatal node error. The contents of the stores are unknown until the node restarts.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]

@@ -16,7 +16,7 @@ use pliantdb_cluster::node::{
 use pliantdb_cluster::wire::{Envelope, Peer};
 use pliantdb_cluster::{Meta, Node, NodeId};
 use pliantdb_core::GroupId;
-use pliantdb_storage::store::OrderedStore;
+use pliantdb_storage::internal::store::OrderedStore;
 use tokio::sync::{Semaphore, oneshot, watch};
 
 use crate::budget::{Pacer, SharedBudget};

@@ -16,7 +16,7 @@ use crate::failure::{Failure, Stopped};
 /// A closure to run on the node thread.
 pub(crate) type Call<L> = Box<dyn FnOnce(&mut Node<L>) + Send>;
 
-pub(crate) enum Incoming<L: pliantdb_storage::store::OrderedStore> {
+pub(crate) enum Incoming<L: pliantdb_storage::internal::store::OrderedStore> {
     Request(node::NodeRequest, Requester),
     Receive(Envelope),
     Persisted(u64),
@@ -56,14 +56,14 @@ impl Requester {
 }
 
 /// The node thread drains the whole queue at once, which keeps lock contention low.
-pub(crate) struct Inbox<L: pliantdb_storage::store::OrderedStore> {
+pub(crate) struct Inbox<L: pliantdb_storage::internal::store::OrderedStore> {
     state: Mutex<State<L>>,
     has_input: Condvar,
     max_envelopes: usize,
     max_envelope_bytes: usize,
 }
 
-struct State<L: pliantdb_storage::store::OrderedStore> {
+struct State<L: pliantdb_storage::internal::store::OrderedStore> {
     queue: Vec<Incoming<L>>,
     envelopes: usize,
     envelope_bytes: usize,
@@ -86,7 +86,7 @@ pub(crate) enum WakeOn {
     Anything,
 }
 
-impl<L: pliantdb_storage::store::OrderedStore> Incoming<L> {
+impl<L: pliantdb_storage::internal::store::OrderedStore> Incoming<L> {
     fn is_write(&self) -> bool {
         matches!(
             self,
@@ -98,7 +98,7 @@ impl<L: pliantdb_storage::store::OrderedStore> Incoming<L> {
     }
 }
 
-impl<L: pliantdb_storage::store::OrderedStore> Inbox<L> {
+impl<L: pliantdb_storage::internal::store::OrderedStore> Inbox<L> {
     pub(crate) fn new(max_envelopes: usize, max_envelope_bytes: usize) -> Self {
         let state = State {
             queue: Vec::new(),
@@ -227,7 +227,7 @@ mod tests {
 
     use pliantdb_cluster::NodeId;
     use pliantdb_cluster::wire::Peer;
-    use pliantdb_storage::store::MemoryStore;
+    use pliantdb_storage::internal::store::MemoryStore;
 
     use super::*;
 

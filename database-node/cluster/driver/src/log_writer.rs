@@ -11,7 +11,7 @@ use std::sync::mpsc::Receiver;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use pliantdb_storage::store::{Batch, BatchNumber, Durability, OrderedStore, StoreError};
+use pliantdb_storage::internal::store::{Batch, BatchNumber, Durability, OrderedStore, StoreError};
 
 use crate::failure::Failure;
 use crate::inbox::{Inbox, Incoming};
@@ -167,7 +167,7 @@ mod tests {
     use std::sync::mpsc::{Sender, channel};
     use std::time::Duration;
 
-    use pliantdb_storage::store::{Fault, MemoryStore};
+    use pliantdb_storage::internal::store::{Fault, MemoryStore};
 
     use super::*;
     use crate::failure::Stopped;

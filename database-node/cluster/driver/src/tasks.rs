@@ -16,7 +16,7 @@ use pliantdb_cluster::Applier;
 use pliantdb_cluster::applier::{Task, TaskResult};
 use pliantdb_core::GroupId;
 use pliantdb_storage::StorageError;
-use pliantdb_storage::store::OrderedStore;
+use pliantdb_storage::internal::store::OrderedStore;
 
 use crate::failure::Failure;
 use crate::inbox::{Inbox, Incoming};

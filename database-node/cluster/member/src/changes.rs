@@ -11,7 +11,7 @@ use pliantdb_cluster::{META, Meta, NodeId};
 use pliantdb_cluster_driver::{Handle, Stopped};
 use pliantdb_cluster_transport::{Network, Pool, RequestError};
 use pliantdb_core::GroupId;
-use pliantdb_storage::StateStore;
+use pliantdb_storage::internal::StateStore;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::certificates::issuer::{Issuer, is_ca_holder};

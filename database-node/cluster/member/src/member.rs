@@ -15,10 +15,11 @@ use pliantdb_cluster_driver::{Driver, Failure, Handle};
 use pliantdb_cluster_transport::{Credentials, JoinToken, Network, Pool, RequestError, TokenError};
 use pliantdb_core::sync::Mutex;
 use pliantdb_core::{Command, GroupId};
-use pliantdb_storage::group::estimate_size;
-use pliantdb_storage::node::NodeDirectory;
-use pliantdb_storage::store::{Batch, Durability, OrderedStore as _, StoreError};
-use pliantdb_storage::{StateStore, StorageError};
+use pliantdb_storage::StorageError;
+use pliantdb_storage::internal::StateStore;
+use pliantdb_storage::internal::group::estimate_size;
+use pliantdb_storage::internal::node::NodeDirectory;
+use pliantdb_storage::internal::store::{Batch, Durability, OrderedStore as _, StoreError};
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 

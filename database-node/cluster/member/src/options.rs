@@ -10,9 +10,9 @@ use pliantdb_cluster::Timing;
 use pliantdb_cluster::applier::StateObserver;
 use pliantdb_cluster::node::Limits;
 use pliantdb_cluster_transport::{CertificateFiles, JoinToken};
-use pliantdb_storage::StateStore;
 use pliantdb_storage::encryption::KeyVault;
-use pliantdb_storage::memory::MemoryPlan;
+use pliantdb_storage::internal::StateStore;
+use pliantdb_storage::internal::memory::MemoryPlan;
 
 use crate::services::Services;
 

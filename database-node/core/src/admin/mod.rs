@@ -16,15 +16,11 @@
 //!
 //! [`rebalance`], [`placement`] and [`shards`] describe further routes.
 
-#[doc(hidden)]
 pub mod boundaries;
-#[doc(hidden)]
 pub mod display;
-#[doc(hidden)]
 pub mod health;
 pub mod placement;
 pub mod rebalance;
-#[doc(hidden)]
 pub mod repack;
 pub mod shards;
 
@@ -39,7 +35,6 @@ use crate::{CollectionName, DatabaseName, DocumentId, KeyName, NamespaceName};
 pub const PATH: &str = "/admin/v1/cluster";
 
 /// The node attribute that is set if the node encrypts data at rest.
-#[doc(hidden)]
 pub const ENCRYPTED: &str = "encrypted";
 
 /// The state of a cluster, as seen by one node.

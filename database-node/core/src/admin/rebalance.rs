@@ -231,7 +231,6 @@ pub struct Move {
     pub expected_seconds: u64,
 }
 
-#[doc(hidden)]
 impl Move {
     /// Whether it rewrites the shard's replicas in place.
     #[must_use]

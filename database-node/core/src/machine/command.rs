@@ -32,7 +32,6 @@ pub const APPLY_VERSION: u16 = 12;
 pub const MIN_APPLY_VERSION: u16 = 11;
 
 /// A put into this collection stores nothing. It requires that the ranges which a call has scanned are unchanged.
-#[doc(hidden)]
 pub const SCAN_CHECKS: &str = "pliantdb.queue.scans";
 
 /// One state change. Applying it is deterministic: it reads no clock and generates nothing.
@@ -328,7 +327,6 @@ pub struct DocumentChange {
 
 impl DocumentChange {
     /// Whether it stores nothing.
-    #[doc(hidden)]
     #[must_use]
     pub fn frees(&self) -> bool {
         matches!(self.action, DocumentAction::Delete | DocumentAction::Check)

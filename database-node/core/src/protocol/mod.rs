@@ -29,7 +29,6 @@ pub use accounts::{AccountsReply, AccountsRequest, ApiKeyInfo, RoleInfo, UserInf
 pub use encoding::{Malformed, WireMessage, decode, encode};
 pub use lane::{LANE_MESSAGE, LENGTH, Lane, TooLong, framed, length_of, prefix};
 pub use secret::Secret;
-#[doc(hidden)]
 pub use shards::{SHARDS_API, ShardLeader, ShardLeaders};
 
 /// The protocol version of this build.
@@ -45,7 +44,6 @@ pub const WEBSOCKET_PROTOCOL: &str = "pliantdb";
 pub const WEBSOCKET_PATH: &str = "/v1/_websocket";
 
 /// A built-in API that returns the collection names as a JSON array. Protocol version 3 has no request for this.
-#[doc(hidden)]
 pub const COLLECTIONS_API: &str = "pliantdb.collections";
 
 /// The maximum size of a client's first message, in bytes. It is small because the client is not authenticated yet.

@@ -88,7 +88,6 @@ impl Subslot {
     }
 }
 
-#[doc(hidden)]
 impl SlotCount {
     const fn halvings(self) -> u32 {
         FRACTION_BITS.saturating_sub(self.get().ilog2())

@@ -128,7 +128,6 @@ impl Clock {
 
     /// Restricts the clock to the share of timestamps that belongs to a shard's subslots, so that no two shards of a database
     /// commit at the same timestamp. A shard with all slots keeps all timestamps.
-    #[doc(hidden)]
     #[must_use]
     pub fn for_subslots(self, subslots: Range<Subslot>, count: SlotCount) -> Self {
         Self {

@@ -383,7 +383,6 @@ impl Schema {
     }
 
     /// Reports whether a short call succeeded without blocking. While most need the disk, few count as short.
-    #[doc(hidden)]
     pub fn report_inline(&self, call: &Call, is_success: bool) {
         if let Ok(endpoint) = self.called(call) {
             endpoint.inline_backoff.record(is_success);

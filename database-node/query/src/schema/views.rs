@@ -134,7 +134,6 @@ impl Schema {
 
     /// A faster [`Schema::entries`] for many documents, which overwrites the previous document's entry. `None` for an index
     /// of an array, any other view, and during a migration.
-    #[doc(hidden)]
     #[must_use]
     pub fn index_mapper(
         &self,

@@ -24,7 +24,7 @@ use ipnet::IpNet;
 use pliantdb_core::access::{Accounts, KeyHash, KeyOwner, Permissions, User, anonymous};
 use pliantdb_core::protocol::{Credentials, Secret};
 use pliantdb_core::{Error, UserName};
-use pliantdb_storage::SharedAccounts;
+use pliantdb_storage::internal::SharedAccounts;
 
 use crate::access::audit::{Audit, AuditError, Entry, Outcome};
 use crate::backend::Databases;

@@ -22,8 +22,9 @@ use pliantdb_core::{
     RequestId, Response, TakeSnapshot, TopicPattern,
 };
 use pliantdb_query::{Call, Writes};
-use pliantdb_storage::backup::PreparedBackup;
-use pliantdb_storage::{AsyncDatabaseSnapshot, FeedHistory, Found, SharedAccounts, StorageError};
+use pliantdb_storage::internal::backup::PreparedBackup;
+use pliantdb_storage::internal::{FeedHistory, Found, SharedAccounts};
+use pliantdb_storage::{AsyncDatabaseSnapshot, StorageError};
 
 pub(crate) use crate::STORAGE_API;
 pub(crate) use messages::Messages;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use pliantdb_core::protocol::DatabaseHandle;
 use pliantdb_core::{Consistency, Error, GroupId, TakeSnapshot};
-use pliantdb_storage::ShardReplica;
+use pliantdb_storage::internal::ShardReplica;
 
 use super::HeldSnapshot;
 use crate::cluster::node::ClusterNode;

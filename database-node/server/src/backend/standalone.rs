@@ -6,10 +6,10 @@ use futures::future::BoxFuture;
 use pliantdb_cluster::meta::Layout;
 use pliantdb_core::access::AccountsChange;
 use pliantdb_core::protocol::DatabaseHandle;
-use pliantdb_core::{Change, DatabaseName, Error, Position, Request, StorageConnection};
+use pliantdb_core::{Change, DatabaseName, Error, Operation, Position, Request, StorageConnection};
 use pliantdb_query::{Call, CombinedWrites};
-use pliantdb_storage::backup::{self, PreparedBackup};
-use pliantdb_storage::{AsyncDatabase, AsyncStorage, Operation, Storage};
+use pliantdb_storage::internal::backup::{PreparedBackup, prepare};
+use pliantdb_storage::{AsyncDatabase, AsyncStorage, Storage};
 
 use crate::backend::queue::Broker;
 use crate::backup_place::backup_error;
@@ -93,7 +93,7 @@ impl Standalone {
         &self,
         consume: impl FnOnce(&PreparedBackup<'_>) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
-        let run = move |storage: &Storage| consume(&backup::prepare(storage).map_err(backup_error)?);
+        let run = move |storage: &Storage| consume(&prepare(storage).map_err(backup_error)?);
         self.storage.run(run).await
     }
 }

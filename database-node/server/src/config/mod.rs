@@ -53,7 +53,7 @@ pub struct Settings {
     pub jwt_issuer: Option<String>,
     /// The file that receives audit entries in addition to the regular log.
     pub audit_log: Option<PathBuf>,
-    /// The file with the master key. With `None`, the key comes from [`crate::encryption::VARIABLE`] or encryption is
+    /// The file with the master key. With `None`, the key comes from `PLIANT_MASTER_KEY` or encryption is
     /// off.
     pub master_key_file: Option<PathBuf>,
     /// The maximum size of an HTTP body or a QUIC or WebSocket message, in bytes.
@@ -256,7 +256,7 @@ impl Settings {
 /// 16 MiB, or 1/32 of the memory if that is less. A body is copied several times during a commit, so 16 MiB is too much
 /// for a 128 MiB container.
 fn default_body_size() -> Quantity {
-    Quantity::from_bytes((pliantdb_storage::memory::limit() / 32).min(16 << 20))
+    Quantity::from_bytes((pliantdb_storage::internal::memory::limit() / 32).min(16 << 20))
 }
 
 fn body_size(value: Quantity) -> Result<usize, ConfigError> {
@@ -386,7 +386,7 @@ mod tests {
         assert_eq!(settings, Settings::load(Inputs::default(), None).unwrap());
         assert_eq!(settings.listen.to_string(), "127.0.0.1:6480");
         assert_eq!(settings.admin_listen.to_string(), "127.0.0.1:6483");
-        let memory = usize::try_from(pliantdb_storage::memory::limit()).unwrap();
+        let memory = usize::try_from(pliantdb_storage::internal::memory::limit()).unwrap();
         assert_eq!(settings.max_body_size, (memory / 32).min(16 << 20));
         assert_eq!(settings.shutdown_timeout, Duration::from_secs(20));
     }

@@ -168,7 +168,7 @@ impl Host<'_> {
             Consistency::default(),
         );
         let stored = match reading.await? {
-            (pliantdb_storage::Found::Document(document), _) => Some(document),
+            (pliantdb_storage::internal::Found::Document(document), _) => Some(document),
             _ => None,
         };
         self.transaction.read(address.clone(), stored.as_ref())?;

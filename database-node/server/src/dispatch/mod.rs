@@ -35,11 +35,10 @@ use pliantdb_core::{
 };
 use pliantdb_query::admin::{FIND_API, SCHEMA_API};
 use pliantdb_queue::QUEUE_API;
-use pliantdb_storage::Found;
+use pliantdb_storage::internal::Found;
 
-use crate::access::Caller;
-use crate::access::accounts;
 use crate::access::audit::AuditedAction;
+use crate::access::{Caller, accounts};
 use crate::backend::{Databases, HeldSnapshot, Messages, STORAGE_API};
 use crate::backup_place;
 use crate::dispatch::response_cache::ResponseCache;

@@ -3,8 +3,10 @@
 use std::collections::BTreeSet;
 
 use pliantdb_core::protocol::SchemaOffer;
-use pliantdb_core::{Error, InvalidSchema, Rejection, Schema, SchemaName, Schematic, ViewDefinition};
-use pliantdb_storage::{Database, Operation, Storage};
+use pliantdb_core::{
+    Error, InvalidSchema, Operation, Rejection, Schema, SchemaName, Schematic, ViewDefinition,
+};
+use pliantdb_storage::{Database, Storage};
 
 use crate::security::certificate;
 

@@ -6,7 +6,7 @@ use pliantdb_cluster::NodeId;
 use pliantdb_cluster::node::LogPosition;
 use pliantdb_cluster::routing::Access;
 use pliantdb_core::{CollectionName, DocumentId, Query, Request, Response, Timestamp, ViewId, ViewName};
-use pliantdb_storage::shard::{
+use pliantdb_storage::internal::shard::{
     Bounds, DocumentKey, ShardOperation, ShardOutcome, ShardRead, ShardResponse, StoredKeys, TransactionId,
     Validity,
 };

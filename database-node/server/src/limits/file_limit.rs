@@ -3,7 +3,7 @@
 //! RocksDB treats a file that it cannot open as a fatal error, so connections only get what storage cannot need.
 
 use pliantdb_cluster_member::held_files;
-use pliantdb_storage::open_files;
+use pliantdb_storage::internal::open_files;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::config::ConfigError;

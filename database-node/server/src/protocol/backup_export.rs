@@ -12,7 +12,8 @@ use std::time::{Duration, Instant};
 
 use pliantdb_core::Error;
 use pliantdb_core::sync::Mutex;
-use pliantdb_storage::backup::{BackupInfo, PreparedBackup};
+use pliantdb_storage::backup::BackupInfo;
+use pliantdb_storage::internal::backup::PreparedBackup;
 use tokio::sync::watch;
 
 use crate::protocol::app::App;

@@ -2,7 +2,6 @@
 
 pub(crate) mod accounts_lease;
 pub mod certificate;
-pub mod encryption;
 pub(crate) mod login_sessions;
 pub(crate) mod secrets;
 pub(crate) mod token;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use pliantdb_storage::memory::MemoryPlan;
+use pliantdb_storage::internal::memory::MemoryPlan;
 use pliantdb_storage::{Options, StorageError};
 use tokio::sync::oneshot;
 

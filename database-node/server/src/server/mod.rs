@@ -26,19 +26,17 @@ use tokio_util::sync::CancellationToken;
 use crate::VERSION;
 use crate::access::AccessError;
 use crate::backend::local::Local;
-use crate::cluster::admin::ClusterError;
-use crate::cluster::admin::{MemberOptions, PlacementRule};
+use crate::cluster::admin::{ClusterError, MemberOptions, PlacementRule};
 use crate::config::role::Role;
 use crate::config::{ConfigError, IdentitySettings, Settings};
 use crate::execution::schemas::Schemas;
 use crate::protocol::app::App;
 use crate::protocol::connections::{self, Limits};
-use crate::protocol::http;
-use crate::protocol::quic;
+use crate::protocol::{http, quic};
 use crate::security::certificate::{self, Certificate, CertificateError};
-use crate::security::encryption::KeyError;
 use crate::server::admin::Admin;
 use open::{BackgroundTask, Opened, Prepared, spawn_background};
+use pliantdb_storage::internal::key_source::KeySourceError;
 use worker::Worker;
 
 const MAX_METRICS_CONNECTIONS: usize = 16;
@@ -54,7 +52,7 @@ pub enum StartError {
     Unprotected(#[from] ConfigError),
     /// The master key cannot be used.
     #[error(transparent)]
-    MasterKey(#[from] KeyError),
+    MasterKey(#[from] KeySourceError),
     /// The certificate cannot be used.
     #[error(transparent)]
     Certificate(#[from] CertificateError),
@@ -156,7 +154,7 @@ impl Builder {
         self
     }
 
-    /// Sets the process's memory limit in bytes. The default is [`pliantdb_storage::memory::limit`]. The store and
+    /// Sets the process's memory limit in bytes. The default is [`pliantdb_storage::internal::memory::limit`]. The store and
     /// in-flight requests each get a fixed share of it.
     #[must_use]
     pub fn memory_limit(mut self, bytes: u64) -> Self {

@@ -4,7 +4,8 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use pliantdb_cluster_transport::socket;
-use pliantdb_storage::memory::MemoryPlan;
+use pliantdb_storage::internal::key_source;
+use pliantdb_storage::internal::memory::MemoryPlan;
 use pliantdb_storage::{Options, Storage, StorageError};
 use quinn::Endpoint;
 use tokio::sync::oneshot;
@@ -25,7 +26,6 @@ use crate::limits::file_limit;
 use crate::protocol::app::{App, Capacity};
 use crate::protocol::quic;
 use crate::security::certificate::Certificate;
-use crate::security::encryption;
 use crate::security::login_sessions::Sessions;
 use crate::server::collectors;
 use crate::telemetry::metrics::Metrics;
@@ -86,7 +86,7 @@ impl Prepared {
         let capacity = Capacity {
             memory: options
                 .memory_limit
-                .unwrap_or_else(pliantdb_storage::memory::limit),
+                .unwrap_or_else(pliantdb_storage::internal::memory::limit),
             connections: file_limit::reserve(settings.max_connections)?,
         };
         let schemas = Arc::new(schemas?);
@@ -321,7 +321,7 @@ async fn open_storage(
     let observed = Arc::clone(metrics);
     let options = Options {
         min_free_space: settings.min_free_space,
-        encryption: encryption::master_key(settings.master_key_file.as_deref())?,
+        encryption: key_source::master_key(settings.master_key_file.as_deref())?,
         observer: Some(Box::new(move |commit| observed.commit(commit))),
         on_failure: Some(Box::new(move |error| {
             // Fails only if the server is gone.

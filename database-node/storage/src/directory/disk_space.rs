@@ -24,7 +24,7 @@ pub(crate) struct Space {
 ///   can therefore always be flushed, both at run time and in crash recovery. On a cluster node the factor is 3,
 ///   because the Raft log is flushed to its own tables.
 /// - The default reserve is 5 % of the file system, clamped to between 64 MiB and 1 GiB, but never less than four write
-///   buffers. A write buffer is at most 1/64 of the file system ([`crate::memory::MemoryPlan::on_disk`]).
+///   buffers. A write buffer is at most 1/64 of the file system ([`crate::resources::memory::MemoryPlan::on_disk`]).
 /// - Deletes need only a quarter of the reserve. That is still one write buffer, which RocksDB preallocates for a new
 ///   WAL file.
 pub struct DiskSpace {

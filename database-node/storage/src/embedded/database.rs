@@ -21,7 +21,7 @@ use crate::reads::reading::{self, Found};
 use crate::sharding::cross_shard::{self, ShardRouter, storage_error};
 use crate::store::encrypted::StateStore;
 
-/// A database of a [`Storage`], or a group replica's database ([`crate::group::GroupState::database`]). Every call
+/// A database of a [`Storage`], or a group replica's database (`GroupState::database`). Every call
 /// blocks. A write returns once it is on disk or, on a replica, once it is committed and applied.
 ///
 /// [`Connection`] provides the typed interface. The methods here take untyped JSON.

@@ -240,7 +240,7 @@ impl Storage {
     /// would return. `done` must not block.
     ///
     /// # Errors
-    /// [`StorageError::Busy`] if [`crate::QUEUE_CAPACITY`] operations are queued, or [`StorageError::Closed`]. `done`
+    /// [`StorageError::Busy`] if [`crate::internal::QUEUE_CAPACITY`] operations are queued, or [`StorageError::Closed`]. `done`
     /// is dropped in both cases.
     pub fn submit(
         &self,

@@ -10,12 +10,11 @@
 
 pub(crate) mod backup_key;
 mod error;
-#[doc(hidden)]
-pub mod key_source;
+pub(crate) mod key_source;
 mod master_key;
-mod secret_key;
+pub(crate) mod secret_key;
 
 pub use error::EncryptionError;
 pub use master_key::{KeyVault, MasterKey, MasterKeyError, VaultError};
 pub(crate) use secret_key::OVERHEAD;
-pub use secret_key::SecretKey;
+pub(crate) use secret_key::SecretKey;

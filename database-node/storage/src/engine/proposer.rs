@@ -64,13 +64,11 @@ pub trait Proposer: Send + Sync {
     }
 
     /// The apply version that every node supports. It may be outdated.
-    #[doc(hidden)]
     fn apply_version(&self) -> u16 {
         APPLY_VERSION
     }
 
     /// The first subslot of each of the database's shards. It may be outdated.
-    #[doc(hidden)]
     fn shard_starts(&self) -> Option<Vec<Subslot>> {
         None
     }

@@ -157,7 +157,6 @@ pub(crate) fn operation(
 ///
 /// # Errors
 /// The write's error.
-#[doc(hidden)]
 pub fn into_response(outcome: Result<Outcome, StorageError>) -> Result<Response, Error> {
     match outcome? {
         Outcome::Transacted(outcomes) => Ok(Response::Transacted(outcomes)),

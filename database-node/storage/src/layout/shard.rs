@@ -26,7 +26,6 @@ pub struct Shard {
 }
 
 impl Shard {
-    #[doc(hidden)]
     #[must_use]
     pub fn new(database: DatabaseName, entry: DatabaseEntry, range: Range<Subslot>) -> Self {
         Self {
@@ -37,14 +36,12 @@ impl Shard {
         }
     }
 
-    #[doc(hidden)]
     #[must_use]
     pub fn range(&self) -> Range<Subslot> {
         Subslot::from_code(self.first_slot)..Subslot::from_code(self.end_slot)
     }
 
     /// Another shard of the same database.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_range(&self, range: Range<Subslot>) -> Self {
         Self::new(self.database.clone(), self.entry, range)

@@ -10,7 +10,8 @@ use crate::layout::keys;
 use crate::layout::records::{self, corrupt};
 use crate::layout::segment_map::SegmentMap;
 use crate::reads::merge::MergedScan;
-use crate::store::{Cursor, KeyRange, OrderedStore, Snapshot, StoreError, key_prefixes};
+use crate::store::key_prefixes::Space;
+use crate::store::{Cursor, KeyRange, OrderedStore, Snapshot, StoreError};
 
 /// Reads one document.
 pub(crate) fn get(
@@ -219,7 +220,7 @@ pub(crate) fn collections(
 ) -> Result<BTreeSet<CollectionName>, StoreError> {
     let mut names = BTreeSet::new();
     for segment in segments.iter() {
-        let base = keys::space(segments.database(), segment, key_prefixes::Space::Documents, 0);
+        let base = keys::space(segments.database(), segment, Space::Documents, 0);
         let mut remaining = KeyRange::prefixed(&base);
         loop {
             let cursor = snapshot.scan(remaining.clone(), Order::Ascending)?;

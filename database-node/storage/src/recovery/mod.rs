@@ -7,10 +7,12 @@
 //! cluster or a directory. All functions block.
 
 pub mod archive;
+#[warn(missing_docs)]
 pub mod backup;
 mod catalog;
 mod client;
 mod cluster_backup;
+#[warn(missing_docs)]
 pub mod dump;
 mod error;
 mod export;
@@ -26,16 +28,19 @@ mod tests;
 
 pub use crate::layout::block::segment_layout::{SegmentLayout, divides};
 pub use crate::layout::block::{self, shared_bytes};
-pub use catalog::{Base, Catalog, StoredBlock};
+pub(crate) use catalog::StoredBlock;
+pub use catalog::{Base, Catalog};
 pub use client::Client;
 pub use cluster_backup::backup_cluster;
 pub use error::RecoveryError;
-pub use export::export_database;
-pub use objects::{Content, Folder, Object, Sealed};
+pub(crate) use export::export_database;
+pub(crate) use objects::Sealed;
+pub use objects::{Content, Folder, Object};
 pub use parallel::Progress;
 pub use restore::cluster::restore_into;
 pub(crate) use restore::directory::finish_pending_restore;
 pub use restore::directory::{restore_directory, restore_seed, seed_note};
 pub use restore::plaintext::unlisted_key_fields;
-pub use restore::plan::{DatabasePlan, Plan};
+pub(crate) use restore::plan::DatabasePlan;
+pub use restore::plan::Plan;
 pub use restore::verification::verify;

@@ -61,7 +61,6 @@ pub struct HandoverCommand {
 
 impl<S: OrderedStore> GroupState<S> {
     /// Whether a handover takes effect. If not, its entry is applied as an empty one.
-    #[doc(hidden)]
     pub fn accepts(&self, handover: &Handover) -> bool {
         let own = self.shard().range();
         match handover {

@@ -67,7 +67,6 @@ impl Batch {
     }
 
     /// Sets the value of `key` to `header` followed by `body`.
-    #[doc(hidden)]
     #[inline]
     pub fn put_joined(&mut self, key: &[u8], header: &[u8], body: &[u8]) {
         self.grow(key.len() + header.len() + body.len());

@@ -13,18 +13,17 @@ mod wal;
 use std::sync::Arc;
 
 pub use batch::{Batch, Change};
-pub use encrypted::{EncryptedCursor, EncryptedSnapshot, EncryptedStore, KeptEncryptedSnapshot};
+pub use encrypted::EncryptedStore;
 pub use memory::{Counters, Fault, MemorySnapshot, MemoryStore};
 pub(crate) use overlaid::{Overlaid, Overlay};
 use pliantdb_core::Order;
-#[doc(hidden)]
 pub use rocks::Workload;
-pub use rocks::{KeptRocksSnapshot, RocksStats, RocksStore};
+pub use rocks::{RocksStats, RocksStore};
 pub(crate) use sequential::SequentialReader;
 pub(crate) use tables::LARGE_VALUE;
-#[doc(hidden)]
-pub use tables::{TableId, TableWriter, Tables};
-pub use wal::TornLog;
+pub use tables::Tables;
+pub(crate) use tables::{TableId, TableWriter};
+pub(crate) use wal::TornLog;
 
 /// Why a store failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -195,7 +194,6 @@ pub trait OrderedStore: Send + Sync + 'static {
     }
 
     /// Whether bulk writes will soon fill the memtable. A sync now would write a smaller table, which costs more compactions.
-    #[doc(hidden)]
     fn is_flush_premature(&self) -> bool {
         false
     }
@@ -209,13 +207,11 @@ pub trait OrderedStore: Send + Sync + 'static {
     }
 
     /// `None` if the store accepts only batches.
-    #[doc(hidden)]
     fn tables(&self) -> Option<&dyn Tables> {
         None
     }
 
     /// Converts puts into their stored form, for a table. This may write a buffered batch.
-    #[doc(hidden)]
     fn encrypt(&self, puts: Batch) -> Result<Batch, StoreError> {
         Ok(puts)
     }
@@ -259,23 +255,19 @@ pub trait Snapshot {
     fn scan(&self, range: KeyRange, order: Order) -> Result<Self::Cursor<'_>, StoreError>;
 
     /// An ascending scan that does not fill the cache.
-    #[doc(hidden)]
     fn scan_bulk(&self, range: KeyRange) -> Result<Self::Cursor<'_>, StoreError> {
         self.scan(range, Order::Ascending)
     }
 
     /// Promises to read only `ranges` from now on, so that the store can free deleted data elsewhere.
-    #[doc(hidden)]
     fn restrict(&mut self, _ranges: Vec<KeyRange>) {}
 
     /// How many more keys the snapshot has in `range` than the stored counters know of.
-    #[doc(hidden)]
     fn uncounted_keys(&self, _range: &KeyRange) -> Result<i64, StoreError> {
         Ok(0)
     }
 
     /// All keys with these prefixes, if they are few and the store finds them faster than by a scan of each prefix.
-    #[doc(hidden)]
     fn few_keys(&self, _prefixes: &[Vec<u8>]) -> Result<Option<Vec<Vec<u8>>>, StoreError> {
         Ok(None)
     }

@@ -25,7 +25,6 @@ pub trait Tables {
     }
 
     /// Starts a table for a caller that clients wait for. Another thread may write it, so an error can be reported late.
-    #[doc(hidden)]
     fn create_in_background(&self, owner: u64) -> Result<Box<dyn TableWriter>, StoreError> {
         self.create(owner)
     }
@@ -46,7 +45,6 @@ pub trait Tables {
 
     /// Writes and ingests one table without pauses. `puts` is as for [`TableWriter::append`], and must not be empty.
     /// Only a failure or a crash leaves the table listed.
-    #[doc(hidden)]
     fn ingest_batch(&self, owner: u64, puts: &Batch, _lz4_shrinks_it: bool) -> Result<(), StoreError> {
         let (mut writer, table) = (self.create(owner)?, TableId { owner, name: 1 });
         writer.append(puts)?;

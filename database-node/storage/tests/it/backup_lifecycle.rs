@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use pliantdb_storage::backup::{backup, restore, verify};
-use pliantdb_storage::recovery::Folder;
+use pliantdb_storage::internal::recovery::Folder;
 
 use crate::backup::random_body;
 use crate::encryption::{get, open, put};

@@ -8,9 +8,9 @@ use std::time::{Duration, SystemTime};
 
 use pliantdb_core::sync::Mutex;
 use pliantdb_storage::backup::{
-    BackupError, BackupFile, BackupInfo, BackupTarget, backup, prepare, prune, restore, upload,
-    upload_concurrently, verify,
+    BackupError, BackupFile, BackupInfo, BackupTarget, backup, prune, restore, verify,
 };
+use pliantdb_storage::internal::backup::{prepare, upload, upload_concurrently};
 
 use crate::backup::{local, random_body};
 use crate::encryption::{open, put};

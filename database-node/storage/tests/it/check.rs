@@ -6,7 +6,7 @@ use std::path::Path;
 
 use pliantdb_core::{Collection, Connection, DocumentId, Emit, Map, SlotCount, View};
 use pliantdb_storage::check::{CheckReport, Fault, check};
-use pliantdb_storage::store::{Batch, Durability, OrderedStore};
+use pliantdb_storage::internal::store::{Batch, Durability, OrderedStore};
 use pliantdb_storage::{Database, StorageError};
 
 use serde::{Deserialize, Serialize};
@@ -110,7 +110,7 @@ fn check_continues_after_corrupt_block() {
         "{after}"
     );
     assert!(
-        matches!(reason, pliantdb_storage::store::StoreError::Corrupt(_)),
+        matches!(reason, pliantdb_storage::internal::store::StoreError::Corrupt(_)),
         "{reason}"
     );
     let read = documents(&report);

@@ -6,8 +6,8 @@ use pliantdb_core::{
     Body, Command, DatabaseName, DocumentAction, DocumentChange, Operation, Precondition, SlotCount,
     Timestamp,
 };
-use pliantdb_storage::machine::StateMachine;
-use pliantdb_storage::store::{Batch, Durability, MemoryStore, OrderedStore};
+use pliantdb_storage::internal::machine::StateMachine;
+use pliantdb_storage::internal::store::{Batch, Durability, MemoryStore, OrderedStore};
 
 use crate::store::everything;
 

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
 use pliantdb_core::{Body, CollectionName, DatabaseName, DocumentId, Listing, Precondition};
-use pliantdb_storage::memory::MemoryPlan;
-use pliantdb_storage::store::{Batch, Durability, OrderedStore, RocksStore, StoreError};
+use pliantdb_storage::internal::memory::MemoryPlan;
+use pliantdb_storage::internal::store::{Batch, Durability, OrderedStore, RocksStore, StoreError};
 use pliantdb_storage::{Options, Storage};
 use proptest::prelude::*;
 use proptest::sample::Index;

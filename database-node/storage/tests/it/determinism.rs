@@ -1,6 +1,6 @@
 //! The same commands produce identical store contents.
 
-use pliantdb_storage::store::MemoryStore;
+use pliantdb_storage::internal::store::MemoryStore;
 use proptest::prelude::*;
 
 use crate::model::{run, script, step};

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use pliantdb_core::{Body, DatabaseName, Order, Precondition, SlotCount, StorageConnection};
-use pliantdb_storage::encryption::{EncryptionError, KeyVault, MasterKey, SecretKey, VaultError};
-use pliantdb_storage::store::{
+use pliantdb_storage::encryption::{EncryptionError, KeyVault, MasterKey, VaultError};
+use pliantdb_storage::internal::SecretKey;
+use pliantdb_storage::internal::store::{
     Batch, BatchNumber, Durability, EncryptedStore, Holds, KeyRange, MemorySnapshot, MemoryStore,
     OrderedStore, StoreError,
 };
@@ -312,7 +313,7 @@ fn swapped_and_corrupt_values_name_their_key() {
     ];
     for (value, expected) in faults {
         write(store.inner(), &[(b"\0\0\0\x01a", &value)]);
-        let scanned = pliantdb_storage::store::Snapshot::scan(
+        let scanned = pliantdb_storage::internal::store::Snapshot::scan(
             &store.snapshot(),
             KeyRange::prefixed(b""),
             Order::Ascending,

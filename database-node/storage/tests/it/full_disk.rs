@@ -8,7 +8,7 @@ use pliantdb_core::{
     Body, CollectionName, Connection, DatabaseName, DocumentId, FeedStart, Freshness, Number, Precondition,
     StorageConnection, TakeSnapshot, Transaction,
 };
-use pliantdb_storage::store::{Batch, Durability, OrderedStore, StoreError};
+use pliantdb_storage::internal::store::{Batch, Durability, OrderedStore, StoreError};
 use pliantdb_storage::{Database, Error, Storage};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};

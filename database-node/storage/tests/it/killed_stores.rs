@@ -10,7 +10,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
-use pliantdb_storage::store::{Batch, Durability, OrderedStore, RocksStore};
+use pliantdb_storage::internal::store::{Batch, Durability, OrderedStore, RocksStore};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use serde::{Deserialize, Serialize};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use pliantdb_core::{Collection, Connection, Emit, Freshness, Map, Reduce, TakeSnapshot, View};
 use pliantdb_storage::check::check;
-use pliantdb_storage::store::{Batch, Durability, OrderedStore};
+use pliantdb_storage::internal::store::{Batch, Durability, OrderedStore};
 use pliantdb_storage::{AsyncDatabase, Database, DatabaseSnapshot, Error, Options};
 use serde::{Deserialize, Serialize};
 

@@ -9,8 +9,8 @@ use pliantdb_core::{
     WriteAction,
 };
 use pliantdb_storage::StorageError;
-use pliantdb_storage::machine::{CommandResult, StateMachine};
-use pliantdb_storage::store::{MemoryStore, OrderedStore};
+use pliantdb_storage::internal::machine::{CommandResult, StateMachine};
+use pliantdb_storage::internal::store::{MemoryStore, OrderedStore};
 use proptest::prelude::*;
 
 use crate::store::rocks;

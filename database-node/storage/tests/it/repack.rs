@@ -5,13 +5,13 @@ use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 
-use pliantdb_core::SEGMENTS_VERSION;
-use pliantdb_storage::machine::StateMachine;
-use pliantdb_storage::memory::MemoryPlan;
-use pliantdb_storage::store::RocksStore;
+use pliantdb_core::{Command, Operation, SEGMENTS_VERSION};
+use pliantdb_storage::internal::machine::StateMachine;
+use pliantdb_storage::internal::memory::MemoryPlan;
+use pliantdb_storage::internal::store::RocksStore;
 use pliantdb_storage::{
-    AsyncDatabase, Body, Command, Database, Error, Listing, Operation, Options, Precondition, Request,
-    Storage, TakeSnapshot, Timestamp, check, dump,
+    AsyncDatabase, Body, Database, Error, Listing, Options, Precondition, Request, Storage, TakeSnapshot,
+    Timestamp, check, dump,
 };
 use tempfile::TempDir;
 

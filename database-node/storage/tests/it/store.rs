@@ -5,9 +5,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use pliantdb_core::Order;
-use pliantdb_storage::encryption::SecretKey;
-use pliantdb_storage::memory::MemoryPlan;
-use pliantdb_storage::store::{
+use pliantdb_storage::internal::SecretKey;
+use pliantdb_storage::internal::memory::MemoryPlan;
+use pliantdb_storage::internal::store::{
     Batch, Counters, Cursor, Durability, EncryptedStore, Fault, KeyRange, MemoryStore, OrderedStore,
     RocksStore, Snapshot, StoreError,
 };

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use pliantdb_core::{Body, DatabaseName, Precondition};
 use pliantdb_storage::Storage;
-use pliantdb_storage::memory::MemoryPlan;
-use pliantdb_storage::store::{Batch, Durability, OrderedStore, RocksStore, StoreError};
+use pliantdb_storage::internal::memory::MemoryPlan;
+use pliantdb_storage::internal::store::{Batch, Durability, OrderedStore, RocksStore, StoreError};
 use proptest::prelude::*;
 use tempfile::TempDir;
 

@@ -5,7 +5,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use pliantdb_core::Order;
-use pliantdb_storage::store::{Batch, Durability, KeyRange, OrderedStore, RocksStore, Snapshot, StoreError};
+use pliantdb_storage::internal::store::{
+    Batch, Durability, KeyRange, OrderedStore, RocksStore, Snapshot, StoreError,
+};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 

@@ -15,7 +15,7 @@ use pliantdb_cluster::meta::{MetaCommand, NodeState};
 use pliantdb_cluster::node::NodeRequest;
 use pliantdb_cluster::seeded_bugs::SeededBug;
 use pliantdb_cluster::{META, Meta, Mode, NodeId};
-use pliantdb_storage::store::Fault;
+use pliantdb_storage::internal::store::Fault;
 use rand::RngExt;
 
 pub use moves::Participant;

@@ -42,7 +42,7 @@ pub(crate) fn states(world: &World) -> BTreeMap<GroupId, Vec<Replica>> {
 
 /// Logs the keys whose values differ between two hosts.
 fn log_difference(world: &World, a: usize, b: usize) {
-    use pliantdb_storage::store::{Cursor, KeyRange, OrderedStore, Snapshot};
+    use pliantdb_storage::internal::store::{Cursor, KeyRange, OrderedStore, Snapshot};
     let all = |host: usize| {
         let mut all = BTreeMap::new();
         if let Some(machine) = world.hosts.get(host) {

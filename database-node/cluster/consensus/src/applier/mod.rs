@@ -13,12 +13,12 @@ use std::sync::Arc;
 use pliantdb_core::sync::Mutex;
 use pliantdb_core::{Error, GroupId, Request, Response};
 use pliantdb_storage::StorageError;
-use pliantdb_storage::group::{
+use pliantdb_storage::internal::group::{
     GroupSnapshot, GroupState, Handover, HandoverCommand, Installation, LogEntry, Position, Receiver,
     Released, Shard, Staged, clean_up, hand_over, install, is_installing, released_to,
 };
-use pliantdb_storage::shard::Entry;
-use pliantdb_storage::store::{OrderedStore, StoreError};
+use pliantdb_storage::internal::shard::Entry;
+use pliantdb_storage::internal::store::{OrderedStore, StoreError};
 
 pub use task::{ChunkRequest, Task, TaskResult};
 

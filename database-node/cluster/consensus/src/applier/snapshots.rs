@@ -5,8 +5,10 @@ use std::sync::Arc;
 
 use pliantdb_core::GroupId;
 use pliantdb_core::sync::Mutex;
-use pliantdb_storage::group::{Chunk, GroupSnapshot, GroupState, Installation, Receiver, discard_staged};
-use pliantdb_storage::store::OrderedStore;
+use pliantdb_storage::internal::group::{
+    Chunk, GroupSnapshot, GroupState, Installation, Receiver, discard_staged,
+};
+use pliantdb_storage::internal::store::OrderedStore;
 
 use super::{AfterSync, Applier, BulkJob, ChunkRequest, Started, TaskResult, failed, needs_sync};
 #[cfg(feature = "mistakes")]
@@ -62,7 +64,7 @@ impl<S: OrderedStore> Applier<S> {
         self.close(group);
         #[cfg(feature = "mistakes")]
         if has(SeededBug::SnapshotWithoutMarker) {
-            return match pliantdb_storage::group::install_unmarked(&self.store, group) {
+            return match pliantdb_storage::internal::group::install_unmarked(&self.store, group) {
                 Ok(state) => self.finish_install(state),
                 Err(error) => failed(group, error),
             };

@@ -5,8 +5,10 @@ use std::sync::Arc;
 
 use pliantdb_core::{Error, GroupId, Request, Response};
 use pliantdb_storage::StorageError;
-use pliantdb_storage::group::{Chunk, HandoverCommand, LogEntry, Position, Released, Shard, Staged};
-use pliantdb_storage::shard::{Entry, EntryResult, SegmentStatus};
+use pliantdb_storage::internal::group::{
+    Chunk, HandoverCommand, LogEntry, Position, Released, Shard, Staged,
+};
+use pliantdb_storage::internal::shard::{Entry, EntryResult, SegmentStatus};
 
 use crate::ids::{EntryId, NodeId};
 

@@ -4,7 +4,9 @@
 //! the latest start among them. A response that ends earlier is fetched again, and still counts if no write has touched it.
 
 use pliantdb_core::{GroupId, Timestamp};
-use pliantdb_storage::shard::{Observation, ShardRead, ShardResponse, Status, TransactionId, Validity};
+use pliantdb_storage::internal::shard::{
+    Observation, ShardRead, ShardResponse, Status, TransactionId, Validity,
+};
 
 use crate::routing::Failure;
 use crate::seeded_bugs::{SeededBug, has};

@@ -9,7 +9,9 @@ use std::time::Duration;
 use futures::future::join_all;
 use pliantdb_core::backoff::Backoff;
 use pliantdb_core::{GroupId, Operation, Outcome, Rejection, Subslot};
-use pliantdb_storage::shard::{Conclusion, Part, Plan, ShardOperation, ShardOutcome, TransactionId, Votes};
+use pliantdb_storage::internal::shard::{
+    Conclusion, Part, Plan, ShardOperation, ShardOutcome, TransactionId, Votes,
+};
 
 use crate::routing::{Failure, MAX_BACKOFF};
 

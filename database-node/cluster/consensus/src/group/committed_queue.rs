@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use pliantdb_storage::store::StoreError;
+use pliantdb_storage::internal::store::StoreError;
 use raft::eraftpb::Entry;
 
 pub(super) struct CommittedQueue {

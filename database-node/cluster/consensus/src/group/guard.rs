@@ -1,7 +1,7 @@
 //! Validates messages before they reach Raft. The `raft` crate panics when a leader contradicts the replica's committed
 //! entries, which happens after a disk loses data.
 
-use pliantdb_storage::store::OrderedStore;
+use pliantdb_storage::internal::store::OrderedStore;
 
 use super::{Group, Halt};
 use crate::wire::raft::{Body, RaftMessage};

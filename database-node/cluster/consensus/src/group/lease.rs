@@ -1,6 +1,6 @@
 //! The leader lease, and staleness bounds for follower reads.
 
-use pliantdb_storage::store::OrderedStore;
+use pliantdb_storage::internal::store::OrderedStore;
 
 use super::{Group, Leadership, StalenessBound};
 use crate::ids::ReplicaId;

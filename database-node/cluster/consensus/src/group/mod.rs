@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use pliantdb_core::GroupId;
-use pliantdb_storage::store::{Batch, OrderedStore, StoreError};
+use pliantdb_storage::internal::store::{Batch, OrderedStore, StoreError};
 use raft::eraftpb::Entry;
 use raft::{ProgressState, RawNode, StateRole};
 use slog::{Discard, Logger, o};

@@ -4,7 +4,7 @@
 //! Quiescence does not weaken safety. Vote suppression and the leader lease are measured by the clock, and expire as if
 //! messages had been lost. A leader that wakes must be confirmed again before it serves reads.
 
-use pliantdb_storage::store::OrderedStore;
+use pliantdb_storage::internal::store::OrderedStore;
 use raft::{ProgressState, StateRole};
 
 use super::{Group, StoppingNodes};

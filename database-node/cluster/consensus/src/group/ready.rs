@@ -1,6 +1,6 @@
 //! Processes Raft's `Ready`: persists, sends and applies in a crash-safe order.
 
-use pliantdb_storage::store::OrderedStore;
+use pliantdb_storage::internal::store::OrderedStore;
 use raft::StateRole;
 use raft::eraftpb::{ConfChangeV2, Entry, EntryType, HardState, MessageType};
 

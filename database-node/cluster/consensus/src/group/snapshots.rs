@@ -1,6 +1,6 @@
 //! The Raft side of snapshot transfers.
 
-use pliantdb_storage::store::OrderedStore;
+use pliantdb_storage::internal::store::OrderedStore;
 use raft::eraftpb::MessageType;
 use raft::{ProgressState, SnapshotStatus};
 

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use pliantdb_storage::store::OrderedStore;
+use pliantdb_storage::internal::store::OrderedStore;
 use raft::{ProgressState, StateRole};
 
 use super::Group;

@@ -11,7 +11,7 @@
 //! Numbers are big-endian, so the entries of a group form one ordered range.
 
 use pliantdb_core::GroupId;
-use pliantdb_storage::store::KeyRange;
+use pliantdb_storage::internal::store::KeyRange;
 
 use crate::ids::Incarnation;
 

@@ -5,8 +5,10 @@ use std::fmt;
 use std::str::FromStr;
 
 use pliantdb_core::{Command, DocumentAction, GroupId, Operation, Order, WriteAction};
-use pliantdb_storage::shard::ShardCommand;
-use pliantdb_storage::store::{Batch, Cursor as _, KeyRange, OrderedStore, Snapshot as _, StoreError};
+use pliantdb_storage::internal::shard::ShardCommand;
+use pliantdb_storage::internal::store::{
+    Batch, Cursor as _, KeyRange, OrderedStore, Snapshot as _, StoreError,
+};
 use raft::eraftpb::{Entry, EntryType};
 
 use super::keys;
@@ -153,7 +155,7 @@ pub fn discard_lost(batch: &mut Batch, until: LostWriteId) {
 #[cfg(test)]
 mod tests {
     use pliantdb_core::{DatabaseName, KeyAction, Timestamp};
-    use pliantdb_storage::store::{Durability, MemoryStore};
+    use pliantdb_storage::internal::store::{Durability, MemoryStore};
 
     use super::*;
     use crate::wire::raft::WireEntry;

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use pliantdb_core::{GroupId, Order};
-use pliantdb_storage::store::{Batch, Cursor, OrderedStore, Snapshot as _, StoreError};
+use pliantdb_storage::internal::store::{Batch, Cursor, OrderedStore, Snapshot as _, StoreError};
 use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 

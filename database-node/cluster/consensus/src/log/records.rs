@@ -1,6 +1,6 @@
 //! Metadata records in a node's log store. Each record starts with a version byte.
 
-use pliantdb_storage::store::{Batch, StoreError};
+use pliantdb_storage::internal::store::{Batch, StoreError};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 

@@ -1,7 +1,7 @@
 //! Model-based tests of the log, including crashes and corrupt stores.
 
 use pliantdb_fuzzing::{Input, RUNS, bytes};
-use pliantdb_storage::store::{Durability, Fault, MemoryStore};
+use pliantdb_storage::internal::store::{Durability, Fault, MemoryStore};
 use proptest::prelude::*;
 use raft::eraftpb::EntryType;
 

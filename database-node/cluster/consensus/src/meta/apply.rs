@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use pliantdb_core::GroupId;
-use pliantdb_storage::group::Shard;
-use pliantdb_storage::node::StandaloneContents;
+use pliantdb_storage::internal::group::Shard;
+use pliantdb_storage::internal::node::StandaloneContents;
 
 use super::{
     Consent, Failover, Force, GroupRecord, Layout, META, Meta, MetaCommand, MetaOutcome, MetaRejection, Mode,

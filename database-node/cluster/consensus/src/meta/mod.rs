@@ -26,7 +26,7 @@ use std::time::Duration;
 
 use pliantdb_core::GroupId;
 use pliantdb_core::access::Accounts;
-use pliantdb_storage::group::Shard;
+use pliantdb_storage::internal::group::Shard;
 use serde::{Deserialize, Serialize};
 
 pub use admission::{ALLOWS_UNENCRYPTED, AUTHENTICATES, JOIN_REFUSED};

@@ -5,8 +5,8 @@ use std::ops::Range;
 
 use pliantdb_core::admin::display;
 use pliantdb_core::{DatabaseName, GroupId, SlotCount, Subslot};
-use pliantdb_storage::group::Shard;
-use pliantdb_storage::{DatabaseEntry, DatabaseId};
+use pliantdb_storage::internal::group::Shard;
+use pliantdb_storage::internal::{DatabaseEntry, DatabaseId};
 use serde::{Deserialize, Serialize};
 
 use super::{GroupRecord, Meta, MetaOutcome, MetaRejection, Mode};

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use pliantdb_core::GroupId;
 use pliantdb_storage::StorageError;
-use pliantdb_storage::group::{LogEntry, Position};
-use pliantdb_storage::recovery::shared_bytes;
-use pliantdb_storage::shard::{Entry, EntryResult, SegmentStatus};
-use pliantdb_storage::store::OrderedStore;
+use pliantdb_storage::internal::group::{LogEntry, Position};
+use pliantdb_storage::internal::recovery::shared_bytes;
+use pliantdb_storage::internal::shard::{Entry, EntryResult, SegmentStatus};
+use pliantdb_storage::internal::store::OrderedStore;
 
 use super::replicas::encode_config;
 use super::{Checkpoint, Event, FreeSpaceLevel, LogPosition, Node, NodeResponse, Refusal, SwitchPhase};
@@ -575,7 +575,11 @@ impl<L: OrderedStore> Node<L> {
         }
     }
 
-    fn truncate(&mut self, id: GroupId, up_to: u64) -> Result<(), pliantdb_storage::store::StoreError> {
+    fn truncate(
+        &mut self,
+        id: GroupId,
+        up_to: u64,
+    ) -> Result<(), pliantdb_storage::internal::store::StoreError> {
         if let Some(progress) = self.apply.groups.get_mut(&id) {
             while progress
                 .milestones

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use pliantdb_storage::store::OrderedStore;
+use pliantdb_storage::internal::store::OrderedStore;
 use serde::de::{Deserializer, Error, SeqAccess, Visitor};
 use serde::ser::{SerializeTuple, Serializer};
 use serde::{Deserialize, Serialize};
@@ -50,7 +50,6 @@ impl Checkpoint {
 
 impl<L: OrderedStore> Node<L> {
     /// The encoded size of the local meta state.
-    #[doc(hidden)]
     #[must_use]
     pub fn meta_bytes(&self) -> Option<usize> {
         postcard::experimental::serialized_size(self.meta.as_ref()?).ok()

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use pliantdb_core::{Error, GroupId, Request, Response, Timestamp};
-use pliantdb_storage::shard::{EntryResult, ShardOutcome};
-use pliantdb_storage::store::OrderedStore;
+use pliantdb_storage::internal::shard::{EntryResult, ShardOutcome};
+use pliantdb_storage::internal::store::OrderedStore;
 
 use super::proposal::Proposal;
 use super::{Freshness, LogPosition, Node, NodeRequest, NodeResponse, Refusal};

@@ -12,9 +12,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pliantdb_core::{Clock, GroupId, Subslot};
-use pliantdb_storage::group::{Handover, HandoverCommand, Position, Released, Shard};
-use pliantdb_storage::shard::SegmentStatus;
-use pliantdb_storage::store::OrderedStore;
+use pliantdb_storage::internal::group::{Handover, HandoverCommand, Position, Released, Shard};
+use pliantdb_storage::internal::shard::SegmentStatus;
+use pliantdb_storage::internal::store::OrderedStore;
 
 use super::Node;
 use crate::applier::{RecoveredState, Task};

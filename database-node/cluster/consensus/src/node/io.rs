@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use pliantdb_core::{Error, GroupId, Operation, Rejection, Request, Response};
-use pliantdb_core::{Outcome, Timestamp};
-use pliantdb_storage::shard::{ShardOperation, ShardOutcome};
-use pliantdb_storage::store::Batch;
+use pliantdb_core::{Error, GroupId, Operation, Outcome, Rejection, Request, Response, Timestamp};
+use pliantdb_storage::internal::shard::{ShardOperation, ShardOutcome};
+use pliantdb_storage::internal::store::Batch;
 
 use crate::applier::{Task, TaskResult};
 use crate::group::Halt;
@@ -69,7 +68,7 @@ impl Default for Limits {
             committed_queue_bytes: 4 << 20,
             tail_entries: 8_192,
             chunk_bytes: 256 << 10,
-            repack_step_bytes: pliantdb_storage::shard::STEP_BYTES,
+            repack_step_bytes: pliantdb_storage::internal::shard::STEP_BYTES,
             repack_run_bytes: 32 << 20,
             max_apply_version: u16::MAX,
             writes_old_versions: false,

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::mem;
 
 use pliantdb_core::GroupId;
-use pliantdb_storage::store::OrderedStore;
+use pliantdb_storage::internal::store::OrderedStore;
 
 use super::{LogPosition, Node};
 use crate::group::Group;

@@ -45,8 +45,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use pliantdb_core::GroupId;
-use pliantdb_storage::group::Position;
-use pliantdb_storage::store::{OrderedStore, StoreError};
+use pliantdb_storage::internal::group::Position;
+use pliantdb_storage::internal::store::{OrderedStore, StoreError};
 
 use crate::applier::RecoveredState;
 use crate::group::{Group, Halt};

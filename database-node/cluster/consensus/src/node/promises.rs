@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use pliantdb_core::{Clock, GroupId, Timestamp};
-use pliantdb_storage::store::OrderedStore;
+use pliantdb_storage::internal::store::OrderedStore;
 
 use super::Node;
 use crate::seeded_bugs::{SeededBug, has};

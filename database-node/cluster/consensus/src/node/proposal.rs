@@ -1,7 +1,7 @@
 //! Turns a write to a shard into a log entry.
 
 use pliantdb_core::{Clock, Command, Operation, Timestamp};
-use pliantdb_storage::shard::{RecoveryOperation, ShardCommand, ShardOperation};
+use pliantdb_storage::internal::shard::{RecoveryOperation, ShardCommand, ShardOperation};
 
 use super::FreeSpaceLevel;
 use crate::wire::payload::Payload;

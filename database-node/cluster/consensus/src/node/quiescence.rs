@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use pliantdb_core::GroupId;
-use pliantdb_storage::store::OrderedStore;
+use pliantdb_storage::internal::store::OrderedStore;
 
 use super::{Freshness, Node};
 use crate::ids::{Incarnation, NodeId, ReplicaId};

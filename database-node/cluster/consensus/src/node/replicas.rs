@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use pliantdb_core::GroupId;
-use pliantdb_storage::group::{Position, Shard, Staged};
-use pliantdb_storage::store::{OrderedStore, StoreError};
+use pliantdb_storage::internal::group::{Position, Shard, Staged};
+use pliantdb_storage::internal::store::{OrderedStore, StoreError};
 use raft::eraftpb::Entry;
 
 use super::{Checkpoint, Event, Node};

@@ -5,7 +5,7 @@ use std::mem;
 use std::time::Duration;
 
 use pliantdb_core::GroupId;
-use pliantdb_storage::store::OrderedStore;
+use pliantdb_storage::internal::store::OrderedStore;
 
 use super::Node;
 use crate::meta::{META, Meta, RunningMove, repack_rates};

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use pliantdb_core::GroupId;
-use pliantdb_storage::group::ShardSize;
-use pliantdb_storage::store::OrderedStore;
+use pliantdb_storage::internal::group::ShardSize;
+use pliantdb_storage::internal::store::OrderedStore;
 
 use super::{FreeSpaceLevel, Node};
 use crate::meta::META;

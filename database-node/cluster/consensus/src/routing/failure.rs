@@ -2,7 +2,7 @@
 
 use pliantdb_core::Error;
 use pliantdb_storage::StorageError;
-use pliantdb_storage::store::StoreError;
+use pliantdb_storage::internal::store::StoreError;
 
 use crate::ids::NodeId;
 use crate::node::Refusal;

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use pliantdb_core::{GroupId, Timestamp};
-use pliantdb_storage::recovery::shared_bytes;
-use pliantdb_storage::shard::SegmentStatus;
+use pliantdb_storage::internal::recovery::shared_bytes;
+use pliantdb_storage::internal::shard::SegmentStatus;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{EntryId, Incarnation, NodeId, ReplicaId};
@@ -344,7 +344,6 @@ impl Envelope {
     }
 
     /// Like [`Self::decode`], but a large log entry shares the buffer.
-    #[doc(hidden)]
     pub fn decode_shared(bytes: &Bytes) -> Result<Self, WireError> {
         shared_bytes::decode(bytes, Self::decode)
     }

@@ -1,7 +1,7 @@
 //! The contents of log entries.
 
 use bytes::Bytes;
-use pliantdb_storage::group::HandoverCommand;
+use pliantdb_storage::internal::group::HandoverCommand;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::Epoch;
@@ -23,7 +23,7 @@ pub enum Payload {
     },
     /// A command for the meta group's state machine.
     Meta(MetaCommand),
-    /// An encoded [`pliantdb_storage::shard::ShardCommand`], from apply version 3.
+    /// An encoded [`pliantdb_storage::internal::shard::ShardCommand`], from apply version 3.
     ShardCommand(#[serde(with = "serde_bytes")] Vec<u8>),
     /// Releases or adopts slots, from apply version 3.
     Handover(HandoverCommand),

@@ -119,7 +119,7 @@ pub struct WireEntry {
     /// Whether it changes the members of the group.
     pub is_membership: bool,
     /// An encoded [`crate::wire::payload::Payload`]; empty for the first entry of a leader.
-    #[serde(with = "pliantdb_storage::recovery::shared_bytes")]
+    #[serde(with = "pliantdb_storage::internal::recovery::shared_bytes")]
     pub payload: Bytes,
 }
 

@@ -10,8 +10,8 @@ use std::{mem, vec};
 use pliantdb_cluster::Applier;
 use pliantdb_cluster::applier::{BulkJob, PendingSync, Started, Task, TaskResult};
 use pliantdb_core::GroupId;
-use pliantdb_storage::shard::{Entry, ShardOperation};
-use pliantdb_storage::store::{OrderedStore, StoreError};
+use pliantdb_storage::internal::shard::{Entry, ShardOperation};
+use pliantdb_storage::internal::store::{OrderedStore, StoreError};
 
 /// The longest that a snapshot write is postponed. A move must finish even if foreground writes alone keep the store busy.
 pub(super) const MAX_BACKOFF: Duration = Duration::from_millis(250);

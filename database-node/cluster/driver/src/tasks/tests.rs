@@ -3,12 +3,12 @@ use std::sync::mpsc::channel;
 
 use pliantdb_core::sync::Mutex;
 use pliantdb_core::{APPLY_VERSION, SlotCount};
-use pliantdb_storage::group::{Chunk, GroupState, LogEntry, Position, Shard};
-use pliantdb_storage::shard::{Entry, RepackOperation, ShardCommand, ShardOperation};
-use pliantdb_storage::store::{
+use pliantdb_storage::internal::group::{Chunk, GroupState, LogEntry, Position, Shard};
+use pliantdb_storage::internal::shard::{Entry, RepackOperation, ShardCommand, ShardOperation};
+use pliantdb_storage::internal::store::{
     Batch, BatchNumber, Durability, Fault, Holds, MemorySnapshot, MemoryStore, StoreError,
 };
-use pliantdb_storage::{DatabaseEntry, DatabaseId};
+use pliantdb_storage::internal::{DatabaseEntry, DatabaseId};
 
 use super::scheduler::{MAX_BACKOFF, MAX_FLUSH_DELAY};
 use super::*;

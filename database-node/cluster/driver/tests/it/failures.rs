@@ -6,7 +6,7 @@ use std::time::Duration;
 use pliantdb_cluster::node::Freshness;
 use pliantdb_cluster::{Mode, meta::MetaCommand};
 use pliantdb_cluster_driver::{Failure, Stopped};
-use pliantdb_storage::store::{Fault, StoreError};
+use pliantdb_storage::internal::store::{Fault, StoreError};
 
 use crate::cluster::{Cluster, Memory, get, leaders, set_via, wait_until};
 

@@ -6,8 +6,8 @@ use std::thread::available_parallelism;
 use std::time::Duration;
 
 use pliantdb_core::GroupId;
-use pliantdb_storage::StateStore;
-use pliantdb_storage::group::{GroupSnapshot, rehearse_transfer};
+use pliantdb_storage::internal::StateStore;
+use pliantdb_storage::internal::group::{GroupSnapshot, rehearse_transfer};
 use rustix::time::{ClockId, clock_gettime};
 
 const SAMPLE_BYTES: usize = 8 << 20;

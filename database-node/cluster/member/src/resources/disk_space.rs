@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use pliantdb_cluster::node::FreeSpaceLevel;
 use pliantdb_cluster_driver::Handle;
-use pliantdb_storage::node::NodeDirectory;
-use pliantdb_storage::store::{BatchNumber, OrderedStore, RocksStats};
-use pliantdb_storage::{DiskSpace, StateStore, StorageError};
+use pliantdb_storage::StorageError;
+use pliantdb_storage::internal::node::NodeDirectory;
+use pliantdb_storage::internal::store::{BatchNumber, OrderedStore, RocksStats};
+use pliantdb_storage::internal::{DiskSpace, StateStore};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
@@ -86,7 +87,7 @@ impl DiskSpaceMonitor {
     #[must_use]
     pub fn stats(&self) -> Option<RocksStats> {
         let [log, state] = self.0.stores.each_ref().map(Weak::upgrade);
-        Some(pliantdb_storage::node::stats([&*log?, &*state?]))
+        Some(pliantdb_storage::internal::node::stats([&*log?, &*state?]))
     }
 
     /// The free space level, and the error that writes would get.

@@ -12,7 +12,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use pliantdb_storage::open_files;
+use pliantdb_storage::internal::open_files;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 

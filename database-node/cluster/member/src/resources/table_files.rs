@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use pliantdb_cluster::Node;
 use pliantdb_cluster_driver::{Handle, MetaView};
-use pliantdb_storage::StateStore;
-use pliantdb_storage::store::Workload;
+use pliantdb_storage::internal::StateStore;
+use pliantdb_storage::internal::store::Workload;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 

@@ -8,9 +8,9 @@ use pliantdb_cluster::Meta;
 use pliantdb_cluster::node::Usage;
 use pliantdb_cluster_driver::{Handle, MetaView};
 use pliantdb_core::GroupId;
-use pliantdb_storage::StateStore;
-use pliantdb_storage::group::{Shard, ShardSize, estimate_size};
-use pliantdb_storage::store::OrderedStore;
+use pliantdb_storage::internal::StateStore;
+use pliantdb_storage::internal::group::{Shard, ShardSize, estimate_size};
+use pliantdb_storage::internal::store::OrderedStore;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 

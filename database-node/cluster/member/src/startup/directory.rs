@@ -1,4 +1,4 @@
-//! The member's files in the data directory, next to those of [`pliantdb_storage::node::NodeDirectory`].
+//! The member's files in the data directory, next to those of [`pliantdb_storage::internal::node::NodeDirectory`].
 
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::{self, Read, Write};

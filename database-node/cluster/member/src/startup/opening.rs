@@ -3,7 +3,7 @@
 use std::io;
 
 use pliantdb_cluster::log::{Identity, read_identity};
-use pliantdb_storage::node::{NodeDirectory, NodeOptions, Opened};
+use pliantdb_storage::internal::node::{NodeDirectory, NodeOptions, Opened};
 use tokio::task::spawn_blocking;
 
 use crate::options::{Options, Startup};

@@ -7,7 +7,7 @@ use pliantdb_cluster::meta::MetaRejection;
 use pliantdb_cluster_driver::OpenError;
 use pliantdb_cluster_transport::{BindError, CertificateError, JoinError, TokenError};
 use pliantdb_storage::StorageError;
-use pliantdb_storage::store::StoreError;
+use pliantdb_storage::internal::store::StoreError;
 
 /// An error starting a member.
 #[derive(Debug, thiserror::Error)]

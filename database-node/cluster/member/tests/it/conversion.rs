@@ -16,8 +16,8 @@ use pliantdb_core::{
 };
 use pliantdb_storage::check::check;
 use pliantdb_storage::encryption::KeyVault;
-use pliantdb_storage::memory::MemoryPlan;
-use pliantdb_storage::node::{ConversionStep, NodeDirectory, NodeOptions, Opened};
+use pliantdb_storage::internal::memory::MemoryPlan;
+use pliantdb_storage::internal::node::{ConversionStep, NodeDirectory, NodeOptions, Opened};
 use pliantdb_storage::{Database, Options, Storage, StorageError};
 use serde::{Deserialize, Serialize};
 

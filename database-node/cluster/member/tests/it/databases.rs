@@ -9,8 +9,9 @@ use pliantdb_cluster::node::{NodeRequest, NodeResponse, Refusal};
 use pliantdb_cluster_driver::Handle;
 use pliantdb_cluster_member::{Member, Options, StartError};
 use pliantdb_core::{GroupId, Operation};
-use pliantdb_storage::group::GroupState;
-use pliantdb_storage::{Database, Done, Proposer, StateStore, StorageError};
+use pliantdb_storage::internal::group::GroupState;
+use pliantdb_storage::internal::{Done, Proposer, StateStore};
+use pliantdb_storage::{Database, StorageError};
 
 /// How long to wait for a database or a leader.
 const TIMEOUT: Duration = Duration::from_secs(30);

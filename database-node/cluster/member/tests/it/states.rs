@@ -12,9 +12,9 @@ use pliantdb_core::{
     Body, Expiry, GroupId, KeyAction, KeyCondition, Operation, Request, Response, WriteAction,
 };
 use pliantdb_storage::encryption::{EncryptionError, KeyVault};
-use pliantdb_storage::group::GroupState;
-use pliantdb_storage::rotate_master_key;
-use pliantdb_storage::{StateStore, StorageError};
+use pliantdb_storage::internal::StateStore;
+use pliantdb_storage::internal::group::GroupState;
+use pliantdb_storage::{StorageError, rotate_master_key};
 
 use crate::testbed::{Testbed, bootstrap_startup, create_database, key, wait_for_status};
 

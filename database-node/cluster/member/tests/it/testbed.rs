@@ -13,7 +13,7 @@ use pliantdb_cluster_transport::JoinToken;
 use pliantdb_conformance::ports::reserved_address;
 use pliantdb_core::GroupId;
 use pliantdb_storage::encryption::{KeyVault, MasterKey};
-use pliantdb_storage::memory::MemoryPlan;
+use pliantdb_storage::internal::memory::MemoryPlan;
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 

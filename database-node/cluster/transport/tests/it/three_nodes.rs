@@ -17,8 +17,8 @@ use pliantdb_core::{
     Body, DatabaseName, Expiry, GroupId, KeyAction, KeyCondition, KeyName, NamespaceName, Operation, Request,
     Response, SlotCount, WriteAction,
 };
-use pliantdb_storage::memory::MemoryPlan;
-use pliantdb_storage::store::{MemoryStore, OrderedStore, RocksStore};
+use pliantdb_storage::internal::memory::MemoryPlan;
+use pliantdb_storage::internal::store::{MemoryStore, OrderedStore, RocksStore};
 use tokio::task::{JoinHandle, spawn_blocking};
 
 use crate::testbed::{CLUSTER, Testbed, any_port, network_at};

@@ -18,7 +18,7 @@ use pliantdb_core::sync::Mutex;
 use pliantdb_core::{
     Connection, Consistency, Error, RequestId, StorageConnection, TakeSnapshot, TopicPattern,
 };
-use pliantdb_storage::SharedAccounts;
+use pliantdb_storage::internal::SharedAccounts;
 use tokio::sync::watch;
 use tokio::time::sleep;
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use pliantdb_cluster::meta::{MetaCommand, NodeState};
 use pliantdb_cluster::{META, Meta, Mode, Node, NodeId};
 use pliantdb_cluster_member::{Member, NodeStatus};
-use pliantdb_storage::StateStore;
+use pliantdb_storage::internal::StateStore;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::Cluster;

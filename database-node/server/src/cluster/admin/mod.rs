@@ -29,20 +29,20 @@ use pliantdb_cluster_member::{
 };
 use pliantdb_cluster_transport::CertificateFiles;
 use pliantdb_core::admin::{self, ENCRYPTED};
-use pliantdb_storage::StateStore;
 use pliantdb_storage::encryption::KeyVault;
-use pliantdb_storage::memory::MemoryPlan;
+use pliantdb_storage::internal::StateStore;
+use pliantdb_storage::internal::memory::MemoryPlan;
 
 use bootstrap_guard::BootstrapGuard;
 pub(crate) use changes::AdminError;
 pub use join_token::{JoinTokenError, VARIABLE as JOIN_TOKEN_VARIABLE};
 pub use placement::{PlacementNode, PlacementRule, Suitability};
+use pliantdb_storage::internal::key_source::{self, KeySourceError};
 pub(crate) use shards::RequestedLayout;
 
 use crate::cluster::startup_progress::{Stage, StartupProgress};
 use crate::config::{BootstrapMode, Clustering, Host, NodeCertificate, Settings};
 use crate::security::certificate::{self, Certificate};
-use crate::security::encryption::{self, KeyError};
 
 /// The lifetime of node certificates issued by the cluster's built-in CA.
 const CERTIFICATE_LIFETIME: Duration = Duration::from_secs(90 * 24 * 60 * 60);
@@ -102,7 +102,7 @@ pub enum ClusterError {
     Start(#[from] StartError),
     /// The master key cannot be loaded.
     #[error(transparent)]
-    Key(#[from] KeyError),
+    Key(#[from] KeySourceError),
     /// The member failed immediately after starting.
     #[error(transparent)]
     Failed(#[from] Failure),
@@ -175,7 +175,7 @@ impl Cluster {
                 .schemas_fingerprint
                 .map(|fingerprint| (SCHEMAS.to_owned(), fingerprint)),
         );
-        let encryption = encryption::master_key(settings.master_key_file.as_deref())?;
+        let encryption = key_source::master_key(settings.master_key_file.as_deref())?;
         let vault = encryption.clone();
         if vault.is_some() {
             attributes.insert(ENCRYPTED.to_owned(), "yes".to_owned());

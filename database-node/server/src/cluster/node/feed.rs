@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use pliantdb_core::protocol::DatabaseHandle;
 use pliantdb_core::{Error, GroupId, Position, Request};
-use pliantdb_storage::FeedHistory;
+use pliantdb_storage::internal::FeedHistory;
 
 use super::ClusterNode;
 use crate::execution::work::{Output, RequestOptions, Served, Work};

@@ -30,9 +30,8 @@ mod write_calls;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use pliantdb_cluster::META;
 use pliantdb_cluster::meta::ShardMap;
-use pliantdb_cluster::routing;
+use pliantdb_cluster::{META, routing};
 use pliantdb_cluster_driver::Failure;
 use pliantdb_cluster_member::Member;
 use pliantdb_core::protocol::{DatabaseHandle, NodeAddress, Nodes};
@@ -40,8 +39,9 @@ use pliantdb_core::sync::Mutex;
 use pliantdb_core::{
     CollectionName, Consistency, DatabaseName, DocumentId, Error, GroupId, Position, Request, Response,
 };
-use pliantdb_storage::store::StoreError;
-use pliantdb_storage::{Found, Stats, StorageError};
+use pliantdb_storage::internal::Found;
+use pliantdb_storage::internal::store::StoreError;
+use pliantdb_storage::{Stats, StorageError};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;

@@ -9,7 +9,7 @@ use pliantdb_cluster::NodeId;
 use pliantdb_core::protocol::DatabaseHandle;
 use pliantdb_core::sync::{Mutex, MutexGuard};
 use pliantdb_core::{Error, GroupId, Inbox, Message, TopicPattern};
-use pliantdb_storage::{Broker, DatabaseId};
+use pliantdb_storage::internal::{Broker, DatabaseId};
 use tokio::time::sleep;
 
 use super::ClusterNode;

@@ -9,9 +9,10 @@ use pliantdb_cluster::applier::StateObserver;
 use pliantdb_cluster::routing::Failure;
 use pliantdb_cluster_member::Services;
 use pliantdb_core::{Error, GroupId, Message, Operation, Subslot};
-use pliantdb_storage::group::GroupState;
-use pliantdb_storage::store::StoreError;
-use pliantdb_storage::{Apis, Database, Done, Proposer, StateStore, StorageError};
+use pliantdb_storage::internal::group::GroupState;
+use pliantdb_storage::internal::store::StoreError;
+use pliantdb_storage::internal::{Done, Proposer, StateStore};
+use pliantdb_storage::{Apis, Database, StorageError};
 
 use super::{ClusterNode, maintenance};
 use crate::cluster::router::{Group, Groups, rpc};

@@ -10,8 +10,8 @@ use pliantdb_cluster_driver::MetaView;
 use pliantdb_core::protocol::DatabaseHandle;
 use pliantdb_core::sync::Mutex;
 use pliantdb_core::{DatabaseName, Error, GroupId};
-use pliantdb_storage::group::Shard;
-use pliantdb_storage::{DatabaseId, FeedHistory};
+use pliantdb_storage::internal::group::Shard;
+use pliantdb_storage::internal::{DatabaseId, FeedHistory};
 use tokio::sync::watch;
 use tokio::time::timeout;
 

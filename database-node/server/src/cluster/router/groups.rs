@@ -10,8 +10,9 @@ use pliantdb_cluster::routing::{Failure, LeaderCache};
 use pliantdb_cluster_transport::Pool;
 use pliantdb_core::sync::{Mutex, MutexGuard, RwLock};
 use pliantdb_core::{GroupId, Timestamp};
-use pliantdb_storage::shard::{Locks, Monitor};
-use pliantdb_storage::{AsyncDatabase, DatabaseState};
+use pliantdb_storage::AsyncDatabase;
+use pliantdb_storage::internal::DatabaseState;
+use pliantdb_storage::internal::shard::{Locks, Monitor};
 use tokio::sync::oneshot;
 
 use super::batch::{Queue, QueuedWrite};

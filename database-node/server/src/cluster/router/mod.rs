@@ -40,8 +40,9 @@ use pliantdb_core::{
     CollectionName, Consistency, DocumentId, Error, GroupId, LatestPosition, Operation, Outcome, Position,
     Rejection, Request, RequestId, Response, Subslot,
 };
-use pliantdb_storage::shard::{Partitioner, operation_slot};
-use pliantdb_storage::{AsyncDatabase, AsyncDatabaseSnapshot, Found, SharedAccounts, StateStore};
+use pliantdb_storage::internal::shard::{Partitioner, operation_slot};
+use pliantdb_storage::internal::{Found, SharedAccounts, StateStore};
+use pliantdb_storage::{AsyncDatabase, AsyncDatabaseSnapshot};
 
 use crate::cluster::admin::Cluster;
 use crate::execution::detach;

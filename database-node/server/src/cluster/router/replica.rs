@@ -9,8 +9,9 @@ use pliantdb_core::{
     Consistency, Error, Operation, Outcome, Position, Rejection, Request, RequestId, Response, TakeSnapshot,
 };
 use pliantdb_query::Additions;
-use pliantdb_storage::shard::{LockSet, needs_coordination};
-use pliantdb_storage::{AsyncDatabase, StorageError, into_response};
+use pliantdb_storage::internal::into_response;
+use pliantdb_storage::internal::shard::{LockSet, needs_coordination};
+use pliantdb_storage::{AsyncDatabase, StorageError};
 
 use super::remote_snapshot::CONFIRM_TIMEOUT;
 use super::{Group, Router, batch, shard_of, target};

@@ -35,7 +35,7 @@ impl Executor {
         Self {
             metrics,
             schemas,
-            writes: Arc::new(Semaphore::new(pliantdb_storage::QUEUE_CAPACITY)),
+            writes: Arc::new(Semaphore::new(pliantdb_storage::internal::QUEUE_CAPACITY)),
             stopping,
             patcher: Patcher::new(),
             permits: declared::Permits::new(),

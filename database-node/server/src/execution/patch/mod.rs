@@ -11,7 +11,7 @@ use pliantdb_core::{
     Body, Change, ChangeAction, CollectionName, DatabaseName, Document, DocumentId, Error, Precondition,
     Rejection, Request, Response, Revision, Timestamp,
 };
-use pliantdb_storage::Found;
+use pliantdb_storage::internal::Found;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout_at};

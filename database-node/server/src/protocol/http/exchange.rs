@@ -16,7 +16,7 @@ use pliantdb_core::{
     ApiName, CollectionName, Consistency, DatabaseName, Document, DocumentId, Error, KeyName, NamespaceName,
     Rejection, Request, Response, Topic, ViewName,
 };
-use pliantdb_storage::Found;
+use pliantdb_storage::internal::Found;
 
 use super::Problem;
 use super::middleware::consistency;

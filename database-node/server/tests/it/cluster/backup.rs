@@ -12,7 +12,7 @@ use pliantdb_server::{Collection, Connection, Embedded, Options, Server, Storage
 use pliantdb_storage::backup::{BackupTarget, restore};
 use pliantdb_storage::check::check;
 use pliantdb_storage::encryption::MasterKey;
-use pliantdb_storage::recovery::protocol;
+use pliantdb_storage::internal::recovery::protocol;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tempfile::TempDir;

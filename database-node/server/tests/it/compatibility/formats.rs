@@ -6,10 +6,10 @@ use std::path::Path;
 use pliantdb_cluster::wire::payload::Payload;
 use pliantdb_cluster::wire::raft::WireEntry;
 use pliantdb_core::Order;
-use pliantdb_storage::memory::MemoryPlan;
-use pliantdb_storage::node::{NodeDirectory, NodeOptions, Opened};
-use pliantdb_storage::shard::{RepackOperation, ShardCommand, ShardOperation};
-use pliantdb_storage::store::{Cursor, KeyRange, OrderedStore, Snapshot};
+use pliantdb_storage::internal::memory::MemoryPlan;
+use pliantdb_storage::internal::node::{NodeDirectory, NodeOptions, Opened};
+use pliantdb_storage::internal::shard::{RepackOperation, ShardCommand, ShardOperation};
+use pliantdb_storage::internal::store::{Cursor, KeyRange, OrderedStore, Snapshot};
 
 use super::Fixture;
 

@@ -15,9 +15,9 @@ use tempfile::TempDir;
 
 use crate::engine::point_in_time::PointInTime;
 use crate::machine::StateMachine;
-use crate::memory::MemoryPlan;
 use crate::reads::declared::limit::Limit;
 use crate::reads::{reading, values};
+use crate::resources::memory::MemoryPlan;
 use crate::store::{KeyRange, OrderedStore, RocksStore, Snapshot, StoreError};
 use crate::{Connection, Database, Storage};
 

@@ -33,7 +33,6 @@ use progress::LoadProgress;
 /// Each can be repeated. It ends in [`ShardOutcome::Conflict`] if its `slots` are not exactly the shard's, or if the shard lacks its
 /// `slot`. The order of variants and fields is the encoding.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub enum RecoveryOperation {
     /// Records all writes that commit after this entry. Later snapshots are not earlier than it.
     StartArchive {

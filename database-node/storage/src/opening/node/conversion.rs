@@ -128,7 +128,6 @@ impl DirectoryConversion {
     }
 
     /// A database whose schema needs a higher apply version than `version`. An unreadable schema counts as one.
-    #[doc(hidden)]
     #[must_use]
     pub fn corrected_database(&self, version: u16) -> Option<&DatabaseName> {
         if version >= CORRECTED_SCHEMA_VERSION {
@@ -163,7 +162,6 @@ impl DirectoryConversion {
     }
 
     /// The databases that await their restore, if the directory is a seed.
-    #[doc(hidden)]
     pub fn reserved_databases(&self) -> Result<Vec<(DatabaseName, Policy)>, StorageError> {
         Ok(reserved::read(&self.state.snapshot())?)
     }

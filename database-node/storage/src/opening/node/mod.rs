@@ -1,7 +1,7 @@
 //! The data directory of a cluster node, and the conversion of a standalone directory into one.
 //!
 //! A node has two stores: one for its groups' Raft logs, which is synced, and one for its shards' state, which has no
-//! WAL ([`crate::group`]). The state has the same path and keys as in a standalone storage, so a standalone directory
+//! WAL ([`crate::sharding::replica`]). The state has the same path and keys as in a standalone storage, so a standalone directory
 //! is converted in place, without copying ([`DirectoryConversion`]).
 
 mod conversion;
@@ -12,7 +12,8 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 
-pub use conversion::{BootstrapData, ConversionStep, DirectoryConversion, StandaloneContents};
+pub(crate) use conversion::DirectoryConversion;
+pub use conversion::{BootstrapData, ConversionStep, StandaloneContents};
 
 use crate::directory::disk_space::DiskSpace;
 use crate::directory::{DataDirectory, DirectoryKind, Format};

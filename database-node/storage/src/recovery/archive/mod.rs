@@ -25,10 +25,10 @@ mod writers;
 
 pub use archiver::{Archiver, Settings};
 pub use inventory::{Archive, BackupEntry, Inventory};
-pub use planning::index::Gap;
+pub(crate) use planning::index::Gap;
 pub use planning::selection::{Choice, Goal, Selector};
 pub(crate) use prune::prune;
-pub use status::{DatabaseSummary, Monitor, Status, Summary};
+pub use status::{Monitor, Status, Summary};
 pub use time::{Span, Time};
 pub use writers::Writer;
 pub(crate) use writers::{admit_cluster, replace_named, replace_parent};

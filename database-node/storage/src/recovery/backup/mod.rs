@@ -14,33 +14,32 @@
 
 pub(crate) mod checksum;
 mod cloud;
-mod creation;
+pub(crate) mod creation;
 mod local_file;
-mod lock;
+pub(crate) mod lock;
 mod manifest;
-mod origin;
+pub(crate) mod origin;
 mod prune;
 mod restore;
 mod reuse;
 mod target;
 mod transfer;
-mod upload;
+pub(crate) mod upload;
 
 use std::path::PathBuf;
 
+pub use creation::backup;
 pub(crate) use creation::new_id;
-pub use creation::{PreparedBackup, backup, prepare};
-#[doc(hidden)]
-pub use lock::Lock;
+pub(crate) use lock::Lock;
 pub(crate) use manifest::{BLOCKS_FORMAT, is_id};
 pub use manifest::{BackupFile, BackupInfo};
-pub use origin::Origins;
 pub(crate) use origin::origin_file;
 pub use prune::{PruneReport, prune};
 pub use restore::{restore, verify};
 pub(crate) use reuse::Reuse;
 pub use target::BackupTarget;
-pub use upload::{BackupReport, upload, upload_concurrently};
+pub use upload::BackupReport;
+pub(crate) use upload::upload_concurrently;
 
 use crate::error::StorageError;
 

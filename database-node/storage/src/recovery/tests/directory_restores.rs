@@ -5,12 +5,13 @@ use std::sync::Arc;
 use super::{archive, back_up, flip_bit, large_body, shop};
 use crate::check::check;
 use crate::encryption::{EncryptionError, KeyVault};
-use crate::memory::MemoryPlan;
 use crate::opening::node::{DirectoryConversion, NodeDirectory, NodeOptions, Opened};
+use crate::opening::open_restored;
 use crate::recovery::backup::{BackupError, restore};
 use crate::recovery::testing::{MemoryCluster, memory_target, vault};
 use crate::recovery::{restore_directory, restore_seed, seed_note};
-use crate::{Options, Storage, StorageError, open_restored};
+use crate::resources::memory::MemoryPlan;
+use crate::{Options, Storage, StorageError};
 
 fn options(key: Option<u8>) -> Options {
     Options {

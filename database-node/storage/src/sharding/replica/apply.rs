@@ -53,7 +53,6 @@ impl<S: OrderedStore> GroupState<S> {
     ///
     /// # Errors
     /// As [`GroupState::apply`], but earlier batches stay applied.
-    #[doc(hidden)]
     pub fn apply_entries(
         &mut self,
         max_version: u16,

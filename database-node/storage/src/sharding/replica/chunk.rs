@@ -39,7 +39,6 @@ pub struct Chunk {
 
 impl Chunk {
     /// Only a [`super::Receiver`] reads the result.
-    #[doc(hidden)]
     #[must_use]
     pub fn compressed(self) -> Self {
         let mut bytes = vec![COMPRESSED; 5 + lz4::block::compress_bound(self.bytes.len()).unwrap_or(0)];
@@ -59,7 +58,6 @@ impl Chunk {
     }
 
     /// The length of `bytes` before compression.
-    #[doc(hidden)]
     #[must_use]
     pub fn size(&self) -> usize {
         match self.bytes[..] {

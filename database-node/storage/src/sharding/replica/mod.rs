@@ -36,23 +36,19 @@ use crate::error::StorageError;
 use crate::layout::catalog::DatabaseMetadata;
 pub use crate::layout::shard::{Position, Shard};
 pub use crate::machine::transactions::operation::LogEntry;
-#[doc(hidden)]
 pub use crate::sharding::split_merge::{Handover, HandoverCommand, Released, hand_over, released_to};
 use crate::store::Batch;
 pub use chunk::Chunk;
 #[cfg(test)]
 pub(crate) use chunk::decode as decode_chunk;
-#[doc(hidden)]
 pub use cleanup::clean_up;
 #[cfg(feature = "mistakes")]
 pub use installation::install_unmarked;
 pub use installation::{Installation, install, is_installing};
-#[doc(hidden)]
 pub use receiver::Receiver;
 #[cfg(test)]
 pub(crate) use records::decode_all as decode_records;
 pub use size::SizeScan;
-#[doc(hidden)]
 pub use size::{ShardSize, estimate_size, rehearse_transfer};
 pub use snapshot::GroupSnapshot;
 pub use staging::{Staged, discard_staged, stage, staged};

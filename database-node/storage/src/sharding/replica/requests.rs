@@ -87,7 +87,6 @@ impl<S: OrderedStore> GroupState<S> {
     ///
     /// # Errors
     /// Any store error.
-    #[doc(hidden)]
     pub fn open_shard_snapshot(&self) -> Result<ShardSnapshot<S>, Error> {
         let shard = self.shard();
         ShardSnapshot::open(
@@ -103,7 +102,6 @@ impl<S: OrderedStore> GroupState<S> {
     ///
     /// # Errors
     /// Any store error.
-    #[doc(hidden)]
     pub fn observe(&self, read: ShardRead) -> Result<Observation, Error> {
         let take = || {
             let (snapshot, shard) = (self.store.snapshot(), self.shard());
@@ -113,17 +111,14 @@ impl<S: OrderedStore> GroupState<S> {
         observe(&self.monitor, take, read, (usize::MAX, &Limit::blocking()))
     }
 
-    #[doc(hidden)]
     pub fn loaded_blocks(&self) -> Result<Vec<u64>, Error> {
         loaded_blocks(self.store.as_ref(), &self.monitor, self.extent)
     }
 
-    #[doc(hidden)]
     pub fn read_archive(&self, read: &ArchiveRead) -> Result<Result<BlockPage, String>, Error> {
         read.execute(self.store.as_ref(), &self.monitor, self.extent)
     }
 
-    #[doc(hidden)]
     #[must_use]
     pub fn state(&self) -> DatabaseState {
         self.stored.state.clone()

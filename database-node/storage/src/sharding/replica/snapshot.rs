@@ -40,7 +40,6 @@ impl<S: OrderedStore> GroupSnapshot<S> {
 
     /// Takes a snapshot of a replica without access to its [`super::GroupState`]. Returns `None` if the store has no
     /// complete replica of the group.
-    #[doc(hidden)]
     pub fn read(store: &Arc<S>, group: GroupId) -> Result<Option<Self>, StorageError> {
         let snapshot = S::keep(Arc::clone(store) as _);
         let Some(head) = Head::read(&snapshot, group)? else {

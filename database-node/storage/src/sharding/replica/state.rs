@@ -99,7 +99,6 @@ impl<S: OrderedStore> GroupState<S> {
 
     /// Like [`GroupState::create`], but the shard may have no slots yet. With `is_packed` or a fractional boundary, it starts as
     /// one packed segment. All replicas of the group must agree on that.
-    #[doc(hidden)]
     pub fn create_for_cluster(
         store: &Arc<S>,
         group: GroupId,
@@ -209,12 +208,10 @@ impl<S: OrderedStore> GroupState<S> {
         self.group
     }
 
-    #[doc(hidden)]
     pub fn monitor(&self) -> &Arc<Monitor> {
         &self.monitor
     }
 
-    #[doc(hidden)]
     pub fn segments(&self) -> Arc<SegmentStatus> {
         self.monitor.status().segments
     }

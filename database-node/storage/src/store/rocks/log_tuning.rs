@@ -35,7 +35,6 @@ fn files_per_compaction(free_bytes: u64, has_exports: bool) -> u64 {
 
 impl RocksStore {
     /// The counterpart of [`Self::tune`] for a log store.
-    #[doc(hidden)]
     pub fn tune_log(&self, free_bytes: u64, has_exports: bool) -> Result<(), StoreError> {
         let files = files_per_compaction(free_bytes, has_exports);
         // RocksDB applies valid options even if it cannot save them.

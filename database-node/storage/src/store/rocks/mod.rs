@@ -289,7 +289,6 @@ impl RocksStore {
     }
 
     /// Lets a log store keep large values in files of their own. Releases up to 0.1.1 cannot read those values.
-    #[doc(hidden)]
     pub fn enable_value_files(&self) {
         if let Some(files) = &self.value_files {
             files.enable();
@@ -390,13 +389,11 @@ impl RocksStore {
     }
 
     /// Releases the table files that idle iterators hold. It must be called every few seconds.
-    #[doc(hidden)]
     pub fn release_iterators(&self) {
         self.iterators.clear();
     }
 
     /// The size of all batches since the store was opened.
-    #[doc(hidden)]
     pub fn batch_bytes(&self) -> u64 {
         self.batch_bytes.load(Ordering::Relaxed)
     }

@@ -83,7 +83,6 @@ impl RocksStore {
     }
 
     /// Frees the space of removed replicas, segments and log entries. Those that a snapshot can still read are left for a later call.
-    #[doc(hidden)]
     pub fn reclaim(&self) -> Result<(), StoreError> {
         self.release_iterators();
         self.trim_value_files(SPARE_LIFETIME)?;

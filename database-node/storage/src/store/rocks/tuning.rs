@@ -198,7 +198,6 @@ impl Tuning {
 impl RocksStore {
     /// Chooses the size and compression of new table files. It must be called regularly, and for a state store on the thread that
     /// reclaims space.
-    #[doc(hidden)]
     pub fn tune(&self, free_bytes: u64, workload: Workload) -> Result<(), StoreError> {
         let stats = self.stats();
         let usage = Usage {

@@ -13,9 +13,10 @@ use pliantdb_core::{
     Listing, Map, Message, Operation, Outcome, Precondition, Reduce, Request, Response, Schematic,
     Subscriber, TakeSnapshot, View,
 };
-use pliantdb_storage::group::{self, GroupState, LogEntry};
-use pliantdb_storage::store::{Batch, Durability, EncryptedStore, OrderedStore, RocksStore};
-use pliantdb_storage::{AsyncDatabase, Database, Done, Error, Found, Proposer, StorageError};
+use pliantdb_storage::internal::group::{GroupState, LogEntry};
+use pliantdb_storage::internal::store::{Batch, Durability, EncryptedStore, OrderedStore, RocksStore};
+use pliantdb_storage::internal::{Done, Found, Proposer, group};
+use pliantdb_storage::{AsyncDatabase, Database, Error, StorageError};
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 

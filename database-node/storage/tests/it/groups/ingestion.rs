@@ -5,15 +5,15 @@ use std::sync::Arc;
 use pliantdb_core::{
     Body, DocumentAction, DocumentChange, GroupId, Operation, Precondition, Response, WriteAction,
 };
-use pliantdb_storage::encryption::SecretKey;
-use pliantdb_storage::group::{
+use pliantdb_storage::StorageError;
+use pliantdb_storage::internal::group::{
     GroupSnapshot, GroupState, Receiver, clean_up, estimate_size, install, is_installing,
 };
-use pliantdb_storage::memory::MemoryPlan;
-use pliantdb_storage::store::{
+use pliantdb_storage::internal::memory::MemoryPlan;
+use pliantdb_storage::internal::store::{
     EncryptedStore, KeyRange, MemoryStore, OrderedStore, RocksStore, Tables, Workload,
 };
-use pliantdb_storage::{DatabaseId, StorageError};
+use pliantdb_storage::internal::{DatabaseId, SecretKey};
 use rand::SeedableRng;
 use rand::distr::{Alphanumeric, SampleString};
 use rand::rngs::StdRng;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use pliantdb_storage::store::{
+use pliantdb_storage::internal::store::{
     Batch, BatchNumber, Durability, Holds, MemorySnapshot, MemoryStore, OrderedStore, StoreError, Tables,
 };
 

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use pliantdb_core::{Body, DocumentAction, DocumentChange, Precondition, Request, RequestId, Response};
-use pliantdb_storage::group::{GroupState, LogEntry};
-use pliantdb_storage::shard::{
+use pliantdb_storage::internal::group::{GroupState, LogEntry};
+use pliantdb_storage::internal::shard::{
     Action, Decision, Entry, EntryResult, Part, ShardCommand, ShardOperation, ShardOutcome, TransactionId,
 };
-use pliantdb_storage::store::MemoryStore;
+use pliantdb_storage::internal::store::MemoryStore;
 
 use super::{GROUP, at, create, shard};
 

@@ -8,9 +8,9 @@ use pliantdb_core::{
     RequestId, Response, SEGMENTS_VERSION, Schematic, Timestamp, ViewId, WriteAction,
 };
 use pliantdb_storage::StorageError;
-use pliantdb_storage::group::{GroupState, LogEntry, Position, Shard};
-use pliantdb_storage::machine::{CommandResult, StateMachine};
-use pliantdb_storage::store::{Fault, MemoryStore, OrderedStore, StoreError};
+use pliantdb_storage::internal::group::{GroupState, LogEntry, Position, Shard};
+use pliantdb_storage::internal::machine::{CommandResult, StateMachine};
+use pliantdb_storage::internal::store::{Fault, MemoryStore, OrderedStore, StoreError};
 use proptest::prelude::*;
 
 use super::script::{command, log_entry, non_shard_operations, script, split_batches, views};

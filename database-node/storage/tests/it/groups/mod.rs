@@ -16,10 +16,10 @@ use std::sync::Arc;
 use pliantdb_core::{
     CollectionName, GroupId, KeyListing, Listing, NamespaceName, Request, Response, SlotCount, Timestamp,
 };
-use pliantdb_storage::group::{GroupState, Position, Shard};
-use pliantdb_storage::shard::RepackOperation;
-use pliantdb_storage::store::{KeyRange, OrderedStore};
-use pliantdb_storage::{DatabaseEntry, DatabaseId};
+use pliantdb_storage::internal::group::{GroupState, Position, Shard};
+use pliantdb_storage::internal::shard::RepackOperation;
+use pliantdb_storage::internal::store::{KeyRange, OrderedStore};
+use pliantdb_storage::internal::{DatabaseEntry, DatabaseId};
 
 use crate::store::{Entries, entries, everything};
 

@@ -8,7 +8,7 @@ use pliantdb_core::{
     KeyCondition, Number, Operation, Precondition, RequestId, Revision, SlotCount, Timestamp, ViewDefinition,
     ViewEntry, ViewId, ViewPolicy, WriteAction,
 };
-use pliantdb_storage::group::LogEntry;
+use pliantdb_storage::internal::group::LogEntry;
 use proptest::prelude::*;
 
 use super::at;

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use pliantdb_core::GroupId;
-use pliantdb_storage::group::{
+use pliantdb_storage::StorageError;
+use pliantdb_storage::internal::DatabaseId;
+use pliantdb_storage::internal::group::{
     Chunk, GroupSnapshot, GroupState, Installation, LogEntry, Position, discard_staged, install,
     is_installing, stage, staged,
 };
-use pliantdb_storage::store::{Fault, MemoryStore, OrderedStore, StoreError};
-use pliantdb_storage::{DatabaseId, StorageError};
+use pliantdb_storage::internal::store::{Fault, MemoryStore, OrderedStore, StoreError};
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;

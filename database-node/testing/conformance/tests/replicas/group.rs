@@ -6,9 +6,10 @@ use std::thread::JoinHandle;
 use std::time::UNIX_EPOCH;
 
 use pliantdb_core::{Clock, Command, Operation, Outcome};
-use pliantdb_storage::group::{GroupState, LogEntry};
-use pliantdb_storage::store::{EncryptedStore, RocksStore};
-use pliantdb_storage::{Apis, Database, Done, Proposer, StorageError};
+use pliantdb_storage::internal::group::{GroupState, LogEntry};
+use pliantdb_storage::internal::store::{EncryptedStore, RocksStore};
+use pliantdb_storage::internal::{Done, Proposer};
+use pliantdb_storage::{Apis, Database, StorageError};
 
 /// The store that holds a node's replicas.
 pub type StateStore = EncryptedStore<RocksStore>;

@@ -10,10 +10,11 @@ use std::time::Duration;
 
 use pliantdb_conformance::{feed, schema};
 use pliantdb_core::{DatabaseName, Error, GroupId, Rejection, Schema, SlotCount};
-use pliantdb_storage::group::{GroupState, Position, Shard};
-use pliantdb_storage::memory::MemoryPlan;
-use pliantdb_storage::store::{EncryptedStore, OrderedStore, RocksStore};
-use pliantdb_storage::{Apis, Database, DatabaseEntry, DatabaseId};
+use pliantdb_storage::internal::group::{GroupState, Position, Shard};
+use pliantdb_storage::internal::memory::MemoryPlan;
+use pliantdb_storage::internal::store::{EncryptedStore, OrderedStore, RocksStore};
+use pliantdb_storage::internal::{DatabaseEntry, DatabaseId};
+use pliantdb_storage::{Apis, Database};
 
 use crate::group::{Group, StateStore};
 

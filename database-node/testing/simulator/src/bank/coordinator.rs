@@ -9,8 +9,8 @@ use pliantdb_cluster::meta::ShardMap;
 use pliantdb_cluster::node::{Freshness, NodeRequest, NodeResponse};
 use pliantdb_cluster::routing::{Access, Failure};
 use pliantdb_core::{GroupId, Operation, Outcome, Rejection, RequestId, Subslot, ViewId};
-use pliantdb_storage::DatabaseState;
-use pliantdb_storage::shard::{
+use pliantdb_storage::internal::DatabaseState;
+use pliantdb_storage::internal::shard::{
     Decision, Plan, ShardOperation, ShardOutcome, StoredKeys, TransactionId, needs_coordination,
     operation_slot, unique_lookups,
 };

@@ -21,7 +21,7 @@ use pliantdb_cluster::Meta;
 use pliantdb_cluster::meta::ShardMap;
 use pliantdb_cluster::node::NodeResponse;
 use pliantdb_core::GroupId;
-use pliantdb_storage::shard::TransactionId;
+use pliantdb_storage::internal::shard::TransactionId;
 
 use crate::world::World;
 use executor::{Context, Executor, ProcessId};

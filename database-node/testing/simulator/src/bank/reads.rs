@@ -8,10 +8,10 @@ use pliantdb_cluster::meta::ShardMap;
 use pliantdb_cluster::node::Freshness;
 use pliantdb_cluster::routing::{Access, Failure};
 use pliantdb_core::{CollectionName, DocumentId, GroupId, Request, Response, Subslot, Timestamp};
-use pliantdb_storage::shard::{
+use pliantdb_storage::internal::shard::{
     Bounds, Merged, Monitor, ShardOperation, ShardOutcome, ShardRead, ShardResponse, ShardSnapshot, merge,
 };
-use pliantdb_storage::store::MemoryStore;
+use pliantdb_storage::internal::store::MemoryStore;
 
 use super::executor::{Context, ProcessId, join_all};
 use super::ledger::Record;

@@ -6,9 +6,9 @@ use pliantdb_cluster::meta::ShardMap;
 use pliantdb_cluster::node::{Freshness, LogPosition, NodeRequest, NodeResponse};
 use pliantdb_cluster::routing::{Access, Failure, LeaderCache, Route};
 use pliantdb_core::{GroupId, RequestId};
-use pliantdb_storage::group::GroupState;
-use pliantdb_storage::shard::{Monitor, ShardOperation, ShardOutcome, Status};
-use pliantdb_storage::store::MemoryStore;
+use pliantdb_storage::internal::group::GroupState;
+use pliantdb_storage::internal::shard::{Monitor, ShardOperation, ShardOutcome, Status};
+use pliantdb_storage::internal::store::MemoryStore;
 
 use super::executor::Context;
 use super::shard_map;

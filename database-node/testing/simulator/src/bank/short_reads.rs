@@ -6,7 +6,7 @@ use pliantdb_cluster::coordinator::{ObservedReplica, Observer, ReadSet, observe_
 use pliantdb_cluster::meta::ShardMap;
 use pliantdb_cluster::routing::{Access, Failure};
 use pliantdb_core::{DocumentId, GroupId, Request, Response, Timestamp};
-use pliantdb_storage::shard::{
+use pliantdb_storage::internal::shard::{
     Monitor, Observation, ShardRead, ShardResponse, Status, TransactionId, Validity,
 };
 

@@ -3,7 +3,7 @@
 use pliantdb_cluster::meta::{Permit, RebalanceCommand};
 use pliantdb_cluster::node::NodeRequest;
 use pliantdb_core::GroupId;
-use pliantdb_storage::shard::{RepackOperation, ShardOperation};
+use pliantdb_storage::internal::shard::{RepackOperation, ShardOperation};
 use rand::RngExt;
 
 use super::{FaultAction, Faults};

@@ -2,7 +2,7 @@
 
 use pliantdb_cluster::{META, NodeId};
 use pliantdb_core::GroupId;
-use pliantdb_storage::store::Fault;
+use pliantdb_storage::internal::store::Fault;
 use rand::RngExt;
 
 use super::{FaultAction, Faults};

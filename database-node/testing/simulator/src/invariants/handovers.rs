@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use pliantdb_cluster::Meta;
 use pliantdb_cluster::meta::TransferPhase;
 use pliantdb_core::GroupId;
-use pliantdb_storage::store::{BatchNumber, OrderedStore};
+use pliantdb_storage::internal::store::{BatchNumber, OrderedStore};
 
 use crate::world::{Host, MS, Time};
 

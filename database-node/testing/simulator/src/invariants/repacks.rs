@@ -1,8 +1,8 @@
 //! Repacks keep every record, leave no keys behind, and end with one segment per shard.
 
 use pliantdb_cluster::Meta;
-use pliantdb_storage::group::GroupState;
-use pliantdb_storage::store::MemoryStore;
+use pliantdb_storage::internal::group::GroupState;
+use pliantdb_storage::internal::store::MemoryStore;
 
 use super::Violation;
 use super::segments::{check_replica, scan};

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use pliantdb_core::{Listing, Order, Outcome, Request, Response, SlotCount, Subslot};
-use pliantdb_storage::DatabaseEntry;
-use pliantdb_storage::group::GroupState;
-use pliantdb_storage::store::{Cursor, KeyRange, MemoryStore, OrderedStore, Snapshot, StoreError};
+use pliantdb_storage::internal::DatabaseEntry;
+use pliantdb_storage::internal::group::GroupState;
+use pliantdb_storage::internal::store::{Cursor, KeyRange, MemoryStore, OrderedStore, Snapshot, StoreError};
 
 use crate::bank::name;
 

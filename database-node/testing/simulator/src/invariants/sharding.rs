@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use pliantdb_cluster::node::Event;
 use pliantdb_core::{DocumentId, GroupId, Revision, Timestamp};
-use pliantdb_storage::group::GroupState;
-use pliantdb_storage::store::MemoryStore;
+use pliantdb_storage::internal::group::GroupState;
+use pliantdb_storage::internal::store::MemoryStore;
 
 use super::Violation;
 use crate::bank::ledger::{Audit, Ledger, Record, WriteResult};

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use pliantdb_cluster::meta::{ReshardCommand, Transfer, TransferPhase};
 use pliantdb_cluster::node::NodeRequest;
 use pliantdb_core::{DocumentId, GroupId, Response, Timestamp};
-use pliantdb_storage::shard::ShardOperation;
+use pliantdb_storage::internal::shard::ShardOperation;
 use rand::seq::SliceRandom;
 
 use super::Run;

@@ -5,7 +5,7 @@ use pliantdb_cluster::meta::{GroupRecord, Layout, MetaCommand};
 use pliantdb_cluster::node::{NodeRequest, NodeResponse};
 use pliantdb_cluster::{META, Meta, Mode, Node};
 use pliantdb_core::GroupId;
-use pliantdb_storage::store::MemoryStore;
+use pliantdb_storage::internal::store::MemoryStore;
 
 use super::{STEP, TIMEOUT};
 use crate::world::{SECOND, SimEvent, Time, World};

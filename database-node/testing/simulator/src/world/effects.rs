@@ -6,7 +6,7 @@ use pliantdb_cluster::Incarnation;
 use pliantdb_cluster::applier::{Task, TaskResult};
 use pliantdb_core::{ChangeOutcome, DocumentAction, GroupId, Operation, Outcome, Revision, WriteAction};
 
-use pliantdb_storage::shard::EntryResult;
+use pliantdb_storage::internal::shard::EntryResult;
 
 use super::World;
 use crate::history::Value;

@@ -7,7 +7,7 @@ use pliantdb_cluster::applier::Task;
 use pliantdb_cluster::node::{Freshness, LeaseState, Limits, NodeRequest, NodeResponse};
 use pliantdb_cluster::{Applier, Node, NodeId, Now, Output, Settings, Timing};
 use pliantdb_core::{GroupId, Order};
-use pliantdb_storage::store::{
+use pliantdb_storage::internal::store::{
     Batch, Cursor, Durability, KeyRange, MemoryStore, OrderedStore, Snapshot, StoreError,
 };
 use rand::rngs::StdRng;

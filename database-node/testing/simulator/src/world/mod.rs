@@ -151,7 +151,7 @@ impl World {
             effects: Effects::new(),
             moves: Moves::default(),
             max_apply_version: u16::MAX,
-            repack_step_bytes: pliantdb_storage::shard::STEP_BYTES,
+            repack_step_bytes: pliantdb_storage::internal::shard::STEP_BYTES,
             send_rate: None,
             repacks: Repacks::default(),
             traffic: None,

@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use pliantdb_cluster::applier::{Task, TaskResult};
-use pliantdb_cluster::membership::GroupConfig;
-use pliantdb_cluster::membership::Role;
+use pliantdb_cluster::membership::{GroupConfig, Role};
 use pliantdb_cluster::node::Event;
 use pliantdb_cluster::wire::raft::Body;
 use pliantdb_cluster::wire::{Envelope, Message};
@@ -212,7 +211,8 @@ impl World {
         let Some((group, machine)) = installing.zip(self.hosts.get(host)) else {
             return;
         };
-        if pliantdb_storage::group::is_installing(machine.state.as_ref(), group).unwrap_or_default() {
+        if pliantdb_storage::internal::group::is_installing(machine.state.as_ref(), group).unwrap_or_default()
+        {
             self.observations
                 .record(host, Step::SnapshotMarked, Some(group), None);
         }

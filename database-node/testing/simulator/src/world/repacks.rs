@@ -7,9 +7,9 @@ use pliantdb_cluster::applier::{Task, TaskResult};
 use pliantdb_cluster::{Incarnation, Meta};
 use pliantdb_core::GroupId;
 use pliantdb_storage::StorageError;
-use pliantdb_storage::group::GroupState;
-use pliantdb_storage::shard::{EntryResult, SegmentStatus, ShardOutcome};
-use pliantdb_storage::store::{MemoryStore, StoreError};
+use pliantdb_storage::internal::group::GroupState;
+use pliantdb_storage::internal::shard::{EntryResult, SegmentStatus, ShardOutcome};
+use pliantdb_storage::internal::store::{MemoryStore, StoreError};
 
 use super::{MS, World, started};
 use crate::invariants::segments::check_replica;

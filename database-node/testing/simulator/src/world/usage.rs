@@ -2,7 +2,7 @@
 
 use pliantdb_cluster::META;
 use pliantdb_cluster::node::Usage;
-use pliantdb_storage::group::ShardSize;
+use pliantdb_storage::internal::group::ShardSize;
 
 use super::{SECOND, World};
 

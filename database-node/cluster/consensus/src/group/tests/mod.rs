@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use pliantdb_storage::store::{Durability, MemoryStore};
+use pliantdb_storage::internal::store::{Durability, MemoryStore};
 
 use super::*;
 use crate::ids::NodeId;

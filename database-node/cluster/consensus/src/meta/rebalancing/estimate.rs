@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use pliantdb_core::admin::rebalance::AUTOMATIC_MOVES;
 use pliantdb_core::{DatabaseName, GroupId};
-use pliantdb_storage::shard::RECORD_COST_BYTES;
+use pliantdb_storage::internal::shard::RECORD_COST_BYTES;
 use serde::{Deserialize, Serialize};
 
 use super::{Move, StepKind};

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use pliantdb_core::access::Accounts;
 use pliantdb_core::{DatabaseName, GroupId, Subslot};
-use pliantdb_storage::DatabaseEntry;
-use pliantdb_storage::recovery::divides;
+use pliantdb_storage::internal::DatabaseEntry;
+use pliantdb_storage::internal::recovery::divides;
 
 use super::{NewRestore, Restore, RestoreCommand, RestorePhase};
 use crate::ids::{EntryId, NodeId};

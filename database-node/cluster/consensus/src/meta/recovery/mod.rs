@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use pliantdb_core::access::Accounts;
 use pliantdb_core::{DatabaseName, GroupId, SlotCount, Subslot};
-use pliantdb_storage::{DatabaseId, FeedHistory};
+use pliantdb_storage::internal::{DatabaseId, FeedHistory};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 

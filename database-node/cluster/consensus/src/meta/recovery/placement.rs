@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use pliantdb_core::admin::display;
 use pliantdb_core::{SlotCount, Subslot};
-use pliantdb_storage::recovery::SegmentLayout;
+use pliantdb_storage::internal::recovery::SegmentLayout;
 
 use super::{NewRestore, RestoreCommand, RestorePhase};
 use crate::ids::NodeId;

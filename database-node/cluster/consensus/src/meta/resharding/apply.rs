@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use pliantdb_core::admin::rebalance::MoveState;
 use pliantdb_core::{DatabaseName, GroupId, Subslot};
-use pliantdb_storage::group::Shard;
+use pliantdb_storage::internal::group::Shard;
 
 use super::{MIN_SHARD_SIZE, ReshardCommand, StepShard, Transfer, TransferPhase};
 use crate::meta::{Force, META, Meta, MetaRejection, Mode, Move, PlanEnd, StepKind};

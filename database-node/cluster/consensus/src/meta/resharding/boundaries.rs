@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use pliantdb_core::{DatabaseName, GroupId, SlotCount, Subslot};
-use pliantdb_storage::shard::SegmentStatus;
+use pliantdb_storage::internal::shard::SegmentStatus;
 
 use crate::meta::{Meta, MetaRejection, Plan, StepKind, Transfer, TransferPhase};
 

@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use pliantdb_core::{DatabaseName, GroupId, SlotCount, Subslot};
-use pliantdb_storage::group::Shard;
+use pliantdb_storage::internal::group::Shard;
 use serde::{Deserialize, Serialize};
 
 pub use boundaries::{min_width, width};

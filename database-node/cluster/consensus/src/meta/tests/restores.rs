@@ -2,7 +2,7 @@
 
 use pliantdb_core::DatabaseName;
 use pliantdb_core::access::{ApiKey, KeyHash, KeyOwner, User};
-use pliantdb_storage::recovery::SegmentLayout;
+use pliantdb_storage::internal::recovery::SegmentLayout;
 
 use super::*;
 use crate::meta::replay_rules::RECOVERY_VERSION;

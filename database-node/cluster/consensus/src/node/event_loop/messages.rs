@@ -1,7 +1,7 @@
 //! Checks the sender and recipient of each incoming message, and passes it to the component that handles it.
 
 use pliantdb_core::GroupId;
-use pliantdb_storage::store::OrderedStore;
+use pliantdb_storage::internal::store::OrderedStore;
 
 use crate::ids::Incarnation;
 use crate::membership::DesiredMembership;

@@ -10,7 +10,7 @@ mod task_results;
 mod ticker;
 
 use pliantdb_core::GroupId;
-use pliantdb_storage::store::OrderedStore;
+use pliantdb_storage::internal::store::OrderedStore;
 
 use super::{Event, Input, Node, Output, Refusal};
 use crate::group::{Group, Halt};

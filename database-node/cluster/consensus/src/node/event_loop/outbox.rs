@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::mem;
 
-use pliantdb_storage::store::{Batch, OrderedStore, StoreError};
+use pliantdb_storage::internal::store::{Batch, OrderedStore, StoreError};
 
 use crate::applier::Task;
 use crate::group::{MAX_MESSAGE_BYTES, PendingIo};

@@ -2,7 +2,7 @@
 
 use pliantdb_core::GroupId;
 use pliantdb_storage::StorageError;
-use pliantdb_storage::store::OrderedStore;
+use pliantdb_storage::internal::store::OrderedStore;
 
 use crate::applier::{Task, TaskResult};
 use crate::group::Halt;

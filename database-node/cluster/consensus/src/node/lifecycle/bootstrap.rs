@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use pliantdb_core::{DatabaseName, SlotCount, Timestamp};
-use pliantdb_storage::group::Position;
-use pliantdb_storage::node::{BootstrapData, StandaloneContents};
-use pliantdb_storage::store::{Batch, OrderedStore, StoreError};
+use pliantdb_storage::internal::group::Position;
+use pliantdb_storage::internal::node::{BootstrapData, StandaloneContents};
+use pliantdb_storage::internal::store::{Batch, OrderedStore, StoreError};
 
 use crate::ids::{Epoch, Incarnation, NodeId, ReplicaId};
 use crate::log::{self, Identity};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use pliantdb_storage::store::{OrderedStore, StoreError};
+use pliantdb_storage::internal::store::{OrderedStore, StoreError};
 
 use crate::ids::{EntryId, NodeId};
 use crate::log::{self, Identity};

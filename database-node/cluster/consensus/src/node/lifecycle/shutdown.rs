@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use pliantdb_core::GroupId;
-use pliantdb_storage::store::OrderedStore;
+use pliantdb_storage::internal::store::OrderedStore;
 
 use crate::group::StoppingNodes;
 use crate::ids::{EntryId, NodeId};

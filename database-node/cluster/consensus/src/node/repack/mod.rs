@@ -11,10 +11,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pliantdb_core::{GroupId, Subslot};
-use pliantdb_storage::shard::{
+use pliantdb_storage::internal::shard::{
     EntryResult, RepackOperation, RepackProgress, SegmentStatus, ShardOperation, ShardOutcome,
 };
-use pliantdb_storage::store::OrderedStore;
+use pliantdb_storage::internal::store::OrderedStore;
 
 use super::proposal::Proposal;
 use super::throttle::Bucket;

@@ -3,7 +3,7 @@
 //! A step that passes through the memtable counts only its bytes, so with small records it takes several times as long. Each key
 //! family begins with such steps, and its records have an unknown size.
 
-use pliantdb_storage::shard::RepackOperation;
+use pliantdb_storage::internal::shard::RepackOperation;
 
 /// The smallest step, as a share of the budget.
 const MIN_SHARE: f64 = 0.125;

@@ -12,8 +12,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use pliantdb_core::GroupId;
-use pliantdb_storage::group::{Chunk, Position, Staged};
-use pliantdb_storage::store::OrderedStore;
+use pliantdb_storage::internal::group::{Chunk, Position, Staged};
+use pliantdb_storage::internal::store::OrderedStore;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Checkpoint, Event, Node};

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use pliantdb_core::GroupId;
-use pliantdb_storage::group::{Chunk, Position};
-use pliantdb_storage::store::OrderedStore;
+use pliantdb_storage::internal::group::{Chunk, Position};
+use pliantdb_storage::internal::store::OrderedStore;
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 use super::{CHUNK_TIMEOUT, append_checksum};

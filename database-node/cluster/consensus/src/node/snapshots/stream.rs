@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use pliantdb_storage::group::Chunk;
+use pliantdb_storage::internal::group::Chunk;
 
 use super::window::MAX_CHUNKS;
 use crate::timing::Instant;

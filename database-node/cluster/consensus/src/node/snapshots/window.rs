@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use pliantdb_storage::group::Chunk;
+use pliantdb_storage::internal::group::Chunk;
 
 /// The most chunks that a node has requested at once, unless it has more transfers. It covers the bandwidth-delay product
 /// of a link between regions.

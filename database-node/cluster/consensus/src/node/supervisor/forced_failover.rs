@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use pliantdb_core::GroupId;
-use pliantdb_storage::store::OrderedStore;
+use pliantdb_storage::internal::store::OrderedStore;
 
 use super::super::{Node, Refusal};
 use super::{Proposal, Supervisor, UNREACHABLE_AFTER};

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pliantdb_core::GroupId;
-use pliantdb_storage::store::OrderedStore;
+use pliantdb_storage::internal::store::OrderedStore;
 
 use super::{Node, Refusal};
 use crate::group::Group;

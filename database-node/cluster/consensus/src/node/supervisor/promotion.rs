@@ -2,7 +2,7 @@
 //! whose disk is nearly full, is replaced beforehand, without loss.
 
 use pliantdb_core::GroupId;
-use pliantdb_storage::store::OrderedStore;
+use pliantdb_storage::internal::store::OrderedStore;
 
 use super::{Proposal, Supervisor};
 use crate::group::Group;

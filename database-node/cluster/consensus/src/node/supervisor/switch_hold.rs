@@ -1,6 +1,6 @@
 //! Lets a test stop a mode switch at a known phase, so that it can inject a fault there without a race.
 
-use pliantdb_storage::store::OrderedStore;
+use pliantdb_storage::internal::store::OrderedStore;
 use serde::Deserialize;
 
 use crate::meta::Meta;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use pliantdb_core::{
     Body, Expiry, KeyAction, KeyCondition, Operation, Request, Response, SlotCount, WriteAction,
 };
-use pliantdb_storage::store::{Durability, MemoryStore};
+use pliantdb_storage::internal::store::{Durability, MemoryStore};
 
 use super::super::*;
 use crate::applier::{Applier, Task};

@@ -1,9 +1,9 @@
 //! Bootstrapping a cluster from a standalone storage.
 
 use pliantdb_core::{Clock, Command, Timestamp};
-use pliantdb_storage::group::{GroupState, LogEntry, Position};
-use pliantdb_storage::node::StandaloneContents;
-use pliantdb_storage::{DatabaseEntry, DatabaseId};
+use pliantdb_storage::internal::group::{GroupState, LogEntry, Position};
+use pliantdb_storage::internal::node::StandaloneContents;
+use pliantdb_storage::internal::{DatabaseEntry, DatabaseId};
 
 use super::*;
 

@@ -27,7 +27,7 @@ use pliantdb_core::{
     Body, CollectionName, DocumentAction, DocumentChange, DocumentId, GroupId, Operation, Precondition,
     Request, RequestId, Response, SlotCount, WriteAction,
 };
-use pliantdb_storage::store::{Durability, MemoryStore, OrderedStore};
+use pliantdb_storage::internal::store::{Durability, MemoryStore, OrderedStore};
 
 use super::*;
 use crate::applier::Task;

@@ -1,7 +1,7 @@
 //! Timestamps that a shard's leader promises to readers.
 
 use pliantdb_core::Timestamp;
-use pliantdb_storage::shard::{ShardOperation, ShardOutcome};
+use pliantdb_storage::internal::shard::{ShardOperation, ShardOutcome};
 
 use super::*;
 use crate::meta::ReshardCommand;

@@ -1,9 +1,8 @@
 //! Plans, permits, moves and the throttle, on clusters of whole nodes.
 
 use pliantdb_core::admin::rebalance::{Approval, PlannerState};
-use pliantdb_storage::group::Chunk;
-use pliantdb_storage::group::ShardSize;
-use pliantdb_storage::store::Fault;
+use pliantdb_storage::internal::group::{Chunk, ShardSize};
+use pliantdb_storage::internal::store::Fault;
 
 use super::*;
 use crate::meta::{Consent, Permit, Plan, PlanEnd, Policy, RebalanceCommand, Rule};

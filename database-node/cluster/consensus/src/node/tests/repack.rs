@@ -2,8 +2,8 @@
 
 use pliantdb_core::admin::rebalance::{Approval, PlannerState};
 use pliantdb_core::{SEGMENTS_VERSION, Subslot};
-use pliantdb_storage::group::estimate_size;
-use pliantdb_storage::shard::SegmentStatus;
+use pliantdb_storage::internal::group::estimate_size;
+use pliantdb_storage::internal::shard::SegmentStatus;
 
 use super::rebalancing::SIZE;
 use super::versions::upgrade;

@@ -1,6 +1,6 @@
 //! Snapshot transfers to new nodes.
 
-use pliantdb_storage::store::Batch;
+use pliantdb_storage::internal::store::Batch;
 
 use super::*;
 

@@ -10,8 +10,10 @@ use pliantdb_cluster::meta::width;
 use pliantdb_cluster::routing::Failure;
 use pliantdb_core::admin::display;
 use pliantdb_core::{Error, GroupId, Rejection, Timestamp};
-use pliantdb_storage::recovery::protocol::{ArchivePage, CallError, ReadArchive, StartArchive, TrimArchive};
-use pliantdb_storage::shard::{ArchiveRead, RecoveryOperation};
+use pliantdb_storage::internal::recovery::protocol::{
+    ArchivePage, CallError, ReadArchive, StartArchive, TrimArchive,
+};
+use pliantdb_storage::internal::shard::{ArchiveRead, RecoveryOperation};
 use tokio::time::{sleep, timeout};
 
 use super::description::{Source, node_name};

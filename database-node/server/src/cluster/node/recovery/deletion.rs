@@ -11,8 +11,8 @@ use pliantdb_cluster::meta::ShardMap;
 use pliantdb_cluster::routing::{Access, Failure};
 use pliantdb_core::sync::Mutex;
 use pliantdb_core::{DatabaseName, Error, GroupId, Timestamp};
-use pliantdb_storage::DatabaseId;
-use pliantdb_storage::recovery::protocol::PollDeletions;
+use pliantdb_storage::internal::DatabaseId;
+use pliantdb_storage::internal::recovery::protocol::PollDeletions;
 use tokio::time::{sleep, timeout};
 
 use super::archive::MAX_SHARD_LEAD_MS;

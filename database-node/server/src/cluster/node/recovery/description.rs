@@ -6,11 +6,11 @@ use pliantdb_cluster::meta::ShardMap;
 use pliantdb_cluster::{Meta, NodeId};
 use pliantdb_core::admin::ENCRYPTED;
 use pliantdb_core::{DatabaseName, Error, Timestamp};
-use pliantdb_storage::DatabaseId;
-use pliantdb_storage::recovery::protocol::{
+use pliantdb_storage::internal::DatabaseId;
+use pliantdb_storage::internal::recovery::protocol::{
     CallError, DatabaseDescription, Describe, Description, Location, Policy,
 };
-use pliantdb_storage::recovery::sealing::{encode_accounts, seal};
+use pliantdb_storage::internal::recovery::sealing::{encode_accounts, seal};
 use serde::{Deserialize, Serialize};
 
 use super::{ClusterNode, Handled};

@@ -4,8 +4,8 @@ use pliantdb_cluster::meta::MetaRejection;
 use pliantdb_cluster::routing::Failure;
 use pliantdb_cluster_member::ChangeError;
 use pliantdb_core::Error;
-use pliantdb_storage::recovery::protocol::CallError;
-use pliantdb_storage::store::StoreError;
+use pliantdb_storage::internal::recovery::protocol::CallError;
+use pliantdb_storage::internal::store::StoreError;
 
 use crate::cluster::admin::AdminError;
 

@@ -15,12 +15,12 @@ use pliantdb_cluster::routing::Failure;
 use pliantdb_cluster::{Meta, Mode, NodeId};
 use pliantdb_core::{Error, GroupId, Subslot, Timestamp, shorten};
 use pliantdb_storage::StorageError;
-use pliantdb_storage::recovery::SegmentLayout;
-use pliantdb_storage::recovery::protocol::{
+use pliantdb_storage::internal::recovery::SegmentLayout;
+use pliantdb_storage::internal::recovery::protocol::{
     CallError, Export, ExportPage, HoldExport, Location, OpenExport, ReadExport,
 };
-use pliantdb_storage::recovery::sealing::{BackupKey, encode_metadata, encrypt, seal};
-use pliantdb_storage::shard::{BlockPage, Bounds, ShardRead, ShardResponse};
+use pliantdb_storage::internal::recovery::sealing::{BackupKey, encode_metadata, encrypt, seal};
+use pliantdb_storage::internal::shard::{BlockPage, Bounds, ShardRead, ShardResponse};
 use serde::{Deserialize, Serialize};
 
 use super::description::{Source, node_name};

@@ -7,8 +7,8 @@ use pliantdb_cluster::Meta;
 use pliantdb_cluster::routing::Failure;
 use pliantdb_core::admin::ENCRYPTED;
 use pliantdb_core::{Error, shorten};
-use pliantdb_storage::recovery::protocol::WrappedKey;
-use pliantdb_storage::recovery::sealing::BackupKey;
+use pliantdb_storage::internal::recovery::protocol::WrappedKey;
+use pliantdb_storage::internal::recovery::sealing::BackupKey;
 
 use super::description::node_name;
 use super::{ClusterNode, NodeCall};

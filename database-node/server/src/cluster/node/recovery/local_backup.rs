@@ -7,8 +7,8 @@ use std::time::Duration;
 use pliantdb_core::Error;
 use pliantdb_core::protocol::BackupSummary;
 use pliantdb_storage::backup::BackupTarget;
-use pliantdb_storage::recovery::protocol::{CallError, Transport};
-use pliantdb_storage::recovery::{Client, RecoveryError, backup_cluster};
+use pliantdb_storage::internal::recovery::protocol::{CallError, Transport};
+use pliantdb_storage::internal::recovery::{Client, RecoveryError, backup_cluster};
 use tokio::task::spawn_blocking;
 
 use super::ClusterNode;

@@ -1,4 +1,4 @@
-//! Serves the requests of [`pliantdb_storage::recovery::protocol`]. The receiving node coordinates, and calls the replicas.
+//! Serves the requests of [`pliantdb_storage::internal::recovery::protocol`]. The receiving node coordinates, and calls the replicas.
 //!
 //! - `description`: the databases and accounts; `export`: snapshots for backups; `archive`: recorded writes
 //! - `restore`: loading a hidden database, and publishing it; `deletion`: waiting for the archive before a deletion
@@ -27,8 +27,9 @@ use pliantdb_cluster::routing::Failure;
 use pliantdb_cluster::{META, NodeId};
 use pliantdb_core::{Consistency, GroupId, Subslot, Timestamp, shorten};
 use pliantdb_storage::AsyncDatabase;
-use pliantdb_storage::recovery::protocol::{self, CallError, Request};
-use pliantdb_storage::shard::{RecoveryOperation, ShardOperation, ShardOutcome};
+use pliantdb_storage::internal::recovery::protocol;
+use pliantdb_storage::internal::recovery::protocol::{CallError, Request};
+use pliantdb_storage::internal::shard::{RecoveryOperation, ShardOperation, ShardOutcome};
 
 use super::ClusterNode;
 use crate::cluster::router::rpc::{self, Rpc};

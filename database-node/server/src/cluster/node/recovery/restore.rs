@@ -10,11 +10,13 @@ use pliantdb_cluster::routing::Failure;
 use pliantdb_cluster::{EntryId, Meta};
 use pliantdb_core::admin::display;
 use pliantdb_core::{DatabaseName, GroupId, SlotCount, Subslot};
-use pliantdb_storage::DatabaseId;
-use pliantdb_storage::recovery::SegmentLayout;
-use pliantdb_storage::recovery::protocol::{BeginRestore, CallError, FinishRestore, Load, RestoreState};
-use pliantdb_storage::recovery::sealing::{decode_accounts, decode_metadata};
-use pliantdb_storage::shard::RecoveryOperation;
+use pliantdb_storage::internal::DatabaseId;
+use pliantdb_storage::internal::recovery::SegmentLayout;
+use pliantdb_storage::internal::recovery::protocol::{
+    BeginRestore, CallError, FinishRestore, Load, RestoreState,
+};
+use pliantdb_storage::internal::recovery::sealing::{decode_accounts, decode_metadata};
+use pliantdb_storage::internal::shard::RecoveryOperation;
 use tokio::time::sleep;
 
 use super::description::{Settings, node_name};

@@ -16,9 +16,9 @@ use pliantdb_cluster_transport::Pool;
 use pliantdb_core::{
     Error, GroupId, Message, Operation, Outcome, Position, Rejection, Request, Subslot, Timestamp,
 };
-use pliantdb_storage::DatabaseMetadata;
-use pliantdb_storage::recovery::protocol::WrappedKey;
-use pliantdb_storage::shard::{ArchiveRead, ShardRead, ShardResponse};
+use pliantdb_storage::internal::DatabaseMetadata;
+use pliantdb_storage::internal::recovery::protocol::WrappedKey;
+use pliantdb_storage::internal::shard::{ArchiveRead, ShardRead, ShardResponse};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;

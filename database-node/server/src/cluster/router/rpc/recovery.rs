@@ -1,7 +1,7 @@
 //! The responses to the requests of exports, the archive and restores. Their field order is the encoding.
 
-use pliantdb_storage::recovery::SegmentLayout;
-use pliantdb_storage::shard::Bounds;
+use pliantdb_storage::internal::recovery::SegmentLayout;
+use pliantdb_storage::internal::shard::Bounds;
 use serde::{Deserialize, Serialize};
 
 /// A shard's part of an export, before it is sealed.

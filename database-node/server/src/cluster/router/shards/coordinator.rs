@@ -10,8 +10,8 @@ use pliantdb_cluster::meta::ShardMap;
 use pliantdb_cluster::routing::Failure;
 use pliantdb_core::sync::Mutex;
 use pliantdb_core::{Consistency, Error, GroupId, Operation, Outcome, Rejection, RequestId, Subslot};
-use pliantdb_storage::DatabaseState;
-use pliantdb_storage::shard::{
+use pliantdb_storage::internal::DatabaseState;
+use pliantdb_storage::internal::shard::{
     DocumentKey, Partitioner, Plan, ShardOperation, ShardOutcome, StoredKeys, TransactionId, changes_schema,
     operation_slot, unique_lookups,
 };

@@ -9,8 +9,8 @@ use pliantdb_core::sync::RwLock;
 use pliantdb_core::{Body, CollectionName, Consistency, DocumentId, Error, GroupId, Response};
 use pliantdb_query::Schema;
 use pliantdb_query::admin::Stored;
-use pliantdb_storage::DatabaseEntry;
-use pliantdb_storage::shard::Partitioner;
+use pliantdb_storage::internal::DatabaseEntry;
+use pliantdb_storage::internal::shard::Partitioner;
 use tokio::task::spawn_blocking;
 
 use super::work::unexpected;

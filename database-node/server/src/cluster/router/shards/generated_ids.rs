@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use pliantdb_core::{CollectionName, DocumentId, SlotCount, Subslot};
 use pliantdb_query::{Location, id_prefix};
-use pliantdb_storage::generate_document_id;
+use pliantdb_storage::internal::generate_document_id;
 use uuid::Uuid;
 
 const RECENT_CALLS: usize = 8;

@@ -6,8 +6,9 @@ use std::sync::mpsc::sync_channel;
 use pliantdb_cluster::routing::Failure;
 use pliantdb_core::{Body, CollectionName, Consistency, Error, GroupId, Request, RequestId, Response};
 use pliantdb_query::{Call, Partial, Read, Writes};
-use pliantdb_storage::shard::{RoutedSnapshot, ShardRouter};
-use pliantdb_storage::{AsyncDatabase, FeedHistory};
+use pliantdb_storage::AsyncDatabase;
+use pliantdb_storage::internal::FeedHistory;
+use pliantdb_storage::internal::shard::{RoutedSnapshot, ShardRouter};
 use tokio::runtime::Handle;
 
 use super::Purpose;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use pliantdb_cluster::node::Refusal;
 use pliantdb_cluster::routing::Failure;
 use pliantdb_core::{Consistency, Operation};
-use pliantdb_storage::shard::{LockSet, Status};
+use pliantdb_storage::internal::shard::{LockSet, Status};
 use tokio::time::{Instant, timeout_at};
 
 use super::work::shard_of;

@@ -1,4 +1,4 @@
-//! Requests to a database with several shards. [`pliantdb_cluster::coordinator`] and [`pliantdb_storage::shard`] have the
+//! Requests to a database with several shards. [`pliantdb_cluster::coordinator`] and [`pliantdb_storage::internal::shard`] have the
 //! protocols; this module makes their calls.
 //!
 //! The shard map may be out of date at any time. A replica therefore checks every request against the slots that it has, and

@@ -3,8 +3,9 @@
 use pliantdb_cluster::coordinator::{ObservedReplica, observe_settled};
 use pliantdb_cluster::routing::Failure;
 use pliantdb_core::{Request, Timestamp};
-use pliantdb_storage::shard::{INLINE_BYTES, Observation, ShardRead, Status, TransactionId};
-use pliantdb_storage::{AsyncDatabase, ShardReplica};
+use pliantdb_storage::AsyncDatabase;
+use pliantdb_storage::internal::ShardReplica;
+use pliantdb_storage::internal::shard::{INLINE_BYTES, Observation, ShardRead, Status, TransactionId};
 
 use super::ShardOutput;
 use super::ordering::wait_for_status;

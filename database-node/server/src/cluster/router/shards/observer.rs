@@ -12,7 +12,7 @@ use pliantdb_cluster::routing::Failure;
 use pliantdb_cluster_transport::Pool;
 use pliantdb_core::sync::Mutex;
 use pliantdb_core::{Consistency, GroupId, Subslot, Timestamp};
-use pliantdb_storage::shard::{ShardRead, ShardResponse, Validity};
+use pliantdb_storage::internal::shard::{ShardRead, ShardResponse, Validity};
 
 use super::ordering::position;
 use super::work::unexpected;

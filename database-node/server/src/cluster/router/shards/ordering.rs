@@ -8,7 +8,7 @@ use pliantdb_cluster::node::LogPosition;
 use pliantdb_cluster::routing::Failure;
 use pliantdb_core::{CollectionName, DocumentId, Error, GroupId, Position, Timestamp};
 use pliantdb_storage::AsyncDatabase;
-use pliantdb_storage::shard::{Monitor, Status};
+use pliantdb_storage::internal::shard::{Monitor, Status};
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::router::{Replica, now_ms};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use pliantdb_cluster::routing::Failure;
 use pliantdb_core::{Consistency, DocumentId, GroupId, Position, Response, ViewId};
 use pliantdb_query::{Call, Location, Partial, Read, Replay, Schema};
-use pliantdb_storage::shard::{Partitioner, ShardRead, ShardResponse, owner_slot};
+use pliantdb_storage::internal::shard::{Partitioner, ShardRead, ShardResponse, owner_slot};
 
 use super::declared::{CachedPartitioner, Declared};
 use super::ordering::position;

@@ -13,8 +13,10 @@ use pliantdb_core::{
     Request, Response, Timestamp,
 };
 use pliantdb_query::id_prefix;
-use pliantdb_storage::DatabaseState;
-use pliantdb_storage::shard::{Merged, Partitioner, ShardRead, ShardResponse, first_slot, merge, share};
+use pliantdb_storage::internal::DatabaseState;
+use pliantdb_storage::internal::shard::{
+    Merged, Partitioner, ShardRead, ShardResponse, first_slot, merge, share,
+};
 use tokio::time::{Instant, sleep};
 
 use super::ordering::position;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use pliantdb_cluster::routing::Failure;
 use pliantdb_core::{Error, GroupId};
 use pliantdb_query::{Partial, Read, Replay};
-use pliantdb_storage::shard::{INLINE_BYTES, ShardRead, ShardResponse};
+use pliantdb_storage::internal::shard::{INLINE_BYTES, ShardRead, ShardResponse};
 use tokio::task::spawn_blocking;
 
 use super::declared::Declared;

@@ -8,7 +8,7 @@ use futures::future::join_all;
 use pliantdb_cluster::routing::Failure;
 use pliantdb_core::backoff::Backoff;
 use pliantdb_core::{Consistency, DEDUPLICATION_WINDOW, Timestamp};
-use pliantdb_storage::shard::{Monitor, ShardOperation, ShardOutcome, TransactionId};
+use pliantdb_storage::internal::shard::{Monitor, ShardOperation, ShardOutcome, TransactionId};
 use tokio::time::{Instant, sleep};
 
 use super::work::{shard_of, unexpected};

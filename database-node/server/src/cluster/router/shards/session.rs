@@ -10,7 +10,7 @@ use pliantdb_cluster::coordinator::ReadSet;
 use pliantdb_cluster::meta::ShardMap;
 use pliantdb_cluster::routing::Failure;
 use pliantdb_core::{Consistency, GroupId, Position};
-use pliantdb_storage::shard::{Bounds, ShardRead, ShardResponse};
+use pliantdb_storage::internal::shard::{Bounds, ShardRead, ShardResponse};
 
 use super::ClusterSnapshot;
 use super::observer::Shards;

@@ -9,10 +9,11 @@ use pliantdb_cluster::meta::ShardMap;
 use pliantdb_cluster::node::Freshness;
 use pliantdb_cluster::routing::Failure;
 use pliantdb_core::{Consistency, Error, GroupId, Query, Timestamp};
-use pliantdb_storage::shard::{
+use pliantdb_storage::AsyncDatabase;
+use pliantdb_storage::internal::StateStore;
+use pliantdb_storage::internal::shard::{
     Bounds, Monitor, Partitioner, ShardOperation, ShardOutcome, ShardRead, ShardResponse, ShardSnapshot,
 };
-use pliantdb_storage::{AsyncDatabase, StateStore};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 

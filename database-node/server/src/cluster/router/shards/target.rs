@@ -6,8 +6,8 @@ use pliantdb_cluster::meta::ShardMap;
 use pliantdb_cluster::routing::Failure;
 use pliantdb_core::{Change, ChangeAction, Consistency, DocumentId, Error, GroupId, Request, RequestId};
 use pliantdb_query::id_prefix;
-use pliantdb_storage::ShardReplica;
-use pliantdb_storage::shard::{Partitioner, first_slot};
+use pliantdb_storage::internal::ShardReplica;
+use pliantdb_storage::internal::shard::{Partitioner, first_slot};
 
 use super::declared::CachedPartitioner;
 use crate::cluster::router::Router;

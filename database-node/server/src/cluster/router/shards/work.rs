@@ -9,8 +9,9 @@ use pliantdb_cluster::meta::ShardMap;
 use pliantdb_cluster::node::{LogPosition, NodeRequest, NodeResponse};
 use pliantdb_cluster::routing::{Access, Attempt, Failure};
 use pliantdb_core::{Consistency, Error, GroupId, Subslot, ViewPolicy};
-use pliantdb_storage::shard::{ShardOperation, ShardOutcome};
-use pliantdb_storage::{AsyncDatabase, Database, ShardReplica};
+use pliantdb_storage::internal::ShardReplica;
+use pliantdb_storage::internal::shard::{ShardOperation, ShardOutcome};
+use pliantdb_storage::{AsyncDatabase, Database};
 
 use super::target::moved;
 use super::{ShardOutput, ShardWork};

@@ -10,8 +10,9 @@ use pliantdb_cluster::routing::{Access, Attempt, Failure};
 use pliantdb_core::sync::Mutex;
 use pliantdb_core::{Consistency, Error, GroupId, Subslot};
 use pliantdb_query::{Call, CombinedWrites, Location, Replay, Schema};
-use pliantdb_storage::shard::{Partitioner, owner_slot};
-use pliantdb_storage::{AsyncDatabase, generate_document_id};
+use pliantdb_storage::AsyncDatabase;
+use pliantdb_storage::internal::generate_document_id;
+use pliantdb_storage::internal::shard::{Partitioner, owner_slot};
 
 use super::generated_ids::generate_id;
 use super::work::{shard_of, unexpected};

@@ -1,4 +1,4 @@
-//! `/admin/v1/recovery`: the requests of [`pliantdb_storage::recovery::protocol`]. They expose all data, so they require the
+//! `/admin/v1/recovery`: the requests of [`pliantdb_storage::internal::recovery::protocol`]. They expose all data, so they require the
 //! permission to administer. `/admin/v1/cluster/restores`: the unfinished restores.
 
 use std::convert::Infallible;
@@ -14,10 +14,11 @@ use axum::{Extension, Json, Router};
 use futures::stream;
 use pliantdb_cluster::node::MAX_COMMAND;
 use pliantdb_core::{DatabaseName, Error};
-use pliantdb_storage::DatabaseId;
-use pliantdb_storage::recovery::protocol::{
-    self, BeginRestore, CallError, FinishRestore, Load, OpenExport, Request as _, RestoreAccounts,
-    StartArchive, StopArchive,
+use pliantdb_storage::internal::DatabaseId;
+use pliantdb_storage::internal::recovery::protocol;
+use pliantdb_storage::internal::recovery::protocol::{
+    BeginRestore, CallError, FinishRestore, Load, OpenExport, Request as _, RestoreAccounts, StartArchive,
+    StopArchive,
 };
 use serde::Deserialize;
 

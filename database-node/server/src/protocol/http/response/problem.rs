@@ -9,7 +9,7 @@ use axum::response::{IntoResponse, Response};
 use pliantdb_core::{Error, Rejection, shorten};
 use pliantdb_query::{Refusal, Violations};
 use pliantdb_storage::StorageError;
-use pliantdb_storage::store::StoreError;
+use pliantdb_storage::internal::store::StoreError;
 use serde::Serialize;
 use serde_json::{Map, Value};
 

@@ -11,7 +11,7 @@ use pliantdb_core::{
     Change, ChangeAction, ChangeOutcome, CollectionName, Document, DocumentId, Page,
     Request as DatabaseRequest, Response as DatabaseResponse,
 };
-use pliantdb_storage::Found;
+use pliantdb_storage::internal::Found;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -21,9 +21,8 @@ use crate::limits::request_memory::{Reserved, SMALL, with_reservation};
 use crate::protocol::http::Problem;
 use crate::protocol::http::exchange::{Exchange, unexpected};
 use crate::protocol::http::openapi::schema;
-use crate::protocol::http::request::body;
 use crate::protocol::http::request::conditions::{self, ReadCondition, etag};
-use crate::protocol::http::request::json;
+use crate::protocol::http::request::{body, json};
 
 /// What must be encoded in a path segment: all but RFC 3986's unreserved characters.
 const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC

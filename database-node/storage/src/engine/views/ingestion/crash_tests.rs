@@ -12,8 +12,8 @@ use rustix::process::{Signal, getpid, kill_process};
 use super::MIN_DOCUMENTS;
 use super::tests::{Item, MEMORY, name, open, put, start, view_records};
 use crate::store::{
-    Batch, BatchNumber, Durability, Holds, KeptRocksSnapshot, KeyRange, MemoryStore, OrderedStore,
-    RocksStore, StoreError, TableId, TableWriter, Tables,
+    Batch, BatchNumber, Durability, Holds, KeyRange, MemoryStore, OrderedStore, RocksStore, StoreError,
+    TableId, TableWriter, Tables,
 };
 
 /// The test runs itself as a child process, with `STEP:DIRECTORY` in this variable.
@@ -62,7 +62,7 @@ impl Tables for CrashingStore {
 
 impl OrderedStore for CrashingStore {
     type Snapshot<'a> = <RocksStore as OrderedStore>::Snapshot<'a>;
-    type Kept = KeptRocksSnapshot;
+    type Kept = <RocksStore as OrderedStore>::Kept;
 
     fn get<T>(&self, key: &[u8], read: impl FnOnce(&[u8]) -> T) -> Result<Option<T>, StoreError> {
         self.store.get(key, read)
@@ -72,7 +72,7 @@ impl OrderedStore for CrashingStore {
         self.store.snapshot()
     }
 
-    fn keep(holder: Arc<dyn Holds<Self>>) -> KeptRocksSnapshot {
+    fn keep(holder: Arc<dyn Holds<Self>>) -> Self::Kept {
         RocksStore::keep(Arc::<RocksStore>::clone(&holder.held().store))
     }
 

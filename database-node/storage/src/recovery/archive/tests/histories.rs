@@ -8,7 +8,8 @@ use object_store::memory::InMemory;
 use super::model::name;
 use crate::recovery::archive::{Archiver, Choice, Inventory, Selector, Settings, Time, Writer};
 use crate::recovery::backup::checksum::Hasher;
-use crate::recovery::backup::{BackupFile, BackupInfo, BackupTarget, origin_file, upload};
+use crate::recovery::backup::upload::upload;
+use crate::recovery::backup::{BackupFile, BackupInfo, BackupTarget, origin_file};
 use crate::recovery::testing::MemoryCluster;
 use crate::recovery::{RecoveryError, backup_cluster};
 

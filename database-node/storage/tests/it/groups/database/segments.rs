@@ -4,8 +4,8 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
 use pliantdb_core::{APPLY_VERSION, GroupId, Timestamp};
-use pliantdb_storage::group::{Handover, HandoverCommand, Position, SizeScan};
-use pliantdb_storage::shard::{Entry, RepackOperation, ShardCommand, ShardOperation};
+use pliantdb_storage::internal::group::{Handover, HandoverCommand, Position, SizeScan};
+use pliantdb_storage::internal::shard::{Entry, RepackOperation, ShardCommand, ShardOperation};
 
 use super::*;
 

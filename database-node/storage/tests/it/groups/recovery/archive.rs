@@ -1,9 +1,9 @@
 //! The recording of writes, its owner and its bound.
 
 use pliantdb_core::{APPLY_VERSION, Error};
-use pliantdb_storage::group::{GroupState, estimate_size};
-use pliantdb_storage::shard::{ArchiveRead, RecoveryOperation, ShardOutcome};
-use pliantdb_storage::store::Fault;
+use pliantdb_storage::internal::group::{GroupState, estimate_size};
+use pliantdb_storage::internal::shard::{ArchiveRead, RecoveryOperation, ShardOutcome};
+use pliantdb_storage::internal::store::Fault;
 
 use super::super::transfer::sample_log;
 use super::super::{GROUP, at, replicated, shard};

@@ -1,10 +1,10 @@
 //! The blocks of a base.
 
-use pliantdb_storage::encryption::SecretKey;
-use pliantdb_storage::group::GroupState;
-use pliantdb_storage::memory::MemoryPlan;
-use pliantdb_storage::recovery::block;
-use pliantdb_storage::store::{EncryptedStore, OrderedStore, RocksStore};
+use pliantdb_storage::internal::SecretKey;
+use pliantdb_storage::internal::group::GroupState;
+use pliantdb_storage::internal::memory::MemoryPlan;
+use pliantdb_storage::internal::recovery::block;
+use pliantdb_storage::internal::store::{EncryptedStore, OrderedStore, RocksStore};
 
 use super::super::GROUP;
 use super::{Base, Node, ids};

@@ -6,7 +6,9 @@ use pliantdb_core::{
     DocumentAction, Emitted, IndexedDocument, Key, Listing, Operation, Request, RequestId, Response, Subslot,
     Timestamp, ViewEntry, ViewId,
 };
-use pliantdb_storage::shard::{Decision, Plan, ShardOperation, TransactionId, Votes, operation_slot};
+use pliantdb_storage::internal::shard::{
+    Decision, Plan, ShardOperation, TransactionId, Votes, operation_slot,
+};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use pliantdb_core::APPLY_VERSION;
-use pliantdb_storage::encryption::SecretKey;
-use pliantdb_storage::group::{GroupState, clean_up, install, stage};
-use pliantdb_storage::memory::MemoryPlan;
-use pliantdb_storage::shard::{EntryResult, RecoveryOperation, ShardOutcome};
-use pliantdb_storage::store::{Batch, EncryptedStore, OrderedStore, RocksStore, Tables};
+use pliantdb_storage::internal::SecretKey;
+use pliantdb_storage::internal::group::{GroupState, clean_up, install, stage};
+use pliantdb_storage::internal::memory::MemoryPlan;
+use pliantdb_storage::internal::shard::{EntryResult, RecoveryOperation, ShardOutcome};
+use pliantdb_storage::internal::store::{Batch, EncryptedStore, OrderedStore, RocksStore, Tables};
 
 use super::super::interrupted::InterruptibleStore;
 use super::super::transfer::chunks;
@@ -169,7 +169,7 @@ fn an_ingested_batch_skips_futile_compression_only_while_space_is_plentiful() {
         let directory = tempfile::tempdir().unwrap();
         let store = RocksStore::create_state(directory.path(), MemoryPlan::for_limit(0)).unwrap();
         store
-            .tune(free_bytes, pliantdb_storage::store::Workload::default())
+            .tune(free_bytes, pliantdb_storage::internal::store::Workload::default())
             .unwrap();
         let mut puts = Batch::default();
         puts.put(b"key", vec![0; 50_000]);

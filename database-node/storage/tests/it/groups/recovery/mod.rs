@@ -12,11 +12,11 @@ use std::ops::Range;
 use pliantdb_core::{
     Body, DocumentAction, DocumentChange, Emitted, Operation, Precondition, Subslot, Timestamp,
 };
-use pliantdb_storage::DatabaseMetadata;
-use pliantdb_storage::recovery::SegmentLayout;
-use pliantdb_storage::recovery::block::{self, MetadataReplay};
-use pliantdb_storage::shard::{RecoveryOperation, ShardRead, ShardResponse, ShardSnapshot};
-use pliantdb_storage::store::{Change, MemoryStore, OrderedStore};
+use pliantdb_storage::internal::DatabaseMetadata;
+use pliantdb_storage::internal::recovery::block::MetadataReplay;
+use pliantdb_storage::internal::recovery::{SegmentLayout, block};
+use pliantdb_storage::internal::shard::{RecoveryOperation, ShardRead, ShardResponse, ShardSnapshot};
+use pliantdb_storage::internal::store::{Change, MemoryStore, OrderedStore};
 
 use super::shard;
 use crate::store::Entries;

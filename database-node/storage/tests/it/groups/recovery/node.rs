@@ -3,16 +3,16 @@
 use std::sync::Arc;
 
 use pliantdb_core::{APPLY_VERSION, Command, GroupId, Operation, Response, Subslot, Timestamp};
-use pliantdb_storage::DatabaseId;
-use pliantdb_storage::group::{
+use pliantdb_storage::internal::DatabaseId;
+use pliantdb_storage::internal::group::{
     GroupState, Handover, HandoverCommand, LogEntry, Position, hand_over, released_to,
 };
-use pliantdb_storage::recovery::block;
-use pliantdb_storage::shard::{
+use pliantdb_storage::internal::recovery::block;
+use pliantdb_storage::internal::shard::{
     ArchiveRead, Entry, EntryResult, RecoveryOperation, ShardCommand, ShardOperation, ShardOutcome,
     ShardSnapshot,
 };
-use pliantdb_storage::store::{MemoryStore, OrderedStore};
+use pliantdb_storage::internal::store::{MemoryStore, OrderedStore};
 
 use super::super::{GROUP, at, read_all, shard};
 use super::{Base, SLOTS, all_slots, put, transact};

@@ -1,10 +1,10 @@
 //! Exports, the archive and restores with packed segments.
 
 use pliantdb_core::APPLY_VERSION;
-use pliantdb_storage::group::{GroupState, clean_up};
-use pliantdb_storage::recovery::block;
-use pliantdb_storage::shard::{RecoveryOperation, RepackOperation, ShardOperation, ShardOutcome};
-use pliantdb_storage::store::{Change, MemoryStore, OrderedStore};
+use pliantdb_storage::internal::group::{GroupState, clean_up};
+use pliantdb_storage::internal::recovery::block;
+use pliantdb_storage::internal::shard::{RecoveryOperation, RepackOperation, ShardOperation, ShardOutcome};
+use pliantdb_storage::internal::store::{Change, MemoryStore, OrderedStore};
 
 use super::super::{GROUP, replicated};
 use super::{Base, Node, all_slots, ids, subslot};

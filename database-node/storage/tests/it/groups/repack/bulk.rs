@@ -2,10 +2,10 @@
 
 use pliantdb_core::{APPLY_VERSION, Body, Command, DocumentAction, DocumentChange};
 use pliantdb_storage::StorageError;
-use pliantdb_storage::group::GroupState;
-use pliantdb_storage::memory::MemoryPlan;
-use pliantdb_storage::shard::{Entry, RepackOperation, ShardOperation};
-use pliantdb_storage::store::{Fault, MemoryStore, OrderedStore, RocksStore};
+use pliantdb_storage::internal::group::GroupState;
+use pliantdb_storage::internal::memory::MemoryPlan;
+use pliantdb_storage::internal::shard::{Entry, RepackOperation, ShardOperation};
+use pliantdb_storage::internal::store::{Fault, MemoryStore, OrderedStore, RocksStore};
 use rand::prelude::*;
 
 use super::twin::contents;

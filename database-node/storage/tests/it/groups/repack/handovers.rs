@@ -3,8 +3,10 @@
 use std::sync::Arc;
 
 use pliantdb_core::{APPLY_VERSION, GroupId, RequestId, Timestamp};
-use pliantdb_storage::group::{GroupState, Handover, HandoverCommand, Position, hand_over, released_to};
-use pliantdb_storage::shard::{Decision, Prepared, RepackOperation, ShardOperation, ShardOutcome};
+use pliantdb_storage::internal::group::{
+    GroupState, Handover, HandoverCommand, Position, hand_over, released_to,
+};
+use pliantdb_storage::internal::shard::{Decision, Prepared, RepackOperation, ShardOperation, ShardOutcome};
 
 use super::{Replica, begin, boundaries, filled, id_in, part, put, subslot, transaction, write};
 use crate::groups::{GROUP, read_all, shard};

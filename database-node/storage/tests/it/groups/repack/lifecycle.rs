@@ -4,11 +4,13 @@ use pliantdb_core::{
     APPLY_VERSION, Body, Command, DocumentAction, DocumentChange, RequestId, Response, SEGMENTS_VERSION,
     Subslot,
 };
-use pliantdb_storage::shard::RepackOperation::{Abort, Begin, Commit, Step};
-use pliantdb_storage::shard::{
+use pliantdb_storage::internal::shard::RepackOperation::{Abort, Begin, Commit, Step};
+use pliantdb_storage::internal::shard::{
     EntryResult, Prepared, ShardOperation, ShardOutcome, ShardRead, ShardResponse,
 };
-use pliantdb_storage::store::{Batch, Durability, Fault, KeyRange, MemoryStore, OrderedStore, Tables};
+use pliantdb_storage::internal::store::{
+    Batch, Durability, Fault, KeyRange, MemoryStore, OrderedStore, Tables,
+};
 use rand::distr::{Alphanumeric, SampleString};
 use rand::prelude::*;
 

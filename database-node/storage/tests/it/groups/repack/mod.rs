@@ -13,13 +13,13 @@ use pliantdb_core::{
     APPLY_VERSION, Body, Command, DocumentAction, DocumentChange, Expiry, KeyAction, KeyCondition, Operation,
     Precondition, Request, RequestId, Response, Subslot, Timestamp, ViewDefinition, ViewPolicy, WriteAction,
 };
-use pliantdb_storage::group::{GroupState, LogEntry};
-use pliantdb_storage::machine::CommandResult;
-use pliantdb_storage::shard::{
+use pliantdb_storage::internal::group::{GroupState, LogEntry};
+use pliantdb_storage::internal::machine::CommandResult;
+use pliantdb_storage::internal::shard::{
     Action, Entry, EntryResult, Part, RepackOperation, STEP_BYTES, ShardCommand, ShardOperation,
     ShardOutcome, TransactionId,
 };
-use pliantdb_storage::store::{MemoryStore, OrderedStore};
+use pliantdb_storage::internal::store::{MemoryStore, OrderedStore};
 
 use super::{GROUP, at, create, shard};
 

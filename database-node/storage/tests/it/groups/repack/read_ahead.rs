@@ -1,9 +1,9 @@
 //! The caches of bulk steps.
 
 use pliantdb_core::{Body, Command, DocumentAction, DocumentChange, Operation};
-use pliantdb_storage::memory::MemoryPlan;
-use pliantdb_storage::shard::{Entry, RepackOperation, ShardOperation};
-use pliantdb_storage::store::{Fault, MemoryStore, OrderedStore, RocksStore};
+use pliantdb_storage::internal::memory::MemoryPlan;
+use pliantdb_storage::internal::shard::{Entry, RepackOperation, ShardOperation};
+use pliantdb_storage::internal::store::{Fault, MemoryStore, OrderedStore, RocksStore};
 use rand::prelude::*;
 
 use super::{Replica, begin, filled, put, write};

@@ -2,8 +2,8 @@
 
 use pliantdb_core::{DocumentAction, DocumentChange, Rejection};
 use pliantdb_query::SHARD_BY_VIEW;
-use pliantdb_storage::shard::RepackOperation;
-use pliantdb_storage::store::MemoryStore;
+use pliantdb_storage::internal::shard::RepackOperation;
+use pliantdb_storage::internal::store::MemoryStore;
 
 use super::{Replica, begin, declared_view, filled, is_schema_record, put, schema_change, write};
 use crate::groups::{data, shard};

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::mem;
 
 use pliantdb_core::{APPLY_VERSION, Command, Operation, Request, RequestId, Timestamp};
-use pliantdb_storage::group::{install, stage};
-use pliantdb_storage::shard::{
+use pliantdb_storage::internal::group::{install, stage};
+use pliantdb_storage::internal::shard::{
     Decision, Entry, EntryResult, RepackOperation, ShardOperation, ShardOutcome, TransactionId,
 };
-use pliantdb_storage::store::{EncryptedStore, MemoryStore, OrderedStore};
+use pliantdb_storage::internal::store::{EncryptedStore, MemoryStore, OrderedStore};
 use proptest::strategy::{Strategy, ValueTree};
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 use rand::prelude::*;
@@ -101,7 +101,7 @@ impl<S: OrderedStore> Run<S> {
             2 => self.resolve(),
             3 => {
                 self.decided.push(transaction);
-                let prepared = Some(pliantdb_storage::shard::Prepared::default());
+                let prepared = Some(pliantdb_storage::internal::shard::Prepared::default());
                 self.propose(ShardOperation::Commit {
                     transaction,
                     part: part(&[home]),
@@ -308,7 +308,7 @@ fn repacked_shard_matches_its_twin_for_all_seeds() {
 #[cfg(feature = "mistakes")]
 #[test]
 fn comparison_detects_the_seeded_bugs() {
-    use pliantdb_storage::shard::seeded_bugs::{SeededBug, inject};
+    use pliantdb_storage::internal::shard::seeded_bugs::{SeededBug, inject};
 
     for bug in [
         SeededBug::MirrorSkipsPuts,

@@ -26,7 +26,7 @@ use std::time::Duration;
 
 use pliantdb_core::GroupId;
 use pliantdb_core::admin::rebalance::Blocked;
-use pliantdb_storage::store::OrderedStore;
+use pliantdb_storage::internal::store::OrderedStore;
 
 pub use progress::RebalanceProgress;
 pub(super) use repacks::DonorState;

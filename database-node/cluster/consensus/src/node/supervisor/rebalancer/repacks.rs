@@ -3,8 +3,8 @@
 use pliantdb_core::admin::display;
 use pliantdb_core::{DatabaseName, GroupId, Subslot};
 use pliantdb_planner::repack_space;
-use pliantdb_storage::shard::SegmentStatus;
-use pliantdb_storage::store::OrderedStore;
+use pliantdb_storage::internal::shard::SegmentStatus;
+use pliantdb_storage::internal::store::OrderedStore;
 
 use super::executor::STALL_TIMEOUT;
 use super::view::View;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use pliantdb_core::GroupId;
-use pliantdb_storage::store::OrderedStore;
+use pliantdb_storage::internal::store::OrderedStore;
 use serde::{Deserialize, Serialize};
 
 use super::view::View;
