@@ -13,7 +13,7 @@
 //! - `backend`: standalone, clustered or remote databases, and their task queue
 //! - `cluster`: membership, routing, and requests across shards
 //! - `execution`: executes work on a local database
-//! - `backup_place`: backup destinations
+//! - `backup_destination`: backup destinations
 //! - `telemetry`: metrics, logs and traces
 //! - `limits`: memory and file descriptors
 //! - `security`: certificates, keys, tokens and login sessions
@@ -23,7 +23,7 @@
 
 mod access;
 mod backend;
-mod backup_place;
+mod backup_destination;
 mod cli;
 mod cluster;
 pub mod config;

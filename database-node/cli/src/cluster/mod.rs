@@ -319,7 +319,7 @@ fn promote(args: &PromoteArgs, out: Output) -> Result<(), Failure> {
         force: args.force,
         old_leader_is_gone: args.old_leader_is_gone,
         accept_split_brain: args.accept_split_brain,
-        alone: args.unsafe_recovery,
+        unsafe_recovery: args.unsafe_recovery,
     };
     // Without a node name, only the forced failover count shows that the promotion happened.
     let before = if args.force && args.name.is_none() {

@@ -201,7 +201,7 @@ pub struct DatabaseStatus {
 pub enum Bootstrap {
     /// Bootstrap a new cluster with the node's existing databases.
     #[serde(rename = "bootstrap")]
-    Found,
+    NewCluster,
     /// Join an existing cluster through these seed nodes, given as `host:port`. At least one is required.
     Join(Vec<String>),
 }
@@ -265,9 +265,9 @@ pub struct Promotion {
     #[serde(default)]
     pub accept_split_brain: bool,
     /// Unsafe recovery after a majority of the meta group is permanently lost: the node continues on its own. Send the
-    /// request directly to that node. In JSON, it is `unsafeRecovery`.
-    #[serde(default, rename = "unsafeRecovery")]
-    pub alone: bool,
+    /// request directly to that node.
+    #[serde(default)]
+    pub unsafe_recovery: bool,
 }
 
 /// The response to a mode change or promotion.
@@ -413,7 +413,7 @@ mod tests {
         assert_eq!(serde_json::to_string(&join).unwrap(), r#"{"join":["db-1:6482"]}"#);
         assert_eq!(
             serde_json::from_str::<Bootstrap>(r#""bootstrap""#).unwrap(),
-            Bootstrap::Found
+            Bootstrap::NewCluster
         );
         let failover = Failover {
             policy: FailoverPolicy::Automatic,
@@ -425,7 +425,7 @@ mod tests {
 
     #[test]
     fn bootstrap_and_unsafe_recovery_have_their_documented_names() {
-        assert_eq!(serde_json::to_value(Bootstrap::Found).unwrap(), "bootstrap");
+        assert_eq!(serde_json::to_value(Bootstrap::NewCluster).unwrap(), "bootstrap");
         let promotion: Promotion = serde_json::from_str(r#"{"unsafeRecovery": true}"#).unwrap();
         assert_eq!(serde_json::to_value(promotion).unwrap()["unsafeRecovery"], true);
     }

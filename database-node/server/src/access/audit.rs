@@ -12,7 +12,7 @@ use pliantdb_core::protocol::{AccountsRequest, ServerRequest};
 use pliantdb_core::sync::{Mutex, MutexGuard};
 use serde::Serialize;
 
-use crate::backup_place;
+use crate::backup_destination;
 
 /// The audit log cannot be opened.
 #[derive(Debug, thiserror::Error)]
@@ -107,7 +107,7 @@ impl AuditedAction {
                     return None;
                 }
             },
-            ServerRequest::Backup { to } => account("backup", backup_place::redact(to)),
+            ServerRequest::Backup { to } => account("backup", backup_destination::redact(to)),
             ServerRequest::Databases
             | ServerRequest::Nodes { .. }
             | ServerRequest::OpenDatabase { schema: None, .. }

@@ -32,7 +32,7 @@ pub(crate) use remote::Remote;
 pub(crate) use standalone::Standalone;
 use storage_api::{StorageRequest, StorageResponse};
 
-use crate::backup_place::{self, backup_error};
+use crate::backup_destination::{self, backup_error};
 use crate::cluster::node::{ClusterNode, QueueHandler};
 use crate::execution::boxing::boxed;
 use crate::execution::executor::{MAX_PAGE_BYTES, is_too_large, read_snapshot};
@@ -414,7 +414,7 @@ impl Databases {
                 _ => Err(Error::unexpected_response()),
             };
         }
-        let target = tokio::task::spawn_blocking(move || backup_place::open(&to)).await;
+        let target = tokio::task::spawn_blocking(move || backup_destination::open(&to)).await;
         let target = target.map_err(|_| Error::Closed)?.map_err(backup_error)?;
         if let Self::Clustered(node, _) = self {
             node.check_upgraded()?;

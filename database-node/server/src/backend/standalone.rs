@@ -12,7 +12,7 @@ use pliantdb_storage::internal::backup::{PreparedBackup, prepare};
 use pliantdb_storage::{AsyncDatabase, AsyncStorage, Storage};
 
 use crate::backend::queue::Broker;
-use crate::backup_place::backup_error;
+use crate::backup_destination::backup_error;
 use crate::execution::executor::Executor;
 use crate::execution::work::Served;
 use crate::execution::write_calls::{CallTarget, WriteCalls};

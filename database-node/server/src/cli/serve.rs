@@ -135,7 +135,7 @@ impl ServeArgs {
             Settings::load_with_identity(self.inputs.clone(), self.identity.clone(), self.config.as_deref())
                 .map_err(Failure::usage)?;
         // Unknown variables are ignored, but without this one every new node would bootstrap a cluster of its own.
-        if env::var_os("PLIANT_AWAIT_FORMATION").is_some() && self.inputs.await_formation.is_none() {
+        if env::var_os("PLIANT_AWAIT_FORMATION").is_some() && self.inputs.await_bootstrap.is_none() {
             return Err(Failure::usage(
                 "PLIANT_AWAIT_FORMATION is set, but is no longer read; rename it to PLIANT_AWAIT_BOOTSTRAP",
             ));
@@ -187,7 +187,7 @@ pub(crate) fn serve(args: ServeArgs, configure: impl FnOnce(Builder) -> Builder)
         || settings
             .clustering
             .as_ref()
-            .is_some_and(|clustering| clustering.forming != BootstrapMode::Found);
+            .is_some_and(|clustering| clustering.bootstrap_mode != BootstrapMode::NewCluster);
     let server = {
         // `configure` may need the runtime or may block, so it runs outside any task.
         let _entered = runtime.enter();

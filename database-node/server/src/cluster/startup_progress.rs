@@ -27,7 +27,7 @@ impl fmt::Display for Stage {
                 "the node is waiting for an instruction to bootstrap or join a cluster: POST \
                  /admin/v1/cluster/bootstrap"
             }
-            Self::Bootstrapping(Bootstrap::Found) => "the node is bootstrapping a cluster",
+            Self::Bootstrapping(Bootstrap::NewCluster) => "the node is bootstrapping a cluster",
             Self::Bootstrapping(Bootstrap::Join(_)) => "the node is joining a cluster",
         })
     }
@@ -68,7 +68,7 @@ impl StartupProgress {
         let mut result = Ok(());
         self.0.send_if_modified(|stage| {
             let accepted = match stage {
-                Stage::Awaiting { has_databases } => !*has_databases || instruction == Bootstrap::Found,
+                Stage::Awaiting { has_databases } => !*has_databases || instruction == Bootstrap::NewCluster,
                 Stage::Opening | Stage::Bootstrapping(_) => false,
             };
             if accepted {
@@ -89,7 +89,7 @@ mod tests {
     #[tokio::test]
     async fn accepts_one_instruction_while_waiting() {
         let startup = StartupProgress::default();
-        assert_eq!(startup.instruct(Bootstrap::Found), Err(Stage::Opening));
+        assert_eq!(startup.instruct(Bootstrap::NewCluster), Err(Stage::Opening));
         let awaiting = Stage::Awaiting { has_databases: true };
         let instructing = async {
             while startup.stage() != awaiting {
@@ -100,13 +100,13 @@ mod tests {
                 Err(awaiting),
                 "joining would lose the node's databases"
             );
-            assert_eq!(startup.instruct(Bootstrap::Found), Ok(()));
+            assert_eq!(startup.instruct(Bootstrap::NewCluster), Ok(()));
             assert_eq!(
-                startup.instruct(Bootstrap::Found),
-                Err(Stage::Bootstrapping(Bootstrap::Found))
+                startup.instruct(Bootstrap::NewCluster),
+                Err(Stage::Bootstrapping(Bootstrap::NewCluster))
             );
         };
         let (received, ()) = tokio::join!(startup.wait_for_instruction(true), instructing);
-        assert_eq!(received, Bootstrap::Found);
+        assert_eq!(received, Bootstrap::NewCluster);
     }
 }

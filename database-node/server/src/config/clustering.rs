@@ -36,7 +36,7 @@ pub struct Clustering {
     /// User-defined attributes, such as the zone.
     pub attributes: BTreeMap<String, String>,
     /// How the node becomes a member. Ignored once it is one.
-    pub forming: BootstrapMode,
+    pub bootstrap_mode: BootstrapMode,
     /// The name of the cluster, if this node bootstraps it.
     pub cluster: String,
     /// The source of the certificate for traffic between nodes.
@@ -47,7 +47,7 @@ pub struct Clustering {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum BootstrapMode {
     /// Bootstraps a new cluster.
-    Found,
+    NewCluster,
     /// Joins a cluster through these seed nodes, each as `host:port`.
     Join(Vec<String>),
     /// Waits for an instruction on the admin listener.
@@ -156,7 +156,7 @@ pub(super) fn check(inputs: &Inputs) -> Result<Option<Clustering>, ConfigError> 
         attributes: attributes(inputs)?,
         cluster: cluster_name(inputs.cluster_name.as_deref())?,
         listen,
-        forming: bootstrap_mode,
+        bootstrap_mode,
         certificate,
     }))
 }
@@ -168,7 +168,7 @@ fn bootstrap_mode(inputs: &Inputs, certificate: &NodeCertificate) -> Result<Boot
         return Err(invalid_value("joinTokenFile", &file.to_string_lossy(), hint));
     }
     let join = inputs.join.as_deref().unwrap_or_default();
-    if inputs.await_formation == Some(true) {
+    if inputs.await_bootstrap == Some(true) {
         let has_authentication = inputs.token_file.is_some() || inputs.jwt_audience.is_some();
         let hint = match (join, has_certificate, has_authentication) {
             ([], true, true) => return Ok(BootstrapMode::Await),
@@ -189,7 +189,7 @@ fn bootstrap_mode(inputs: &Inputs, certificate: &NodeCertificate) -> Result<Boot
     if join.is_empty() {
         return match inputs.join_token_file {
             Some(_) => Err(incomplete("joinTokenFile", "join")),
-            None => Ok(BootstrapMode::Found),
+            None => Ok(BootstrapMode::NewCluster),
         };
     }
     let invalid = |value: &str| invalid_value("join", value, SEED_HINT);
@@ -207,7 +207,7 @@ fn first_given(inputs: &Inputs) -> Option<&'static str> {
         ("advertise", inputs.advertise.is_some()),
         ("nodeName", inputs.node_name.is_some()),
         ("nodeAttributes", inputs.node_attributes.is_some()),
-        ("awaitBootstrap", inputs.await_formation == Some(true)),
+        ("awaitBootstrap", inputs.await_bootstrap == Some(true)),
         ("clusterName", inputs.cluster_name.is_some()),
         ("nodesCertificateFile", inputs.nodes_certificate_file.is_some()),
         ("nodesKeyFile", inputs.nodes_key_file.is_some()),

@@ -87,13 +87,12 @@ pub struct Inputs {
     /// The destinations that clients may back up to, including their subpaths: directories, or URLs such as
     /// s3://bucket/path [default: none]
     #[arg(
-        long = "backup-destinations",
+        long,
         env = "PLIANT_BACKUP_DESTINATIONS",
         value_name = "DESTINATION,…",
         value_delimiter = ','
     )]
-    #[serde(rename = "backupDestinations")]
-    pub backup_places: Option<Vec<String>>,
+    pub backup_destinations: Option<Vec<String>>,
 
     /// Refuse writes when the free disk space drops below this [default: 5% of the disk, from 64Mi to 1Gi]
     #[arg(long, env = "PLIANT_MIN_FREE_SPACE", value_name = "BYTES")]
@@ -173,15 +172,14 @@ pub struct Inputs {
     /// Wait for an instruction on --admin-listen to bootstrap or join a cluster; ignored once the node is a member
     /// [default: false]
     #[arg(
-        long = "await-bootstrap",
+        long,
         env = "PLIANT_AWAIT_BOOTSTRAP",
         value_name = "BOOL",
         num_args = 0..=1,
         require_equals = true,
         default_missing_value = "true"
     )]
-    #[serde(rename = "awaitBootstrap")]
-    pub await_formation: Option<bool>,
+    pub await_bootstrap: Option<bool>,
 
     /// The name of the cluster, if this node bootstraps it [default: pliantdb]
     #[arg(long, env = "PLIANT_CLUSTER_NAME", value_name = "NAME")]
@@ -221,7 +219,7 @@ impl Inputs {
             audit_log: self.audit_log.or(other.audit_log),
             master_key_file: self.master_key_file.or(other.master_key_file),
             max_body_size: self.max_body_size.or(other.max_body_size),
-            backup_places: self.backup_places.or(other.backup_places),
+            backup_destinations: self.backup_destinations.or(other.backup_destinations),
             min_free_space: self.min_free_space.or(other.min_free_space),
             log_format: self.log_format.or(other.log_format),
             log_level: self.log_level.or(other.log_level),
@@ -238,7 +236,7 @@ impl Inputs {
             node_attributes: self.node_attributes.or(other.node_attributes),
             join: self.join.or(other.join),
             join_token_file: self.join_token_file.or(other.join_token_file),
-            await_formation: self.await_formation.or(other.await_formation),
+            await_bootstrap: self.await_bootstrap.or(other.await_bootstrap),
             cluster_name: self.cluster_name.or(other.cluster_name),
             nodes_certificate_file: self.nodes_certificate_file.or(other.nodes_certificate_file),
             nodes_key_file: self.nodes_key_file.or(other.nodes_key_file),

@@ -59,7 +59,7 @@ pub struct Settings {
     /// The maximum size of an HTTP body or a QUIC or WebSocket message, in bytes.
     pub max_body_size: usize,
     /// The destinations that clients may back up to, including their subpaths.
-    pub backup_places: Vec<String>,
+    pub backup_destinations: Vec<String>,
     /// The bytes that must stay free on the disk. `None` uses the storage's default.
     pub min_free_space: Option<u64>,
     /// The log format.
@@ -205,7 +205,7 @@ impl Settings {
             audit_log: inputs.audit_log,
             master_key_file: inputs.master_key_file,
             max_body_size: body_size(inputs.max_body_size.unwrap_or_else(default_body_size))?,
-            backup_places: inputs.backup_places.unwrap_or_default(),
+            backup_destinations: inputs.backup_destinations.unwrap_or_default(),
             min_free_space: inputs.min_free_space.map(Quantity::bytes),
             log_format: inputs.log_format.unwrap_or(LogFormat::Text),
             log_level: inputs.log_level.unwrap_or(LogLevel::Info),
@@ -224,7 +224,8 @@ impl Settings {
         check_provider(&settings)?;
         // An existing data directory or the cluster being joined may have users, so those cases are checked later.
         let clustering = settings.clustering.as_ref();
-        let joins = clustering.is_some_and(|clustering| matches!(clustering.forming, BootstrapMode::Join(_)));
+        let joins =
+            clustering.is_some_and(|clustering| matches!(clustering.bootstrap_mode, BootstrapMode::Join(_)));
         if !settings.has_authentication() && !joins && !settings.data.exists() {
             settings.check_loopback()?;
         }
@@ -449,7 +450,7 @@ mod tests {
                 audit_log: Some("/a".into()),
                 master_key_file: Some("/k".into()),
                 max_body_size: 1 << 20,
-                backup_places: vec!["/backups".to_owned(), "s3://bucket/db".to_owned()],
+                backup_destinations: vec!["/backups".to_owned(), "s3://bucket/db".to_owned()],
                 min_free_space: Some(5000),
                 log_format: LogFormat::Json,
                 log_level: LogLevel::Debug,

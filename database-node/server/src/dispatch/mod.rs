@@ -40,7 +40,7 @@ use pliantdb_storage::internal::Found;
 use crate::access::audit::AuditedAction;
 use crate::access::{Caller, accounts};
 use crate::backend::{Databases, HeldSnapshot, Messages, STORAGE_API};
-use crate::backup_place;
+use crate::backup_destination;
 use crate::dispatch::response_cache::ResponseCache;
 use crate::execution::detach::DetachOnDrop;
 use crate::execution::keyed_locks::KeyedLocks;
@@ -56,7 +56,7 @@ pub(crate) struct Dispatcher {
     databases: Databases,
     schemas: Arc<Schemas>,
     /// The allowed backup destinations.
-    backup_places: Vec<String>,
+    backup_destinations: Vec<String>,
     declared: declared::SchemaCache,
     rate_limits: rate_limit::RateLimits,
     admission: WriteAdmission,
@@ -89,7 +89,7 @@ impl Dispatcher {
     pub(crate) fn new(
         databases: Databases,
         schemas: Arc<Schemas>,
-        backup_places: Vec<String>,
+        backup_destinations: Vec<String>,
         responses: ResponseCache,
         live: live::LiveResults,
         request_timeout: Duration,
@@ -97,7 +97,7 @@ impl Dispatcher {
         Self {
             databases,
             schemas,
-            backup_places,
+            backup_destinations,
             declared: declared::SchemaCache::default(),
             contended: KeyedLocks::new(),
             rate_limits: rate_limit::RateLimits::default(),
@@ -396,7 +396,7 @@ impl Dispatcher {
 
     /// Backs up all databases. A started backup continues if the request is cancelled.
     async fn back_up(&self, to: String) -> Result<BackupSummary, Error> {
-        backup_place::check(&self.backup_places, &to)?;
+        backup_destination::check(&self.backup_destinations, &to)?;
         self.databases.back_up(to).await
     }
 }

@@ -119,7 +119,7 @@ impl App {
             dispatcher: Arc::new(Dispatcher::new(
                 databases.clone(),
                 schemas,
-                settings.backup_places.clone(),
+                settings.backup_destinations.clone(),
                 ResponseCache::new(
                     databases.clone(),
                     capacity.memory,

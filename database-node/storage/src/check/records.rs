@@ -133,7 +133,7 @@ impl<'a> RecordChecker<'a> {
                     .first_chunk()
                     .and_then(|id| self.databases.get_mut(&u32::from_be_bytes(*id)))
                 {
-                    state.makeup = metadata.into();
+                    state.metadata = metadata.into();
                 }
             }),
             keys::ACCOUNTS => accounts::decode(rest, value).map(drop),

@@ -24,7 +24,7 @@ pub(super) fn check(snapshot: &impl Snapshot, report: &mut CheckReport) -> Resul
             SegmentMap::read(snapshot, entry.into())?,
             metadata.unwrap_or_default(),
         );
-        for record in &state.makeup.views {
+        for record in &state.metadata.views {
             if matches!(record.state, ViewState::Failed(_)) {
                 continue;
             }

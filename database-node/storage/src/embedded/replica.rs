@@ -108,7 +108,7 @@ impl Database {
     pub fn has_declared_builds(&self) -> bool {
         self.engine
             .state(self.name())
-            .is_ok_and(|state| state.makeup.declared_builds().next().is_some())
+            .is_ok_and(|state| state.metadata.declared_builds().next().is_some())
     }
 
     /// Proposes pending maintenance: entries for views that are being built, and the removal of expired values, changes

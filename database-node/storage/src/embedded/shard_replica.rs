@@ -94,7 +94,7 @@ impl<'d> ShardReplica<'d> {
                 keys: Vec::new(),
             };
             for view in state
-                .makeup
+                .metadata
                 .eager_views(collection)
                 .filter(|view| view.definition.policy == ViewPolicy::Unique)
             {

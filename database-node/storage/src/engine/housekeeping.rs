@@ -95,7 +95,7 @@ fn run<S: OrderedStore>(
         let is_busy = engine
             .databases()
             .iter()
-            .any(|(_, state)| state.makeup.declared_builds().next().is_some());
+            .any(|(_, state)| state.metadata.declared_builds().next().is_some());
         match wakeups.recv_timeout(if is_busy {
             interval.min(BUILD_INTERVAL)
         } else {
@@ -184,7 +184,7 @@ fn trim<S: OrderedStore>(
     let retention = u64::try_from(retention.as_millis()).unwrap_or(u64::MAX);
     let before = Timestamp::at_millis(engine.log_clock.now_ms().saturating_sub(retention));
     // Start after the trimmed changes, to avoid scanning their tombstones.
-    let before_first = Timestamp::from_bits(state.makeup.changes_from.bits().saturating_sub(1));
+    let before_first = Timestamp::from_bits(state.metadata.changes_from.bits().saturating_sub(1));
     let (snapshot, stored) = engine.snapshot_with(state.clone())?;
     let oldest = Changes::after(&snapshot, &stored.segments, before_first)?.next()?;
     drop(snapshot);

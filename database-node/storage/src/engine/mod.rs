@@ -190,7 +190,7 @@ impl<S: OrderedStore> Engine<S> {
             .get(name)
             .ok_or_else(|| Error::UnknownDatabase(name.clone()))?;
         Ok(state
-            .makeup
+            .metadata
             .views
             .iter()
             .any(|view| view.definition.policy != ViewPolicy::Lazy))
@@ -203,7 +203,7 @@ impl<S: OrderedStore> Engine<S> {
     ) -> Result<(StoredDatabase, Arc<Schematic>), Error> {
         // Read the state first: schema code is always registered before the database gets that schema.
         let state = self.state(name)?;
-        let schematic = self.schemas.current(state.entry.id, &state.makeup);
+        let schematic = self.schemas.current(state.entry.id, &state.metadata);
         Ok((state, schematic))
     }
 
@@ -296,14 +296,14 @@ impl<S: OrderedStore> Engine<S> {
         // A failed view is retried once per process.
         let retry_failed_views = !before.was_opened();
         let is_known = |view: &ViewDefinition| {
-            let known = state.makeup.view(&view.collection, &view.name);
+            let known = state.metadata.view(&view.collection, &view.name);
             known.is_some_and(|known| {
                 known.definition == *view
                     && !(retry_failed_views && matches!(known.state, ViewState::Failed(_)))
             })
         };
-        let is_current = state.makeup.schema.as_ref() == Some(&schema)
-            && views.len() == state.makeup.rust_views().count()
+        let is_current = state.metadata.schema.as_ref() == Some(&schema)
+            && views.len() == state.metadata.rust_views().count()
             && views.iter().all(is_known);
         // Register first, so that no reader sees the views without their code.
         let schematic = Arc::new(schematic);
@@ -335,12 +335,12 @@ impl<S: OrderedStore> Engine<S> {
         if schematic.name().is_some() {
             self.schemas.register(state.entry.id, &Arc::new(schematic));
         }
-        Ok(self.schemas.versions(state.entry.id).has(&state.makeup))
+        Ok(self.schemas.versions(state.entry.id).has(&state.metadata))
     }
 
     /// Returns the name and views of a database's schema, if it has one.
     pub(crate) fn schema(&self, name: &DatabaseName) -> Result<Option<SchemaOffer>, Error> {
-        let metadata = self.state(name)?.state.makeup;
+        let metadata = self.state(name)?.state.metadata;
         Ok(metadata.schema.clone().map(|name| SchemaOffer {
             name,
             views: metadata

@@ -80,7 +80,7 @@ impl PointInTime {
         Ok(Self {
             extent: scope.extent(entry),
             declared: captured.declared.get(&SnapshotReader(snapshot), &state)?,
-            views: ViewsAt::new(state.clone(), captured.known.resolve(&state.makeup), applied),
+            views: ViewsAt::new(state.clone(), captured.known.resolve(&state.metadata), applied),
             state,
             synced: captured.synced,
             now_ms: captured.now_ms,
@@ -138,7 +138,14 @@ impl PointInTime {
                 values::list(snapshot, segments, namespace, listing, self.now_ms).map(Response::Keys)
             }
             Request::Changes { from, limit, .. } => {
-                let page = feed::read(snapshot, segments, &self.state.makeup, from, self.synced, *limit);
+                let page = feed::read(
+                    snapshot,
+                    segments,
+                    &self.state.metadata,
+                    from,
+                    self.synced,
+                    *limit,
+                );
                 return page.map(Response::Changes);
             }
             Request::Query { .. }

@@ -23,7 +23,7 @@ impl<S: OrderedStore> Engine<S> {
             || matches!(self.declared(name), Ok(Some(schema)) if schema.needs_reader(changes))
             || self
                 .state(name)
-                .is_ok_and(|state| !self.failed_unique_indexes(&state.makeup, changes).is_empty())
+                .is_ok_and(|state| !self.failed_unique_indexes(&state.metadata, changes).is_empty())
     }
 
     /// The declared unique indexes of the changed collections that the state machine does not enforce.
@@ -60,7 +60,7 @@ impl<S: OrderedStore> Engine<S> {
                     let now = self.log_clock.now_ms();
                     return Err(Rejection::RequestExpired { id, now }.into());
                 }
-                let failed = self.failed_unique_indexes(&state.makeup, &changes);
+                let failed = self.failed_unique_indexes(&state.metadata, &changes);
                 let needs_reader = has_conflicted || !failed.is_empty() || schema.needs_reader(&changes);
                 let local = match (needs_reader && all_shards.is_none()).then(|| LocalReader::new(self, name))
                 {
@@ -213,7 +213,7 @@ fn document_change(
     if let Some(schema) = schematic.collection(&collection) {
         // Validate even without views: a typed collection only accepts documents of its type.
         let typed = schema.admit(&document)?;
-        for record in state.makeup.eager_views(&collection) {
+        for record in state.metadata.eager_views(&collection) {
             let Some(view) = schema
                 .view(&record.definition.name)
                 .filter(|view| *view.definition() == record.definition)
@@ -233,7 +233,7 @@ fn document_change(
     }
     let declared_views = || {
         state
-            .makeup
+            .metadata
             .eager_views(&collection)
             .filter(|view| view.is_declared())
     };

@@ -183,7 +183,7 @@ pub struct DatabaseState {
     /// The id and slot count.
     pub entry: DatabaseEntry,
     /// The schema and views.
-    pub makeup: Arc<DatabaseMetadata>,
+    pub metadata: Arc<DatabaseMetadata>,
 }
 
 /// A database without a schema.
@@ -191,7 +191,7 @@ impl From<DatabaseEntry> for DatabaseState {
     fn from(entry: DatabaseEntry) -> Self {
         Self {
             entry,
-            makeup: Arc::default(),
+            metadata: Arc::default(),
         }
     }
 }
@@ -224,7 +224,7 @@ impl StoredDatabase {
     pub(crate) fn new(segments: SegmentMap, metadata: impl Into<Arc<DatabaseMetadata>>) -> Self {
         let state = DatabaseState {
             entry: segments.extent().database,
-            makeup: metadata.into(),
+            metadata: metadata.into(),
         };
         Self { state, segments }
     }
@@ -239,7 +239,7 @@ impl StoredDatabase {
         let segments = SegmentMap::read(snapshot, self.segments.extent())?;
         // No writer knows this copy, so none would retire it.
         segments.retire_for(&self.segments);
-        Ok(Cow::Owned(Self::new(segments, Arc::clone(&self.makeup))))
+        Ok(Cow::Owned(Self::new(segments, Arc::clone(&self.metadata))))
     }
 
     /// Reads the latest value of the key that `key` computes. [`StoredDatabase::at`] has the condition on `self`.
@@ -333,7 +333,7 @@ impl Catalog {
             && !state.segments.is_retired()
             && self
                 .stored(name)
-                .is_some_and(|current| Arc::ptr_eq(&current.makeup, &state.makeup))
+                .is_some_and(|current| Arc::ptr_eq(&current.metadata, &state.metadata))
     }
 
     /// Retires this catalog, and the segment maps that `next` replaces. Call it before writing the batch that leads to `next`.
@@ -355,7 +355,7 @@ impl Catalog {
     pub(crate) fn check_local_write(&self, key: &[u8], generation: u64) -> Result<(), StorageError> {
         let (database, view) = keys::view_of(key).ok_or(StorageError::ViewGone)?;
         let has_view = |state: &&StoredDatabase| {
-            let mut views = state.makeup.views.iter();
+            let mut views = state.metadata.views.iter();
             view.get() == counts::VIEW
                 || views.any(|record| record.id == view || record.previous == Some(view))
         };

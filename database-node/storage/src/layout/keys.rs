@@ -414,7 +414,7 @@ pub(crate) fn split_entry(entry: &[u8]) -> Option<(&[u8], &[u8])> {
 }
 
 pub(crate) fn slot_of_owner(database: &DatabaseState, view_id: ViewId, key: &[u8]) -> Subslot {
-    let view = database.makeup.views.iter().find(|view| view.id == view_id);
+    let view = database.metadata.views.iter().find(|view| view.id == view_id);
     match view.and_then(|view| pliantdb_query::shard_key_of_unique(&view.definition.name, key)) {
         Some(shard_key) => database.entry.slots.subslot_of(shard_key.as_bytes()),
         None => slot_of_unique_key(database.entry, view_id, key),

@@ -33,7 +33,7 @@ impl Partitioner for DatabaseState {
     }
 
     fn has_shard_by(&self, collection: &CollectionName) -> bool {
-        self.makeup
+        self.metadata
             .eager_views(collection)
             .any(|view| view.definition.name.as_str() == SHARD_BY_VIEW)
     }

@@ -190,11 +190,11 @@ pub(crate) fn decode_partial(value: &[u8]) -> Result<Partial, StoreError> {
 }
 
 pub(crate) fn encode_metadata(metadata: &DatabaseMetadata) -> Result<Vec<u8>, StoreError> {
-    encode("makeup", metadata)
+    encode("metadata", metadata)
 }
 
 pub(crate) fn decode_metadata(value: &[u8]) -> Result<DatabaseMetadata, StoreError> {
-    decode("makeup", value)
+    decode("metadata", value)
 }
 
 pub(crate) fn encode_last_database(id: DatabaseId) -> Result<Vec<u8>, StoreError> {

@@ -102,7 +102,7 @@ impl<S: OrderedStore> Applier<'_, S> {
         if super::replay_rules::enforces_failed_indexes(self.version) {
             check_not_failed(database, action)?;
         }
-        for view in database.makeup.eager_views(collection) {
+        for view in database.metadata.eager_views(collection) {
             let entries = match action {
                 DocumentAction::Put { emitted, .. } | DocumentAction::Create { emitted, .. } => {
                     match emitted.iter().find(|emitted| emitted.view == view.id) {
@@ -188,7 +188,7 @@ fn check_not_failed(database: &StoredDatabase, action: &DocumentAction) -> Resul
             .any(|emitted| emitted.view == view.id && !emitted.entries.is_empty())
     };
     database
-        .makeup
+        .metadata
         .failed_unique_indexes()
         .find(has_keys)
         .map_or(Ok(()), |view| {

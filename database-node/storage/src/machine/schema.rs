@@ -66,9 +66,9 @@ impl<S: OrderedStore> Applier<'_, S> {
         time: Timestamp,
     ) -> Result<(), StorageError> {
         let state = self.database(database)?;
-        let mut metadata = (*state.makeup).clone();
+        let mut metadata = (*state.metadata).clone();
         let pointer = schema_records::proposed_pointer(schema, views);
-        match (pointer, schema_records::pointer(&state.makeup)) {
+        match (pointer, schema_records::pointer(&state.metadata)) {
             // The proposal was repeated.
             (Some(new), Some(current)) if new.name == current.name => return Ok(()),
             (Some(new), current) if new.version != current.map_or(0, |current| current.version) => {
@@ -98,7 +98,7 @@ impl<S: OrderedStore> Applier<'_, S> {
             }
         }
         // The Rust schema and the declared schema each replace only their own views.
-        let has_declared = schema_records::pointer(&state.makeup).is_some();
+        let has_declared = schema_records::pointer(&state.metadata).is_some();
         let is_replaced = |view: &mut ViewRecord| (has_declared && view.is_declared()) == pointer.is_some();
         let mut before: Vec<_> = metadata.views.extract_if(.., is_replaced).collect();
         for definition in views {
@@ -159,7 +159,7 @@ impl<S: OrderedStore> Applier<'_, S> {
         state: &StoredDatabase,
         new: &[ViewDefinition],
     ) -> Result<(), StorageError> {
-        let old = || state.makeup.views.iter().map(|view| &view.definition);
+        let old = || state.metadata.views.iter().map(|view| &view.definition);
         let markers = old()
             .chain(new)
             .filter(|view| view.name.as_str() == SHARD_BY_VIEW);
@@ -197,10 +197,10 @@ impl<S: OrderedStore> Applier<'_, S> {
         before: Timestamp,
     ) -> Result<(), StorageError> {
         let state = self.database(database)?;
-        if before <= state.makeup.changes_from {
+        if before <= state.metadata.changes_from {
             return Ok(());
         }
-        let mut metadata = (*state.makeup).clone();
+        let mut metadata = (*state.metadata).clone();
         metadata.changes_from = before;
         for segment in state.segments.iter() {
             self.pending

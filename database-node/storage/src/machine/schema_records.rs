@@ -112,7 +112,7 @@ pub(crate) fn read(
 }
 
 fn installed(state: &StoredDatabase) -> Option<&str> {
-    pointer_in(pointer(&state.makeup)?.name.as_str())
+    pointer_in(pointer(&state.metadata)?.name.as_str())
 }
 
 impl<S: OrderedStore> Applier<'_, S> {

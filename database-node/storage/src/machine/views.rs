@@ -208,7 +208,7 @@ impl<S: OrderedStore> Applier<'_, S> {
     ) -> Result<(), StorageError> {
         let state = self.database(database)?;
         let found = state
-            .makeup
+            .metadata
             .views
             .iter()
             .find(|view| view.id == id && view.state == ViewState::Building);
@@ -299,7 +299,7 @@ impl<S: OrderedStore> Applier<'_, S> {
         change: impl FnOnce(&mut ViewRecord) -> Option<ViewId>,
     ) -> Result<(), StorageError> {
         let state = self.database(database)?;
-        let mut metadata = (*state.makeup).clone();
+        let mut metadata = (*state.metadata).clone();
         if let Some(view) = metadata.views.iter_mut().find(|view| view.id == id)
             && let Some(previous) = change(view)
         {

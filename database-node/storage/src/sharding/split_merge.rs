@@ -93,7 +93,7 @@ fn adopt_views(
             batch.delete(Intent::key(&state.segments, transaction, slot)?);
         }
     }
-    let removed = &state.makeup.stored_views() - &adopted.stored_views();
+    let removed = &state.metadata.stored_views() - &adopted.stored_views();
     for segment in state.segments.iter() {
         for view in &removed {
             for range in keys::view_ranges(state.entry.id, segment, *view) {

@@ -48,5 +48,5 @@ pub enum StartError {
     Bind(#[from] BindError),
     /// Bootstrapping the cluster failed.
     #[error(transparent)]
-    Found(#[from] MetaRejection),
+    Bootstrap(#[from] MetaRejection),
 }

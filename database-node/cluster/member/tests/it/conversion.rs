@@ -438,7 +438,7 @@ async fn standalone_storage_cannot_join_and_is_left_unchanged() {
 const STEPS: [ConversionStep; 6] = [
     ConversionStep::Flush,
     ConversionStep::Leave,
-    ConversionStep::Found,
+    ConversionStep::WriteBootstrapData,
     ConversionStep::HandOver,
     ConversionStep::FlushState,
     ConversionStep::Arrive,

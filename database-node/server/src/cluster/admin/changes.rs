@@ -219,14 +219,18 @@ impl Cluster {
             .transpose()?;
         let is_quorum = meta.mode() == Mode::Quorum;
         match (request.force, node) {
-            (_, Some(_)) if is_quorum && !(request.force && request.alone) => Err(AdminError::Refused(
-                "quorum mode has no single leader; to choose one, set the mode to OneLeader. To recover \
+            (_, Some(_)) if is_quorum && !(request.force && request.unsafe_recovery) => {
+                Err(AdminError::Refused(
+                    "quorum mode has no single leader; to choose one, set the mode to OneLeader. To recover \
                  databases that have permanently lost a majority of their voters, force without naming a \
                  node"
-                    .to_owned(),
-            )),
+                        .to_owned(),
+                ))
+            }
             (false, None) => Err(invalid("node", "", "name the node to promote".to_owned())),
-            (false, Some(_)) if request.old_leader_is_gone || request.accept_split_brain || request.alone => {
+            (false, Some(_))
+                if request.old_leader_is_gone || request.accept_split_brain || request.unsafe_recovery =>
+            {
                 let hint = "oldLeaderIsGone, acceptSplitBrain and unsafeRecovery require force".to_owned();
                 Err(invalid("force", "false", hint))
             }
@@ -270,7 +274,7 @@ impl Cluster {
                 return Err(invalid("force", value, hint.to_owned()));
             }
         };
-        let outcome = match request.alone {
+        let outcome = match request.unsafe_recovery {
             false => self.member.force_failover(node, consent).await,
             true if node.is_some() && node != self.member.node() => {
                 let hint = "with unsafeRecovery, send the request directly to the node to promote".to_owned();
@@ -280,7 +284,7 @@ impl Cluster {
             true => self.member.unsafe_recover(consent).await,
         };
         outcome.map_err(|error| match from_change(error, meta) {
-            AdminError::Unavailable(reason) if !request.alone => AdminError::Unavailable(format!(
+            AdminError::Unavailable(reason) if !request.unsafe_recovery => AdminError::Unavailable(format!(
                 "{reason}. If a majority of the meta group is permanently lost, send this request to a \
                  surviving node with `unsafeRecovery: true` (--unsafe-recovery)"
             )),
@@ -289,7 +293,7 @@ impl Cluster {
         if let Some(local) = self
             .member
             .node()
-            .filter(|local| request.alone && lacks_databases(meta, *local))
+            .filter(|local| request.unsafe_recovery && lacks_databases(meta, *local))
         {
             self.recover_remote_databases(local, consent).await;
         }

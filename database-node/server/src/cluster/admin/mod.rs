@@ -213,17 +213,18 @@ impl Cluster {
         let mut opening = PendingMember::open(options).await?;
         let is_new = !opening.is_member();
         if is_new {
-            resolve_bootstrap(&mut opening, &clustering.forming, startup).await;
+            resolve_bootstrap(&mut opening, &clustering.bootstrap_mode, startup).await;
         }
         let member = opening.start().await?;
         // No peer can know a port that was just assigned.
-        let mut bootstrap_guard =
-            (is_new && clustering.forming == BootstrapMode::Found && clustering.listen.port() != 0)
-                .then(|| BootstrapGuard::new(&member, &settings.data, clustering));
+        let mut bootstrap_guard = (is_new
+            && clustering.bootstrap_mode == BootstrapMode::NewCluster
+            && clustering.listen.port() != 0)
+            .then(|| BootstrapGuard::new(&member, &settings.data, clustering));
         if let Some(guard) = &mut bootstrap_guard
             && member_options.waits_after_bootstrap()
         {
-            startup.enter(Stage::Bootstrapping(admin::Bootstrap::Found));
+            startup.enter(Stage::Bootstrapping(admin::Bootstrap::NewCluster));
             member.joined().await?;
             if let Err(refusal) = guard.wait_before_serving().await {
                 member.stop().await?;
@@ -275,7 +276,7 @@ impl Cluster {
 }
 
 fn initial_bootstrap(settings: &Settings, clustering: &Clustering) -> Result<Startup, ClusterError> {
-    let BootstrapMode::Join(seeds) = &clustering.forming else {
+    let BootstrapMode::Join(seeds) = &clustering.bootstrap_mode else {
         return Ok(Startup::Bootstrap {
             cluster: clustering.cluster.clone(),
         });
@@ -297,12 +298,12 @@ async fn resolve_bootstrap(
     startup: &StartupProgress,
 ) {
     match bootstrap {
-        BootstrapMode::Found => {}
+        BootstrapMode::NewCluster => {}
         BootstrapMode::Join(seeds) => {
             startup.enter(Stage::Bootstrapping(admin::Bootstrap::Join(seeds.clone())));
         }
         BootstrapMode::Await => match startup.wait_for_instruction(opening.has_standalone_data()).await {
-            admin::Bootstrap::Found => {}
+            admin::Bootstrap::NewCluster => {}
             admin::Bootstrap::Join(seeds) => opening.set_startup(Startup::Join { seeds, token: None }),
         },
     }
@@ -336,7 +337,7 @@ fn attributes(clustering: &Clustering, endpoints: &ClientEndpoints) -> BTreeMap<
     if let Some(fingerprint) = &endpoints.fingerprint {
         attributes.insert(FINGERPRINT.to_owned(), fingerprint.clone());
     }
-    if clustering.forming == BootstrapMode::Await {
+    if clustering.bootstrap_mode == BootstrapMode::Await {
         attributes.insert(MANAGED.to_owned(), "true".to_owned());
     }
     attributes.insert(VERSION.to_owned(), crate::VERSION.to_owned());
@@ -361,7 +362,7 @@ mod tests {
             advertise: "db-1".parse().unwrap(),
             name: "one".to_owned(),
             attributes: BTreeMap::from([("zone".to_owned(), "a".to_owned())]),
-            forming: BootstrapMode::Found,
+            bootstrap_mode: BootstrapMode::NewCluster,
             cluster: "test".to_owned(),
             certificate: NodeCertificate::Own { token_file: None },
         };

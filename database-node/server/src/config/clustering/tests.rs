@@ -18,7 +18,7 @@ fn standalone_unless_nodes_listen_is_set() {
             advertise: "10.0.0.1".parse().unwrap(),
             name: "a".to_owned(),
             attributes: BTreeMap::new(),
-            forming: BootstrapMode::Found,
+            bootstrap_mode: BootstrapMode::NewCluster,
             cluster: "pliantdb".to_owned(),
             certificate: NodeCertificate::Own { token_file: None },
         }
@@ -52,7 +52,10 @@ fn reads_every_key() {
         "[::2]:6482",
         "10.0.0.3:6482",
     ];
-    assert_eq!(read.forming, BootstrapMode::Join(seeds.map(str::to_owned).into()));
+    assert_eq!(
+        read.bootstrap_mode,
+        BootstrapMode::Join(seeds.map(str::to_owned).into())
+    );
     let token_file = Some("/t".into());
     assert_eq!(read.certificate, NodeCertificate::Own { token_file });
     let files = "{nodesListen: '[::1]', nodesCertificateFile: /c, nodesKeyFile: /k, nodesAuthorityFile: /a}";
@@ -66,8 +69,11 @@ fn reads_every_key() {
     );
     assert_eq!(clustering(files).advertise.with_port(1), "[::1]:1");
     let awaits = |value| format!("{{awaitBootstrap: {value}, tokenFile: /t, {}", &files[1..]);
-    assert_eq!(clustering(&awaits(true)).forming, BootstrapMode::Await);
-    assert_eq!(clustering(&awaits(false)).forming, BootstrapMode::Found);
+    assert_eq!(clustering(&awaits(true)).bootstrap_mode, BootstrapMode::Await);
+    assert_eq!(
+        clustering(&awaits(false)).bootstrap_mode,
+        BootstrapMode::NewCluster
+    );
 }
 
 #[test]

@@ -92,7 +92,7 @@ impl Cluster {
             nodes_listen: any_port(),
             node_name: Some(name.to_owned()),
             master_key_file: Some(self.path("key")),
-            backup_places: Some(vec![self.path("backups").display().to_string()]),
+            backup_destinations: Some(vec![self.path("backups").display().to_string()]),
             ..Inputs::default()
         };
         if self.nodes.len() == 1 {

@@ -144,7 +144,7 @@ impl Cluster {
             admin_listen: any_port(),
             nodes_listen: any_port(),
             node_name: Some(name),
-            backup_places: Some(vec![self.root.path().join("backups").display().to_string()]),
+            backup_destinations: Some(vec![self.root.path().join("backups").display().to_string()]),
             ..Inputs::default()
         };
         if self.nodes.len() == 1 {

@@ -264,7 +264,7 @@ impl Host for Admin<'_> {
     }
 
     fn has_rust_views(&self, collection: &CollectionName) -> Result<bool, Error> {
-        let metadata = self.0.engine.state(self.0.name())?.state.makeup;
+        let metadata = self.0.engine.state(self.0.name())?.state.metadata;
         Ok(metadata
             .rust_views()
             .any(|view| view.definition.collection == *collection))

@@ -33,7 +33,7 @@ impl DeclaredSchemas {
         store: &impl PointReader,
         state: &StoredDatabase,
     ) -> Result<Option<Arc<Schema>>, Error> {
-        let Some(pointer) = schema_records::pointer(&state.makeup) else {
+        let Some(pointer) = schema_records::pointer(&state.metadata) else {
             return Ok(None);
         };
         let (id, generation) = (state.entry.id, pointer.version);

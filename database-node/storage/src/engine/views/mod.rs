@@ -167,7 +167,7 @@ impl<S: OrderedStore> Views<'_, S> {
     fn resolve_view(&self, name: &DatabaseName, query: &Query) -> Result<ResolvedView, Error> {
         let (state, schematic) = self.engine.state_and_schematic(name)?;
         let record = state
-            .makeup
+            .metadata
             .view(&query.collection, &query.view)
             .ok_or_else(|| Error::UnknownView {
                 collection: query.collection.clone(),
@@ -226,7 +226,7 @@ impl<S: OrderedStore> Views<'_, S> {
             ..
         } = &view.record.definition;
         let state = self.engine.state(name)?;
-        let current = state.makeup.view(collection, view_name);
+        let current = state.metadata.view(collection, view_name);
         if current.is_some_and(|current| current.id == view.record.id) {
             Err(error)
         } else {
@@ -305,13 +305,13 @@ impl<S: OrderedStore> Views<'_, S> {
                 ..ResolvedView::current(state, record, &Arc::default())
             })
         };
-        state.makeup.declared_builds().filter_map(resolve).collect()
+        state.metadata.declared_builds().filter_map(resolve).collect()
     }
 
     /// Resolves a lazy view for a query, only if it is already up to date.
     fn resolve_if_current(&self, name: &DatabaseName, query: &Query) -> Option<ResolvedView> {
         let (state, schematic) = self.engine.state_and_schematic(name).ok()?;
-        let record = state.makeup.view(&query.collection, &query.view)?;
+        let record = state.metadata.view(&query.collection, &query.view)?;
         let is_lazy = record.definition.policy == ViewPolicy::Lazy && record.state == ViewState::Ready;
         if !is_lazy || query.freshness == Freshness::Stale {
             return None;
@@ -324,8 +324,8 @@ impl<S: OrderedStore> Views<'_, S> {
 
     /// The views of a database whose map function this process has.
     fn known_views(&self, state: &StoredDatabase) -> Vec<ResolvedView> {
-        let schematic = self.engine.schemas.current(state.entry.id, &state.makeup);
-        let records = state.makeup.views.iter();
+        let schematic = self.engine.schemas.current(state.entry.id, &state.metadata);
+        let records = state.metadata.views.iter();
         records
             .filter(|record| find(&schematic, record).is_some())
             .map(|record| ResolvedView::current(state, record, &schematic))

@@ -103,7 +103,7 @@ impl ViewsAt {
     }
 
     fn record(&self, collection: &CollectionName, view: &ViewName) -> Result<&ViewRecord, Error> {
-        let record = self.state.makeup.view(collection, view);
+        let record = self.state.metadata.view(collection, view);
         record.ok_or_else(|| Error::UnknownView {
             collection: collection.clone(),
             view: view.clone(),
@@ -139,7 +139,7 @@ impl ViewsAt {
         // Without a position, the local segments have no valid entries yet.
         let since = store_result(location::position(snapshot, &view.state.segments, view.id))?
             .unwrap_or(Timestamp::ZERO);
-        if since.bits().saturating_add(1) < self.state.makeup.changes_from.bits() {
+        if since.bits().saturating_add(1) < self.state.metadata.changes_from.bits() {
             return Err(view.failed(
                 "the changes that it had not processed when the snapshot was taken are no longer kept; query \
                  the view, then take another snapshot",

@@ -18,7 +18,7 @@ impl<S: OrderedStore> Views<'_, S> {
     ) -> Result<ViewStatus, Error> {
         let state = self.engine.state(name)?;
         let record = state
-            .makeup
+            .metadata
             .view(collection, view)
             .ok_or_else(|| Error::UnknownView {
                 collection: collection.clone(),

@@ -58,9 +58,9 @@ pub(super) fn ingest<S: OrderedStore>(
 ) -> Result<(), StorageError> {
     let (catalog, store) = (SharedCatalog(machine.catalog()), machine.store());
     let is_current = catalog.read().stored(&source.database).is_some_and(|state| {
-        let mut views = state.makeup.views.iter();
+        let mut views = state.metadata.views.iter();
         state.segments.generation() == source.segments.generation()
-            && state.makeup.changes_from <= source.read_at
+            && state.metadata.changes_from <= source.read_at
             && views.any(|view| view.id == source.view && view.state == ViewState::Building)
     });
     let tables = store.tables().filter(|_| is_current).ok_or(StorageError::Busy)?;

@@ -80,7 +80,7 @@ impl<S: OrderedStore> Applier<'_, S> {
         }
         Some(Capture {
             first_change: self.pending.length(),
-            metadata: Arc::clone(&self.shard_database()?.1.makeup),
+            metadata: Arc::clone(&self.shard_database()?.1.metadata),
         })
     }
 
@@ -95,7 +95,7 @@ impl<S: OrderedStore> Applier<'_, S> {
         let Some((_, state)) = self.shard_database() else {
             return Ok(());
         };
-        let (old, new, first) = (&before.metadata, &state.makeup, state.segments.iter().next());
+        let (old, new, first) = (&before.metadata, &state.metadata, state.segments.iter().next());
         let period = |metadata: &DatabaseMetadata| metadata.changes_from.millis() / TRIM_PERIOD_MS;
         let metadata = match command.map(|command| &command.operation) {
             _ if Arc::ptr_eq(old, new) => None,

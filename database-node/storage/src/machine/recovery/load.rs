@@ -61,7 +61,7 @@ impl<S: OrderedStore> Applier<'_, S> {
         let (name, state) = self.shard_database().ok_or(StorageError::Closed)?;
         let (name, state) = (
             name.clone(),
-            StoredDatabase::new(segments, Arc::clone(&state.makeup)),
+            StoredDatabase::new(segments, Arc::clone(&state.metadata)),
         );
         self.catalog_mut().insert(name, state);
         self.recovery.is_loading = true;

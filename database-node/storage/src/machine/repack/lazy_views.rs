@@ -51,7 +51,7 @@ pub(crate) fn follow_repack(
     if old.active() == new.active() {
         return Ok(());
     }
-    for view in before.makeup.views.iter().flat_map(lazy_versions) {
+    for view in before.metadata.views.iter().flat_map(lazy_versions) {
         let Some(up_to) = location::position(snapshot, old, view)? else {
             continue;
         };
@@ -72,7 +72,7 @@ fn lazy_versions(view: &ViewRecord) -> impl Iterator<Item = ViewId> {
 /// Copies the entries of the documents that a step puts.
 fn copy_entries(snapshot: &impl Snapshot, state: &StoredDatabase, step: &Batch) -> Result<Batch, StoreError> {
     let (map, mut copies) = (&state.segments, Batch::default());
-    let views = state.makeup.rust_views();
+    let views = state.metadata.rust_views();
     for (name, view) in views.flat_map(|view| lazy_versions(view).map(|id| (&view.definition.collection, id)))
     {
         for change in step.changes() {

@@ -81,7 +81,7 @@ pub(crate) fn owner(
 fn view_owner(state: &DatabaseState, segment: &Range<Subslot>, key: &[u8]) -> Option<Owner> {
     let (id, rest) = key.get(7..)?.split_first_chunk()?;
     let id = ViewId::from(u32::from_be_bytes(*id));
-    let mut views = state.makeup.views.iter();
+    let mut views = state.metadata.views.iter();
     let Some(view) = views.find(|view| view.id == id || view.previous == Some(id)) else {
         // No request reads or changes a leftover of a removed view.
         return Some(Owner::Subslot(segment.start));

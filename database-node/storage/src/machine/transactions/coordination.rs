@@ -48,7 +48,7 @@ pub fn changes_schema(operation: &Operation) -> bool {
 /// Whether an operation may involve other shards than the one with `slots`. Any other is proposed as it is.
 #[must_use]
 pub fn needs_coordination(operation: &Operation, database: &DatabaseState, slots: &Range<Subslot>) -> bool {
-    let metadata = &database.makeup;
+    let metadata = &database.metadata;
     let involves_others = |change: &DocumentChange| {
         !slots.contains(&database.slot_of(&change.collection, &change.id))
             || unique_views(metadata, &change.collection).next().is_some()

@@ -371,7 +371,7 @@ impl<S: OrderedStore> Applier<'_, S> {
         outcomes: &mut Vec<(u32, ChangeOutcome)>,
     ) -> Result<bool, StorageError> {
         let maintained = |id: &ViewId| {
-            let mut views = state.makeup.views.iter();
+            let mut views = state.metadata.views.iter();
             views.find(|view| view.id == *id && !matches!(view.state, ViewState::Failed(_)))
         };
         match action {

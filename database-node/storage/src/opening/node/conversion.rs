@@ -64,7 +64,7 @@ pub enum ConversionStep {
     /// Mark the directory as no longer standalone.
     Leave,
     /// Write the bootstrap data to the log store.
-    Found,
+    WriteBootstrapData,
     /// Assign the databases to their groups.
     HandOver,
     /// Flush those assignments to tables.
@@ -137,7 +137,7 @@ impl DirectoryConversion {
             let schema = declared::load(
                 self.state.as_ref(),
                 &state.segments,
-                schema_records::pointer(&state.makeup)?,
+                schema_records::pointer(&state.metadata)?,
             );
             schema
                 .ok()
@@ -192,7 +192,7 @@ impl DirectoryConversion {
             make_log_folder(&directory)?;
             directory.set_kind(DirectoryKind::Converting)?;
         }
-        on_step(ConversionStep::Found);
+        on_step(ConversionStep::WriteBootstrapData);
         // Any existing log store can be discarded, because no node has run on it.
         remove_log(&directory)?;
         make_log_folder(&directory)?;
@@ -251,7 +251,7 @@ fn assign_groups(catalog: &Catalog, bootstrap: &BootstrapData) -> Result<Batch, 
                 shard.entry.id.get()
             ))
         })?;
-        replica::put_head(*group, shard, &state.makeup, position, &mut batch)?;
+        replica::put_head(*group, shard, &state.metadata, position, &mut batch)?;
     }
     let databases = catalog.databases().count();
     if bootstrap.groups.len() != databases {

@@ -57,7 +57,7 @@ impl<'a, S: Snapshot> SnapshotStore<'a, S> {
 
     fn view(&self, collection: &CollectionName, name: &ViewName) -> Option<ViewId> {
         self.state
-            .makeup
+            .metadata
             .view(collection, name)
             .filter(|view| view.state == ViewState::Ready)
             .map(|view| view.id)

@@ -123,7 +123,7 @@ impl Plan {
                 .map_or(GroupId::META, |(_, group)| *group)
         };
         let mut planner = Planner {
-            metadata: &state.makeup,
+            metadata: &state.metadata,
             stored,
             actions: Vec::new(),
         };

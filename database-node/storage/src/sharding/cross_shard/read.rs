@@ -90,7 +90,7 @@ impl PointInTime {
                 })
             }
             ShardRead::Request(Request::Changes { from, limit, .. }) => ShardResponse::Changes(
-                feed::read_numbered(snapshot, &self.state.segments, &self.state.makeup, &from, limit)?,
+                feed::read_numbered(snapshot, &self.state.segments, &self.state.metadata, &from, limit)?,
             ),
             ShardRead::Request(request @ Request::Query { .. }) => {
                 let mut cursors = Vec::new();
@@ -146,7 +146,7 @@ impl PointInTime {
     ) -> Result<Option<Vec<DocumentId>>, StorageError> {
         if !self
             .state
-            .makeup
+            .metadata
             .views
             .iter()
             .any(|record| record.id == view && record.state == ViewState::Ready)

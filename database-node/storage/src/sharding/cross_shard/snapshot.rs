@@ -80,7 +80,7 @@ impl<S: OrderedStore> ShardSnapshot<S> {
         let point = PointInTime::new(&base, name, id, captured)?;
         let bounds = Bounds {
             last_write,
-            changes_from: point.state.makeup.changes_from,
+            changes_from: point.state.metadata.changes_from,
         };
         Ok(Self {
             base,
@@ -109,7 +109,7 @@ impl<S: OrderedStore> ShardSnapshot<S> {
     pub(crate) fn is_building(&self, query: &Query) -> bool {
         self.point
             .state
-            .makeup
+            .metadata
             .view(&query.collection, &query.view)
             .is_some_and(|view| view.state == ViewState::Building)
     }

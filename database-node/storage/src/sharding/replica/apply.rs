@@ -207,11 +207,11 @@ impl<S: OrderedStore> GroupState<S> {
                     // A restore has divided the empty shard.
                     segments = Some(SegmentStatus::read(store, &after.segments)?);
                 }
-                changes_keys = segments.is_some() || before.makeup.views != after.makeup.views;
+                changes_keys = segments.is_some() || before.metadata.views != after.metadata.views;
                 if changes_keys {
                     self.monitor.announce(&batch, &writes, false);
                 }
-                delete_removed_views(&mut batch, &before.segments, &before.makeup, &after.makeup);
+                delete_removed_views(&mut batch, &before.segments, &before.metadata, &after.metadata);
                 if is_only_trimmed(before, &after) && !self.runs.is_suspended(position.timestamp) {
                     self.runs.observe(store, before, &batch);
                 } else {
@@ -309,8 +309,8 @@ fn as_repack(entry: &Entry) -> Option<(&ShardCommand, &RepackOperation)> {
 /// The change log is trimmed every few seconds, which must not make a repack read its records again.
 fn is_only_trimmed(before: &StoredDatabase, after: &StoredDatabase) -> bool {
     let trimmed = DatabaseMetadata {
-        changes_from: after.makeup.changes_from,
-        ..(*before.makeup).clone()
+        changes_from: after.metadata.changes_from,
+        ..(*before.metadata).clone()
     };
-    before.segments == after.segments && trimmed == *after.makeup
+    before.segments == after.segments && trimmed == *after.metadata
 }

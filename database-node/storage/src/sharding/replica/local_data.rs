@@ -117,9 +117,9 @@ fn advance_positions(
     resolved: Timestamp,
     batch: &mut Batch,
 ) -> Result<(), StoreError> {
-    for view in state.makeup.rust_views() {
+    for view in state.metadata.rust_views() {
         if let Some(up_to) = location::position(snapshot, &state.segments, view.id)?
-            && state.makeup.changes_from.bits() <= up_to.bits().saturating_add(1)
+            && state.metadata.changes_from.bits() <= up_to.bits().saturating_add(1)
         {
             let next = Changes::after(snapshot, &state.segments, up_to)?.next()?;
             let unchanged = next.map_or(resolved, |next| {

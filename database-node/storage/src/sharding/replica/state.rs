@@ -228,7 +228,7 @@ impl<S: OrderedStore> GroupState<S> {
 
     /// The database's schema and views as of the applied position.
     pub fn metadata(&self) -> Arc<DatabaseMetadata> {
-        Arc::clone(&self.stored.makeup)
+        Arc::clone(&self.stored.metadata)
     }
 
     /// The last batch written for this group. Once it is durable ([`OrderedStore::durable`]), so is the position. For a

@@ -85,7 +85,7 @@ proptest! {
         prop_assert_eq!(data(&*store, &shard), data(&*embedded, &shard));
         let catalog = machine.catalog();
         let catalog = catalog.read().unwrap();
-        prop_assert_eq!(&state.metadata(), &catalog.get(&shard.database).unwrap().makeup);
+        prop_assert_eq!(&state.metadata(), &catalog.get(&shard.database).unwrap().metadata);
         prop_assert_eq!(state.position().timestamp, machine.applied().timestamp);
     }
 
@@ -146,7 +146,7 @@ proptest! {
                     }
                 }
                 prop_assert!(data(&*store, &shards[1 - n]) == other);
-                // Defining a schema adds one record, the `makeup`.
+                // Defining a schema adds one record, the `metadata`.
                 let now = replicated(&*store).len() - data(&*store, &shards[n]).len();
                 prop_assert!(now == all || now == all + 1);
             }

@@ -81,7 +81,7 @@ impl Context {
             return Err(moved());
         }
         let mut stored = BTreeMap::new();
-        for (collection, id) in unique_lookups(operation, &state.makeup) {
+        for (collection, id) in unique_lookups(operation, &state.metadata) {
             if let Some(record) = self.clone().get(collection.clone(), id.clone()).await? {
                 let Record { revision, value, .. } = record;
                 let keys = vec![(ViewId::FIRST, vec![unique_key(value)])];

@@ -12,7 +12,7 @@ use pliantdb_storage::internal::recovery::{Client, RecoveryError, backup_cluster
 use tokio::task::spawn_blocking;
 
 use super::ClusterNode;
-use crate::backup_place::{backup_error, backup_in_progress};
+use crate::backup_destination::{backup_error, backup_in_progress};
 
 /// Enough for an election. The caller waits for the response without any progress.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(12);

@@ -133,7 +133,7 @@ impl Replica<'_> {
         }
         let stored = self
             .router
-            .stored_keys(map, &state, unique_lookups(operation, &state.makeup))
+            .stored_keys(map, &state, unique_lookups(operation, &state.metadata))
             .await?;
         Ok(Plan::new(operation, shard, &state, stored, &map.ranges()))
     }

@@ -126,7 +126,7 @@ impl Replica<'_> {
             ShardWork::Observe { read, at } => return self.observe(database, &read, at).await,
             ShardWork::UniqueViews => {
                 Self::wait_for_locks(database, None).await?;
-                let metadata = shard.state()?.makeup;
+                let metadata = shard.state()?.metadata;
                 let unique = metadata
                     .views
                     .iter()

@@ -80,7 +80,7 @@ async fn bootstrap(
         return Err(still_starting(&stage));
     }
     let instruction = match read_body(&body::small_document(request, BODY_TIMEOUT).await?)? {
-        Bootstrap::Found => Bootstrap::Found,
+        Bootstrap::NewCluster => Bootstrap::NewCluster,
         // A join without seed nodes must not turn into bootstrapping a second cluster.
         Bootstrap::Join(seeds) if seeds.is_empty() => return Err(Problem::invalid("join", "[]", SEED_HINT)),
         Bootstrap::Join(seeds) => {
@@ -92,7 +92,7 @@ async fn bootstrap(
         }
     };
     let action = match instruction {
-        Bootstrap::Found => "bootstrap cluster",
+        Bootstrap::NewCluster => "bootstrap cluster",
         Bootstrap::Join(_) => "join cluster",
     };
     let instructing = async { startup.instruct(instruction).map_err(refusal) };

@@ -74,12 +74,12 @@ pub(super) fn put(engine: &Engine<impl OrderedStore>, ids: Range<u64>, offset: u
 
 pub(super) fn view_records(engine: &Engine<impl OrderedStore>) -> Batch {
     let (snapshot, state) = engine.snapshot_of(&name()).unwrap();
-    assert_eq!(state.makeup.views[0].state, ViewState::Ready);
+    assert_eq!(state.metadata.views[0].state, ViewState::Ready);
     let mut records = Batch::default();
     for range in keys::view_ranges(
         state.entry.id,
         state.segments.active()[0],
-        state.makeup.views[0].id,
+        state.metadata.views[0].id,
     ) {
         let mut cursor = snapshot.scan(range, Order::Ascending).unwrap();
         while let Some((key, value)) = cursor.entry() {
@@ -154,7 +154,7 @@ fn writer_refuses_outdated_tables() {
             .unwrap();
     }
     let state = engine.state(&name()).unwrap();
-    let view = state.makeup.views[0].id;
+    let view = state.metadata.views[0].id;
     let source = || TableSource {
         database: name(),
         collection: "items".parse().unwrap(),

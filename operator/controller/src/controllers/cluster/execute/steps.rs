@@ -68,7 +68,7 @@ impl Nodes {
         match step {
             Step::Bootstrap { node } => {
                 client
-                    .initialize(self.address(Some(node))?, &Bootstrap::Found)
+                    .initialize(self.address(Some(node))?, &Bootstrap::NewCluster)
                     .await
             }
             Step::Join { node, seeds } => {
@@ -107,7 +107,7 @@ impl Nodes {
                     force: true,
                     old_leader_is_gone: *force_mode == ForceMode::OldLeaderIsGone,
                     accept_split_brain: *force_mode == ForceMode::AcceptSplitBrain,
-                    alone: recovery_node.is_some(),
+                    unsafe_recovery: recovery_node.is_some(),
                 };
                 let target = match recovery_node {
                     Some(node) => self.address(Some(node)),

@@ -345,7 +345,7 @@ fn step(method: &str, path: &str, body: &str, pod: &str) -> Step {
     };
     match (method, path) {
         ("POST", "/bootstrap") => match read(body) {
-            Bootstrap::Found => Step::Bootstrap { node: pod.to_owned() },
+            Bootstrap::NewCluster => Step::Bootstrap { node: pod.to_owned() },
             Bootstrap::Join(seeds) => Step::Join {
                 node: pod.to_owned(),
                 seeds,
