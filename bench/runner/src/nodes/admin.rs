@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use load::Failure;
 use load::http::Connection;
-use pliantdb_core::admin::boundaries::ShardList;
 use pliantdb_core::admin::rebalance::{MoveKind, Plan, PlannerState, RebalanceStatus};
 use pliantdb_core::admin::shards::{ShardStatus, Shards};
 use serde::de::DeserializeOwned;
@@ -100,7 +99,7 @@ impl Admin {
     /// The number of segments in all shards of a database; `None` until their leaders have reported them.
     async fn segments(&self, database: &str) -> Result<Option<u16>, Failure> {
         let path = format!("/shards?database={database}");
-        let ShardList { shards, .. } = serde_json::from_slice(&self.request("GET", &path, None).await?)?;
+        let Shards { shards, .. } = serde_json::from_slice(&self.request("GET", &path, None).await?)?;
         Ok(shards.iter().map(|shard| shard.segments).sum())
     }
 

@@ -59,6 +59,9 @@ impl Database {
                 disk_full: false,
                 nodes: members.names.iter().map(|name| members.node(name)).collect(),
                 databases: Vec::new(),
+                health: None,
+                restoring: Vec::new(),
+                upgrade_pending: None,
             })
     }
 }

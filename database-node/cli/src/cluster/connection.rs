@@ -8,7 +8,6 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use pliantdb_client::Credentials;
-use pliantdb_core::admin::health::StatusWithHealth;
 use pliantdb_core::admin::{self, ClusterStatus};
 use rustls::crypto::aws_lc_rs as provider;
 use rustls::pki_types::CertificateDer;
@@ -235,10 +234,6 @@ impl AdminClient {
     }
 
     pub(super) fn status(&self) -> Result<ClusterStatus, Failure> {
-        Ok(self.status_with_health()?.status)
-    }
-
-    pub(super) fn status_with_health(&self) -> Result<StatusWithHealth, Failure> {
         parse_json(&self.send("GET", "", None)?)
     }
 

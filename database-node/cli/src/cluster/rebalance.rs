@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use pliantdb_core::admin::display;
 use pliantdb_core::admin::rebalance::{
     AUTOMATIC_BANDWIDTH, AUTOMATIC_MOVES, Approval, Move, MoveKind, MoveState, Permit, Phase, Plan,
-    PlannerState, RebalanceReport, RebalanceStatus, Settings, SettingsPatch,
+    PlannerState, RebalanceStatus, Settings, SettingsPatch,
 };
 use pliantdb_core::{shorten, units};
 use serde_json::json;
@@ -257,17 +257,16 @@ fn watch(admin: &AdminClient, timeout: Option<Duration>, out: Output) -> Result<
     out.result(&summary(&last), &last)
 }
 
-fn show(report: &RebalanceReport, out: Output) -> Result<(), Failure> {
-    let status = &report.status;
+fn show(status: &RebalanceStatus, out: Output) -> Result<(), Failure> {
     let mut paragraphs = vec![summary(status)];
     paragraphs.extend(
-        report
+        status
             .warnings
             .iter()
             .map(|warning| format!("Warning: {warning}")),
     );
     paragraphs.push(describe_settings(&status.settings));
-    out.result(&paragraphs.join("\n\n"), report)?;
+    out.result(&paragraphs.join("\n\n"), status)?;
     let moves = status
         .required_moves
         .iter()

@@ -1,8 +1,8 @@
 //! `pliant-node cluster shards`.
 
-use pliantdb_core::admin::boundaries::{Boundary, ShardList, SplitAt, SplitStatus};
+use pliantdb_core::admin::boundaries::{Boundary, SplitStatus};
 use pliantdb_core::admin::display;
-use pliantdb_core::admin::shards::ShardLimits;
+use pliantdb_core::admin::shards::{ShardLimits, Shards, Split};
 use serde_json::json;
 
 use super::connection::{AdminArgs, AdminClient, parse_json};
@@ -141,7 +141,7 @@ fn split(
     out: Output,
 ) -> Result<(), Failure> {
     let path = format!("/databases/{}/shards/split", path_segment(database));
-    let response = admin.send("POST", &format!("{path}?wait=false"), Some(json!(SplitAt { at })))?;
+    let response = admin.send("POST", &format!("{path}?wait=false"), Some(json!(Split { at })))?;
     let at = match parse_json(&response)? {
         SplitStatus::Finished(list) => return show(list, out),
         SplitStatus::Running(progress) if wait.no_wait => {
@@ -171,7 +171,7 @@ fn limits(admin: &AdminArgs, database: &str, change: ShardLimits) -> Result<Shar
     parse_json(&admin.connect()?.send(method, &path, body)?)
 }
 
-fn show(ShardList { supervised, shards }: ShardList, out: Output) -> Result<(), Failure> {
+fn show(Shards { supervised, shards }: Shards, out: Output) -> Result<(), Failure> {
     if !supervised {
         out.note("The meta leader did not respond, so leaders, sizes and loads are unknown");
     }
@@ -181,7 +181,7 @@ fn show(ShardList { supervised, shards }: ShardList, out: Output) -> Result<(), 
     out.rows(display::SHARD_HEADINGS, rows.collect::<Result<Vec<_>, _>>()?)
 }
 
-pub(super) fn fetch(admin: &AdminClient, database: Option<&str>) -> Result<ShardList, Failure> {
+pub(super) fn fetch(admin: &AdminClient, database: Option<&str>) -> Result<Shards, Failure> {
     let query = database.map(|name| format!("?database={}", path_segment(name)));
     parse_json(&admin.send("GET", &format!("/shards{}", query.unwrap_or_default()), None)?)
 }

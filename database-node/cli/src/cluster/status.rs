@@ -1,6 +1,5 @@
 //! `pliant-node cluster status`.
 
-use pliantdb_core::admin::health::StatusWithHealth;
 use pliantdb_core::admin::{ClusterStatus, Mode, NodeState, Switch, SwitchPhase, display};
 use serde::Serialize;
 
@@ -15,7 +14,7 @@ const UNREACHABLE_AFTER_SECONDS: f64 = 3.0;
 #[serde(rename_all = "camelCase")]
 struct Report<'a> {
     #[serde(flatten)]
-    status: &'a StatusWithHealth,
+    status: &'a ClusterStatus,
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     full_disks: &'a [String],
 }
@@ -29,7 +28,7 @@ fn full_disks(admin: &AdminClient, status: &ClusterStatus) -> Result<Vec<String>
 }
 
 pub(super) fn show(admin: &AdminClient, out: Output) -> Result<(), Failure> {
-    let status = &admin.status_with_health()?;
+    let status = &admin.status()?;
     let full_disks = &full_disks(admin, status)?;
     out.result(&summary(status, full_disks), &Report { status, full_disks })?;
     // The JSON output is a single object that includes the tables' data.
@@ -92,7 +91,7 @@ pub(super) fn show(admin: &AdminClient, out: Output) -> Result<(), Failure> {
     out.rows(headings, databases.collect::<Result<Vec<_>, _>>()?)
 }
 
-fn summary(status: &StatusWithHealth, full_disks: &[String]) -> String {
+fn summary(status: &ClusterStatus, full_disks: &[String]) -> String {
     let mut lines = vec![format!("cluster      {}", status.cluster)];
     lines.push(match (status.mode, &status.leader) {
         (Mode::OneLeader, Some(leader)) => format!("mode         one leader, {leader}"),

@@ -1,14 +1,12 @@
-//! Fractional shard boundaries in the admin API. The types of [`super::shards`] cannot gain fields, because programs
-//! construct them.
+//! Fractional shard boundaries in the admin API, and the progress of a split at one.
 
 use std::fmt;
-use std::ops::{Deref, Range};
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::display;
-use super::shards::ShardStatus;
+use super::shards::Shards;
 use crate::{SlotCount, Subslot};
 
 /// A fractional slot number, such as 3.25.
@@ -63,66 +61,12 @@ impl fmt::Display for Boundary {
     }
 }
 
-/// [`super::shards::Shards`] with exact boundaries.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct ShardList {
-    /// Whether the meta leader responded.
-    pub supervised: bool,
-    /// The shards, ordered by database name and start.
-    pub shards: Vec<ShardReport>,
-}
-
-/// A shard with its exact boundaries.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct ShardReport {
-    /// The fields that every release reports.
-    #[serde(flatten)]
-    pub status: ShardStatus,
-    /// Where it starts.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub start: Option<Boundary>,
-    /// Where the next shard starts.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub end: Option<Boundary>,
-    /// The number of its segments, if known.
-    pub segments: Option<u16>,
-    /// The bytes that its unfinished repack has rewritten; `None` without one.
-    pub bytes_repacked: Option<u64>,
-}
-
-impl ShardReport {
-    /// Its boundaries, whichever release reported it.
-    #[must_use]
-    pub fn range(&self) -> Range<Boundary> {
-        let start = self.start.unwrap_or(Boundary(self.first_slot.into()));
-        start..self.end.unwrap_or(Boundary(f64::from(self.last_slot) + 1.0))
-    }
-}
-
-impl Deref for ShardReport {
-    type Target = ShardStatus;
-
-    fn deref(&self) -> &ShardStatus {
-        &self.status
-    }
-}
-
-/// [`super::shards::Split`] at any boundary.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct SplitAt {
-    /// The start of the new shard. Defaults to the middle of the widest shard.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub at: Option<Boundary>,
-}
-
 /// The response to a split with `?wait=false`, and to `GET …/shards/split?at=`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum SplitStatus {
     /// Status 200.
-    Finished(ShardList),
+    Finished(Shards),
     /// Status 202.
     Running(SplitProgress),
 }
@@ -156,7 +100,7 @@ mod tests {
     use serde_json::{from_value, json};
 
     use super::*;
-    use crate::admin::shards::{Shards, Split};
+    use crate::admin::shards::Split;
 
     #[test]
     fn only_exact_boundaries_name_a_subslot() {
@@ -173,25 +117,21 @@ mod tests {
     }
 
     #[test]
-    fn older_nodes_parse_a_split_at_a_whole_slot() {
+    fn whole_boundary_is_an_integer() {
         let at = Some(Boundary(4.0));
-        assert_eq!(from_value::<Split>(json!(SplitAt { at })).unwrap().at, Some(4));
+        assert_eq!(json!(Split { at }).to_string(), r#"{"at":4}"#);
     }
 
     #[test]
-    fn shard_lists_are_compatible_in_both_directions() {
+    fn shard_without_exact_boundaries_has_those_of_its_slots() {
         let old = json!({"supervised": true, "shards": [{
             "database": "shop", "firstSlot": 3, "lastSlot": 7, "voters": [], "learners": [], "settled": true, "forced": 0,
         }]});
-        let SplitStatus::Finished(mut list) = from_value(old.clone()).unwrap() else {
+        let SplitStatus::Finished(mut list) = from_value(old).unwrap() else {
             panic!("a list of shards ends a split");
         };
         assert_eq!(display::shard_row(&list.shards[0])[1], "3-7");
         list.shards[0].start = Some(Boundary(3.25));
         assert_eq!(display::shard_row(&list.shards[0])[1], "3.25..8");
-        assert_eq!(
-            from_value::<Shards>(json!(list)).unwrap(),
-            from_value(old).unwrap()
-        );
     }
 }

@@ -3,8 +3,9 @@
 use std::fmt::Write;
 use std::ops::Range;
 
-use super::boundaries::{Boundary, ShardReport};
+use super::boundaries::Boundary;
 use super::rebalance::{AUTOMATIC_BANDWIDTH, AUTOMATIC_MOVES, Settings};
+use super::shards::ShardStatus;
 
 /// The width of the longest bar, in characters.
 const BAR_WIDTH: u64 = 30;
@@ -73,7 +74,7 @@ pub const SHARD_HEADINGS: [&str; 8] = [
 
 /// One row of the table of shards. A missing value is `-`.
 #[must_use]
-pub fn shard_row(shard: &ShardReport) -> [String; 8] {
+pub fn shard_row(shard: &ShardStatus) -> [String; 8] {
     let state = match shard.bytes_repacked {
         Some(_) => "repacking",
         None if shard.settled => "settled",

@@ -1,61 +1,10 @@
 //! The health of the consensus groups: the field `health` of `GET /admin/v1/cluster`.
 
 use std::fmt;
-use std::ops::{Deref, DerefMut};
 
 use serde::{Deserialize, Serialize};
 
-use super::ClusterStatus;
 use crate::DatabaseName;
-
-/// The whole response. [`ClusterStatus`] cannot gain fields, because programs construct it.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct StatusWithHealth {
-    /// The fields that every release reports.
-    #[serde(flatten)]
-    pub status: ClusterStatus,
-    /// `None` without a meta leader, and from nodes up to 0.1.1.
-    pub health: Option<Health>,
-    /// The databases that are being restored, or await their restore. They are not served yet.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub restoring: Vec<DatabaseName>,
-    /// Why the responding node serves no clients, if it waits for the upgrade of other nodes.
-    #[serde(default, rename = "upgradePending", skip_serializing_if = "Option::is_none")]
-    pub upgrade_pending: Option<String>,
-}
-
-impl StatusWithHealth {
-    /// The groups that are known to lack a leader or a voter.
-    #[must_use]
-    pub fn unhealthy(&self) -> &[GroupHealth] {
-        self.health.as_ref().map_or(&[], |health| &health.unhealthy)
-    }
-}
-
-impl From<ClusterStatus> for StatusWithHealth {
-    fn from(status: ClusterStatus) -> Self {
-        Self {
-            status,
-            health: None,
-            restoring: Vec::new(),
-            upgrade_pending: None,
-        }
-    }
-}
-
-impl Deref for StatusWithHealth {
-    type Target = ClusterStatus;
-
-    fn deref(&self) -> &ClusterStatus {
-        &self.status
-    }
-}
-
-impl DerefMut for StatusWithHealth {
-    fn deref_mut(&mut self) -> &mut ClusterStatus {
-        &mut self.status
-    }
-}
 
 /// What the meta leader has observed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

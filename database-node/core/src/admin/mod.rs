@@ -26,6 +26,7 @@ pub mod shards;
 
 use std::collections::BTreeMap;
 
+use health::{GroupHealth, Health};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
@@ -73,6 +74,22 @@ pub struct ClusterStatus {
     pub nodes: Vec<NodeStatus>,
     /// The databases.
     pub databases: Vec<DatabaseStatus>,
+    /// `None` without a meta leader, and from nodes up to 0.1.1.
+    pub health: Option<Health>,
+    /// The databases that are being restored, or await their restore. They are not served yet.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub restoring: Vec<DatabaseName>,
+    /// Why the responding node serves no clients, if it waits for the upgrade of other nodes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub upgrade_pending: Option<String>,
+}
+
+impl ClusterStatus {
+    /// The groups that are known to lack a leader or a voter.
+    #[must_use]
+    pub fn unhealthy(&self) -> &[GroupHealth] {
+        self.health.as_ref().map_or(&[], |health| &health.unhealthy)
+    }
 }
 
 /// The replication mode, which determines when a write is acknowledged.

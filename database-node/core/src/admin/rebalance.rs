@@ -2,7 +2,7 @@
 //!
 //! | Method | Path | Request | Response |
 //! |---|---|---|---|
-//! | `GET` | `…/rebalance` | | [`RebalanceReport`] |
+//! | `GET` | `…/rebalance` | | [`RebalanceStatus`] |
 //! | `PATCH` | `…/rebalance/settings` | [`SettingsPatch`] | [`Settings`] |
 //! | `PUT` | `…/rebalance/plans/{id}/permit` | [`Permit`] | |
 //! | `DELETE` | `…/rebalance/plans/{id}/permit` | | |
@@ -17,18 +17,6 @@ use crate::DatabaseName;
 pub const AUTOMATIC_BANDWIDTH: u64 = 1 << 40;
 /// The [`Settings::max_concurrent_moves`] that means "automatic".
 pub const AUTOMATIC_MOVES: u32 = 64;
-
-/// The status, and what its plan will change for applications.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct RebalanceReport {
-    /// Its fields are at the top level of the JSON.
-    #[serde(flatten)]
-    pub status: RebalanceStatus,
-    /// For each database that the current plan splits for the first time, the endpoints that will call every shard. Also the
-    /// nodes that spreading over zones leaves with far more than their share.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub warnings: Vec<String>,
-}
 
 /// What the cluster is moving, and what it plans to move.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -52,6 +40,10 @@ pub struct RebalanceStatus {
     pub bytes_per_second: u64,
     /// The current usage of each node.
     pub nodes: Vec<NodeUsage>,
+    /// For each database that the current plan splits for the first time, the endpoints that will call every shard. Also the
+    /// nodes that spreading over zones leaves with far more than their share.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// Whether the planner can run.

@@ -10,8 +10,11 @@
 //! A split may have to repack its shard first. With `?wait=false`, an unfinished split responds with status 202 and its `at`;
 //! `GET …/shards/split?at=SLOT` then responds alike until it has finished.
 
+use std::ops::Range;
+
 use serde::{Deserialize, Deserializer, Serialize};
 
+use super::boundaries::Boundary;
 use crate::DatabaseName;
 
 /// The shards of one database or of all.
@@ -29,7 +32,7 @@ pub struct Shards {
 pub struct ShardStatus {
     /// The database.
     pub database: DatabaseName,
-    /// The first slot that it has all or part of. The JSON also has its exact boundaries, as `start` and `end`.
+    /// The first slot that it has all or part of.
     pub first_slot: u16,
     /// The last such slot, inclusive.
     pub last_slot: u16,
@@ -48,21 +51,32 @@ pub struct ShardStatus {
     /// Log entries per second, as a five-minute moving average that restarts from zero with each meta leader. `None`
     /// in one-leader mode.
     pub writes_per_second: Option<f64>,
+    /// Where it starts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub start: Option<Boundary>,
+    /// Where the next shard starts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub end: Option<Boundary>,
+    /// The number of its segments, if known.
+    pub segments: Option<u16>,
+    /// The bytes that its unfinished repack has rewritten; `None` without one.
+    pub bytes_repacked: Option<u64>,
 }
 
-/// The number of shards that a database has at least in quorum mode.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct MinimumShards {
-    /// From 1 to 256. The next plan splits a database that has fewer shards.
-    pub minimum: u16,
+impl ShardStatus {
+    /// Its boundaries, whichever release reported it.
+    #[must_use]
+    pub fn range(&self) -> Range<Boundary> {
+        let start = self.start.unwrap_or(Boundary(self.first_slot.into()));
+        start..self.end.unwrap_or(Boundary(f64::from(self.last_slot) + 1.0))
+    }
 }
 
 /// The limits on a database's number of shards. A request changes those that it names, and its response repeats them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ShardLimits {
-    /// See [`MinimumShards`].
+    /// From 1 to 256. The next plan splits a database that has fewer shards.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub minimum: Option<u16>,
     /// From the minimum to 256; null removes the limit. The next plans merge a database that has more shards.
@@ -82,11 +96,10 @@ fn deserialize_some<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
 }
 
 /// A request to split a shard now, without a permit. It raises the database's minimum to the new number of shards.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Split {
-    /// The first slot of the new shard. Defaults to the middle of the widest shard. The JSON may also be a fraction,
-    /// such as 3.25.
+    /// The start of the new shard, such as 4 or 3.25. Defaults to the middle of the widest shard.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub at: Option<u16>,
+    pub at: Option<Boundary>,
 }

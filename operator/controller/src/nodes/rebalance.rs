@@ -3,7 +3,7 @@
 use hyper::{Method, StatusCode};
 use pliantdb_core::DatabaseName;
 use pliantdb_core::admin::placement::{Explanation, Placement, Topology};
-use pliantdb_core::admin::rebalance::{Permit, RebalanceReport, SettingsPatch};
+use pliantdb_core::admin::rebalance::{Permit, RebalanceStatus, SettingsPatch};
 use pliantdb_core::admin::shards::ShardLimits;
 use serde::de::DeserializeOwned;
 
@@ -23,7 +23,7 @@ impl NodeClient {
     ///
     /// # Errors
     /// [`NodeError`].
-    pub async fn rebalance_status(&self, node: &Address) -> Result<RebalanceReport, NodeError> {
+    pub async fn rebalance_status(&self, node: &Address) -> Result<RebalanceStatus, NodeError> {
         self.get(node, "/rebalance").await
     }
 

@@ -1,7 +1,7 @@
 //! A node's view of itself and its cluster.
 
 use hyper::StatusCode;
-use pliantdb_core::admin::health::StatusWithHealth;
+use pliantdb_core::admin::ClusterStatus;
 
 use super::error::{Problem, single_line};
 use super::exchange::{Response, TransportError};
@@ -9,7 +9,7 @@ use super::exchange::{Response, TransportError};
 /// The result of polling a node for the cluster status.
 #[derive(Clone, Debug, PartialEq)]
 pub enum NodeReport {
-    Member(Box<StatusWithHealth>),
+    Member(Box<ClusterStatus>),
     /// The node is waiting to be told to bootstrap or join a cluster.
     Uninitialized {
         /// Whether it has standalone databases. If so it can only bootstrap, because joining would lose them.
@@ -34,7 +34,7 @@ impl NodeReport {
     pub fn check_cluster_id(self, cluster: Option<&str>) -> Self {
         match (self, cluster) {
             (Self::Member(status), Some(cluster)) if status.cluster != cluster => {
-                Self::ForeignCluster(status.status.cluster)
+                Self::ForeignCluster(status.cluster)
             }
             (report, _) => report,
         }

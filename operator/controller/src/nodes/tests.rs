@@ -117,10 +117,7 @@ async fn report_for(reply: Reply) -> NodeReport {
 #[tokio::test]
 async fn status_responses_map_to_node_reports() {
     let member = response(200, &serde_json::to_value(status()).expect("JSON"));
-    assert_eq!(
-        report_for(member).await,
-        NodeReport::Member(Box::new(status().into()))
-    );
+    assert_eq!(report_for(member).await, NodeReport::Member(Box::new(status())));
     for has_databases in [true, false] {
         let kind = "https://pliantdb.dev/problems/awaits-formation";
         let uninitialized = response(409, &json!({"type": kind, "hasDatabases": has_databases}));

@@ -5,7 +5,7 @@ use kube::ResourceExt;
 use kube::api::ListParams;
 use pliant_crds::PliantCluster;
 use pliantdb_core::MIN_APPLY_VERSION;
-use pliantdb_core::admin::health::StatusWithHealth;
+use pliantdb_core::admin::ClusterStatus;
 
 use super::context::Context;
 use super::credentials::AdminCredentials;
@@ -19,7 +19,7 @@ use crate::nodes::{Address, NodeClient, NodeReport};
 pub struct Connection {
     pub client: NodeClient,
     pub node: Address,
-    pub status: Box<StatusWithHealth>,
+    pub status: Box<ClusterStatus>,
 }
 
 /// The reason and message of a false `Ready` condition.

@@ -112,7 +112,7 @@ impl Model {
     pub fn reports(&self) -> BTreeMap<String, NodeReport> {
         let reported = self.reported_status();
         let report = |name: &str, has_volume: bool| match (&reported, has_volume) {
-            (Some(status), true) => NodeReport::Member(Box::new(status.clone().into())),
+            (Some(status), true) => NodeReport::Member(Box::new(status.clone())),
             _ => NodeReport::Uninitialized {
                 has_databases: self.restored.contains(name),
             },

@@ -2,8 +2,9 @@
 //!
 //! Sizes and loads change constantly, so no resource stores them. The command asks a node through `kubectl exec`.
 
-use pliantdb_core::admin::boundaries::{Boundary, ShardReport};
+use pliantdb_core::admin::boundaries::Boundary;
 use pliantdb_core::admin::display;
+use pliantdb_core::admin::shards::ShardStatus;
 use serde_json::Value;
 
 use crate::access::Access;
@@ -74,7 +75,7 @@ pub(crate) async fn run(args: &ShardsArgs, access: &Access, out: Output) -> Resu
         out.note(&note);
     }
     let shards = serde_json::Deserializer::from_slice(&output.stdout).into_iter();
-    let shards: Vec<ShardReport> = shards
+    let shards: Vec<ShardStatus> = shards
         .collect::<Result<_, _>>()
         .map_err(|error| Failure::failed(format!("cannot parse the response of {pod}: {error}")))?;
     out.results(

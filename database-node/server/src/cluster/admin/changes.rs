@@ -52,15 +52,14 @@ pub(crate) enum AdminError {
 pub(super) type AdminResult<T = ()> = Result<T, AdminError>;
 
 impl Cluster {
-    pub(crate) async fn status(&self) -> AdminResult<admin::health::StatusWithHealth> {
+    pub(crate) async fn status(&self) -> AdminResult<admin::ClusterStatus> {
         let status = self.member.status().await;
-        let mut status = status.map_err(|error| AdminError::Unavailable(error.to_string()))?;
+        let status = status.map_err(|error| AdminError::Unavailable(error.to_string()))?;
         let pending = self.member.meta().and_then(|meta| meta.check_upgraded().err());
-        Ok(admin::health::StatusWithHealth {
+        Ok(admin::ClusterStatus {
             upgrade_pending: pending.map(|pending| pending.to_string()),
-            health: status.health.take(),
             restoring: self.restoring(),
-            status: status::to_admin_status(status, self.member.disk_space().is_full()),
+            ..status::to_admin_status(status, self.member.disk_space().is_full())
         })
     }
 

@@ -3,8 +3,7 @@
 use pliantdb_cluster::NodeId;
 use pliantdb_cluster::meta::Layout;
 use pliantdb_core::DatabaseName;
-use pliantdb_core::admin::boundaries::{ShardList, ShardReport};
-use pliantdb_core::admin::shards::ShardStatus;
+use pliantdb_core::admin::shards::{ShardStatus, Shards};
 
 use super::changes::AdminResult;
 use super::{AdminError, Cluster};
@@ -41,7 +40,7 @@ impl Cluster {
     }
 
     /// The shards of one database or of all. Without a meta leader, it reports only their members.
-    pub(crate) async fn shards(&self, database: Option<&DatabaseName>) -> AdminResult<ShardList> {
+    pub(crate) async fn shards(&self, database: Option<&DatabaseName>) -> AdminResult<Shards> {
         let usage = self.member.shard_usage().await.ok();
         let meta = self.meta()?;
         let name = |node: &NodeId| {
@@ -64,7 +63,7 @@ impl Cluster {
                 .keys()
                 .filter(|node| !record.voters.contains(node));
             let slots = shard.range();
-            let status = ShardStatus {
+            ShardStatus {
                 database: shard.database.clone(),
                 first_slot: slots.start.slot(),
                 last_slot: slots.end.next_slot().saturating_sub(1),
@@ -75,16 +74,13 @@ impl Cluster {
                 forced: record.incarnation.predecessor_count(),
                 bytes: usage.bytes,
                 writes_per_second: usage.writes_per_second,
-            };
-            ShardReport {
-                status,
                 start: Some(slots.start.into()),
                 end: Some(slots.end.into()),
                 segments: usage.segments,
                 bytes_repacked: usage.repacked_bytes,
             }
         });
-        Ok(ShardList {
+        Ok(Shards {
             supervised: usage.is_some(),
             shards: shards.collect(),
         })

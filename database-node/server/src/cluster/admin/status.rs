@@ -106,6 +106,9 @@ pub(super) fn to_admin_status(status: Status, disk_full: bool) -> admin::Cluster
         disk_full,
         nodes: nodes.collect(),
         databases: summarize(&status.databases, &names),
+        health: status.health,
+        restoring: Vec::new(),
+        upgrade_pending: None,
     }
 }
 

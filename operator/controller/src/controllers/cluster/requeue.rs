@@ -82,7 +82,7 @@ impl Reconciliation<'_> {
         }
         let has_roles =
             self.cluster.spec.roles == Roles::ServerWorker || self.observed.roles.has_deployments();
-        let is_recovering = plan::cluster_health(&self.observed.nodes)
+        let is_recovering = plan::cluster_status(&self.observed.nodes)
             .is_some_and(|status| !status.unhealthy().is_empty() || budget.is_closed == Some(true));
         let interval = shorter(interval, is_recovering.then_some(intervals::REQUEUE_IN_PROGRESS));
         // No watch reports when an unready pod's grace period or catch-up ends.

@@ -37,7 +37,7 @@ async fn target(code: u16, responses: &[Value]) -> Target {
         connection: Connection {
             client,
             node,
-            status: Box::new(status.into()),
+            status: Box::new(status),
         },
         name: "orders".parse().expect("a name"),
         rule: Placement::default(),

@@ -55,6 +55,7 @@ pub(super) fn status(meta: &Meta, progress: &RebalanceProgress) -> admin::Rebala
             .iter()
             .map(|(id, node)| source.usage(*id, &node.name))
             .collect(),
+        warnings: Vec::new(),
     }
 }
 

@@ -9,7 +9,7 @@ use axum::routing::{delete, get, patch, post, put};
 use axum::{Extension, Json, Router};
 use pliantdb_core::access::{Action, Need, Resource};
 use pliantdb_core::admin::placement::Explanation;
-use pliantdb_core::admin::rebalance::{RebalanceReport, Settings};
+use pliantdb_core::admin::rebalance::{RebalanceStatus, Settings};
 use pliantdb_core::{DatabaseName, Error, Rejection};
 use serde::Deserialize;
 
@@ -57,7 +57,7 @@ pub(crate) fn database_name(text: &str) -> Result<DatabaseName, Problem> {
 async fn status(
     State(app): State<Arc<App>>,
     Extension(caller): Extension<Caller>,
-) -> Result<Json<RebalanceReport>, Problem> {
+) -> Result<Json<RebalanceStatus>, Problem> {
     require_monitor(&caller)?;
     Ok(Json(
         with_warnings(&app, cluster(&app)?.rebalance_status().await?).await,

@@ -9,8 +9,8 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
 use pliantdb_cluster::meta::Layout;
-use pliantdb_core::admin::boundaries::{ShardList, SplitAt, SplitStatus};
-use pliantdb_core::admin::shards::ShardLimits;
+use pliantdb_core::admin::boundaries::SplitStatus;
+use pliantdb_core::admin::shards::{ShardLimits, Shards, Split};
 use pliantdb_core::{DatabaseName, Error};
 use tokio::time::Instant;
 
@@ -48,7 +48,7 @@ async fn list(
     State(app): State<Arc<App>>,
     Extension(caller): Extension<Caller>,
     query: RawQuery,
-) -> Result<Json<ShardList>, Problem> {
+) -> Result<Json<Shards>, Problem> {
     require_monitor(&caller)?;
     let database: Option<DatabaseName> = Parameters::read(query, &["database"])?.parsed("database")?;
     let shards = cluster(&app)?.shards(database.as_ref()).await?;
@@ -116,7 +116,7 @@ async fn split(
     let waits = Parameters::read(query, &["wait"])?
         .parsed("wait")?
         .unwrap_or(true);
-    let SplitAt { at } = read(&app, request).await?;
+    let Split { at } = read(&app, request).await?;
     let (cluster, name) = (cluster(&app)?, existing_database(&app, &name).await?);
     let deadline = Instant::now() + if waits { SPLIT_TIMEOUT } else { Duration::ZERO };
     let started = cluster.start_split(&name, at).await;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use pliantdb_core::admin::rebalance::{MoveKind, RebalanceReport, RebalanceStatus};
+use pliantdb_core::admin::rebalance::{MoveKind, RebalanceStatus};
 use pliantdb_core::{Consistency, DatabaseName};
 use tokio::time::timeout;
 
@@ -13,7 +13,7 @@ use crate::protocol::app::App;
 /// The status must stay available while a database is not.
 const SCHEMA_TIMEOUT: Duration = Duration::from_secs(1);
 
-pub(crate) async fn with_warnings(app: &Arc<App>, status: RebalanceStatus) -> RebalanceReport {
+pub(crate) async fn with_warnings(app: &Arc<App>, status: RebalanceStatus) -> RebalanceStatus {
     let moves = status.plan.iter().flat_map(|plan| &plan.moves);
     let first_splits = moves.filter(|planned| planned.kind == MoveKind::Split && planned.slots.is_none());
     let warnings: Vec<_> = first_splits.map(|split| warning(app, &split.database)).collect();
@@ -23,7 +23,7 @@ pub(crate) async fn with_warnings(app: &Arc<App>, status: RebalanceStatus) -> Re
             .iter()
             .flat_map(|cluster| cluster.spreading_warnings(&status)),
     );
-    RebalanceReport { status, warnings }
+    RebalanceStatus { warnings, ..status }
 }
 
 async fn warning(app: &Arc<App>, name: &DatabaseName) -> Option<String> {

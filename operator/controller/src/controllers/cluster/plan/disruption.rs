@@ -25,7 +25,7 @@ pub fn blocks_evictions(observed: &Observed) -> bool {
         return true;
     }
     let is_closed = observed.is_budget_closed == Some(true);
-    let Some(status) = plan::cluster_health(&observed.nodes) else {
+    let Some(status) = plan::cluster_status(&observed.nodes) else {
         return is_closed;
     };
     if status.nodes.len() == 1 && observed.pods().count() <= 1 {
@@ -64,7 +64,7 @@ pub fn blocks_evictions(observed: &Observed) -> bool {
 
 /// A group that would lose its majority if `node` stopped. A sole leader does not count: it transfers leadership.
 pub fn dependent_group<'a>(reports: &'a BTreeMap<String, NodeReport>, node: &str) -> Option<&'a GroupHealth> {
-    let mut unhealthy = plan::cluster_health(reports)?.unhealthy().iter();
+    let mut unhealthy = plan::cluster_status(reports)?.unhealthy().iter();
     unhealthy.find(|group| {
         group.desired > 1
             && group.has_quorum

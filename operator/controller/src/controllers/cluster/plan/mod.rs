@@ -35,7 +35,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use pliant_crds::{ForceMode, PliantCluster, PromotionPhase, PromotionStatus};
-use pliantdb_core::admin::health::StatusWithHealth;
 use pliantdb_core::admin::{self, ClusterStatus, NodeState, NodeStatus, SwitchPhase};
 
 use super::observe::fetch::Observed;
@@ -226,11 +225,6 @@ impl<'a> PlannerInput<'a> {
 /// The cluster status, preferably from a node that has the meta leader's view. `None` if no member responded, or if
 /// members report different cluster IDs.
 pub fn cluster_status(nodes: &BTreeMap<String, NodeReport>) -> Option<&ClusterStatus> {
-    cluster_health(nodes).map(|report| &report.status)
-}
-
-/// [`cluster_status`] with the health of the groups.
-pub fn cluster_health(nodes: &BTreeMap<String, NodeReport>) -> Option<&StatusWithHealth> {
     let members = || {
         nodes.values().filter_map(|report| match report {
             NodeReport::Member(status) => Some(&**status),

@@ -28,6 +28,9 @@ pub fn status(leader: &str, nodes: &[&str]) -> ClusterStatus {
         disk_full: false,
         nodes: nodes.iter().map(|name| node(name, *name == leader)).collect(),
         databases: Vec::new(),
+        health: None,
+        restoring: Vec::new(),
+        upgrade_pending: None,
     }
 }
 
@@ -43,12 +46,7 @@ pub fn quorum(nodes: &[&str]) -> ClusterStatus {
 
 /// The reports of members that all see this status.
 pub fn reports(status: &ClusterStatus) -> BTreeMap<String, NodeReport> {
-    let report = |node: &NodeStatus| {
-        (
-            node.name.clone(),
-            NodeReport::Member(Box::new(status.clone().into())),
-        )
-    };
+    let report = |node: &NodeStatus| (node.name.clone(), NodeReport::Member(Box::new(status.clone())));
     status.nodes.iter().map(report).collect()
 }
 

@@ -585,7 +585,7 @@ fn forced_promotion_runs_until_every_database_serves() {
 #[test]
 fn unsafe_recovery_is_done_although_its_response_was_lost() {
     let (_, forced) = forced_quorum();
-    let recovered = NodeReport::Member(Box::new(samples::status("shop-0", &["shop-0"]).into()));
+    let recovered = NodeReport::Member(Box::new(samples::status("shop-0", &["shop-0"])));
     let phase_after = |last_mode| {
         phase_of(&plan(&PlannerInput {
             desired: &forced,

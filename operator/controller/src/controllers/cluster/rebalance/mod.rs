@@ -25,9 +25,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use kube::ResourceExt;
 use pliant_crds::{OperationKind, PendingOperation, PliantCluster, RebalanceSummary};
-use pliantdb_core::admin::rebalance::{
-    Move, MoveState, Phase, Plan, PlannerState, RebalanceReport, RebalanceStatus,
-};
+use pliantdb_core::admin::rebalance::{Move, MoveState, Phase, Plan, PlannerState, RebalanceStatus};
 use pliantdb_core::admin::{ClusterStatus, Mode};
 
 use super::execute::steps::Nodes;
@@ -107,7 +105,7 @@ impl Digest {
         cluster: &ClusterStatus,
     ) -> Result<Self, NodeError> {
         let status = match cluster.mode {
-            Mode::Quorum => read(client, node, cluster).await?.map(|report| report.status),
+            Mode::Quorum => read(client, node, cluster).await?,
             Mode::OneLeader => None,
         };
         Ok(Self::of(cluster, status.as_ref()))
@@ -142,7 +140,10 @@ pub async fn reconcile(
         .inspect_err(|error| tracing::warn!(cluster = name, %error, "Cannot read the rebalancing status"));
     let (status, warnings) = status
         .ok()?
-        .map(|report| (report.status, report.warnings))
+        .map(|mut status| {
+            let warnings = std::mem::take(&mut status.warnings);
+            (status, warnings)
+        })
         .unzip();
     let warnings = warnings.unwrap_or_default();
     let mut report = Report {
@@ -234,12 +235,12 @@ async fn read(
     client: &NodeClient,
     node: &Address,
     cluster: &ClusterStatus,
-) -> Result<Option<RebalanceReport>, NodeError> {
+) -> Result<Option<RebalanceStatus>, NodeError> {
     if !is_supported(cluster) {
         return Ok(None);
     }
     let report = client.rebalance_status(node).await?;
-    Ok((report.status.state != PlannerState::Unavailable).then_some(report))
+    Ok((report.state != PlannerState::Unavailable).then_some(report))
 }
 
 /// The settings go first, so that no plan starts with the previous bandwidth.

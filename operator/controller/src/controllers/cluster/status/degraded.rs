@@ -60,7 +60,7 @@ pub(super) fn degraded(
         // These already describe the outage in more detail.
         .filter(|_| is_running && !matches!(failure, Some(("LeaderLost" | "DataLost", _))));
     let redundancy = health::lost_quorum(observed)
-        .or_else(|| health::under_replicated_shards(plan::cluster_health(&observed.nodes)?))
+        .or_else(|| health::under_replicated_shards(plan::cluster_status(&observed.nodes)?))
         .filter(|_| is_running);
     let unready = readiness_timeout::overdue_pods(observed, now).filter(|_| is_running);
     let key = observed
@@ -109,7 +109,7 @@ pub(super) fn node_failures(observed: &Observed) -> Option<String> {
 }
 
 pub(super) fn unavailable_shards(observed: &Observed) -> Option<health::Finding> {
-    health::unavailable_shards(plan::cluster_health(&observed.nodes)?, None)
+    health::unavailable_shards(plan::cluster_status(&observed.nodes)?, None)
 }
 
 /// The `Degraded` message for an unreachable leader, with the next step.

@@ -1,6 +1,7 @@
 //! Describes outages and lost redundancy that the pods' readiness does not show. Pure.
 
-use pliantdb_core::admin::health::{GroupHealth, StatusWithHealth};
+use pliantdb_core::admin::ClusterStatus;
+use pliantdb_core::admin::health::GroupHealth;
 
 use crate::controllers::cluster::observe::fetch::Observed;
 use crate::controllers::cluster::observe::pods;
@@ -18,7 +19,7 @@ const RESTART_SECONDS: f64 = 60.0;
 pub type Finding = (&'static str, String);
 
 /// Names the shards that have lost their majority, of one database or of all.
-pub fn unavailable_shards(status: &StatusWithHealth, database: Option<&str>) -> Option<Finding> {
+pub fn unavailable_shards(status: &ClusterStatus, database: Option<&str>) -> Option<Finding> {
     let shards = list(status, |shard| {
         !shard.has_quorum
             && database.is_none_or(|name| shard.database.as_ref().is_some_and(|own| own.as_str() == name))
@@ -34,7 +35,7 @@ pub fn unavailable_shards(status: &StatusWithHealth, database: Option<&str>) -> 
     ))
 }
 
-pub fn under_replicated_shards(status: &StatusWithHealth) -> Option<Finding> {
+pub fn under_replicated_shards(status: &ClusterStatus) -> Option<Finding> {
     let may_be_restarting = |name: &&String| {
         let mut nodes = status.nodes.iter();
         nodes.any(|node| {
@@ -83,7 +84,7 @@ pub fn lost_quorum(observed: &Observed) -> Option<Finding> {
     })
 }
 
-fn list(status: &StatusWithHealth, is_selected: impl Fn(&GroupHealth) -> bool) -> Option<String> {
+fn list(status: &ClusterStatus, is_selected: impl Fn(&GroupHealth) -> bool) -> Option<String> {
     let mut shards = status
         .unhealthy()
         .iter()

@@ -170,9 +170,7 @@ fn copied_forced_promotion_is_refused_even_while_paused() {
     let mut observed = observed(true);
     let waiting = report(&cluster, &observed, &ReconcileResult::new(Activity::Paused), 1);
     assert_eq!((waiting.cluster, waiting.promotion), (None, None));
-    let member = NodeReport::Member(Box::new(
-        plan::samples::status("shop-0", &["shop-0", "shop-1"]).into(),
-    ));
+    let member = NodeReport::Member(Box::new(plan::samples::status("shop-0", &["shop-0", "shop-1"])));
     observed.nodes = [("shop-1".to_string(), member)].into();
     let found = report(&cluster, &observed, &ReconcileResult::new(Activity::Paused), 2);
     assert!(found.cluster.is_some());
@@ -391,7 +389,7 @@ fn unreachable_leader_of_two_nodes_is_reported_without_a_meta_leader() {
     let mut observed = observed(true);
     observed
         .nodes
-        .insert("shop-1".into(), NodeReport::Member(Box::new(nodes.into())));
+        .insert("shop-1".into(), NodeReport::Member(Box::new(nodes)));
     let status = report(
         &samples::cluster(),
         &observed,
@@ -411,7 +409,7 @@ fn unreachable_leader_is_reported_with_the_promote_command() {
     let mut nodes = plan::samples::status("shop-0", &["shop-0", "shop-1"]);
     nodes.nodes[0].silent_seconds = Some(9.0);
     let mut observed = observed(true);
-    let node_report = NodeReport::Member(Box::new(nodes.into()));
+    let node_report = NodeReport::Member(Box::new(nodes));
     observed.nodes.insert("shop-1".into(), node_report);
     let result = ReconcileResult::new(Activity::Idle);
     let status = report(&samples::cluster(), &observed, &result, 1);
