@@ -1,6 +1,6 @@
 //! The error type of all database operations, embedded or remote.
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::{ApiName, CollectionName, DatabaseName, DocumentId, Rejection, ViewName};
 
@@ -9,6 +9,7 @@ use crate::{ApiName, CollectionName, DatabaseName, DocumentId, Rejection, ViewNa
 /// After [`Error::TimedOut`], [`Error::Disconnected`] or [`Error::UnknownOutcome`], a write may or may not have been
 /// applied.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[serde(remote = "Self")]
 pub enum Error {
     /// The database processed the request and rejected it. Nothing was changed.
     #[error(transparent)]
@@ -153,6 +154,59 @@ pub enum Error {
         /// The limit in bytes.
         limit: u64,
     },
+    /// The documents that were requested by ID are too large together. Nothing was changed.
+    #[error("the documents exceed the response limit of {limit} bytes: request fewer at a time")]
+    #[serde(skip)]
+    DocumentsTooLarge {
+        /// The limit in bytes.
+        limit: u64,
+    },
+    /// The idempotency key was first used with a different request. Nothing was changed.
+    #[error(
+        "this Idempotency-Key was already used with a different request, so nothing was written; resend the original \
+         request unchanged, or use a new key"
+    )]
+    #[serde(skip)]
+    KeyReused,
+    /// The caller has reached an endpoint's rate limit. Nothing was changed.
+    #[error("the caller has reached the endpoint's rate limit; retry in {seconds} s")]
+    #[serde(skip)]
+    RateLimited {
+        /// The time until the next call is admitted.
+        seconds: u64,
+    },
+}
+
+/// The encoding has no tags for the last three variants, because peers of 0.1.2 could not decode them. They travel as
+/// [`Error::Invalid`] with their message, so those messages are part of the wire format.
+impl Serialize for Error {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self {
+            Self::DocumentsTooLarge { .. } | Self::KeyReused | Self::RateLimited { .. } => {
+                Self::serialize(&Self::invalid(self), serializer)
+            }
+            _ => Self::serialize(self, serializer),
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for Error {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let error = Self::deserialize(deserializer)?;
+        let Self::Invalid(message) = &error else {
+            return Ok(error);
+        };
+        let number = message.split(' ').find_map(|word| word.parse().ok()).unwrap_or(0);
+        let typed = [
+            Self::DocumentsTooLarge { limit: number },
+            Self::KeyReused,
+            Self::RateLimited { seconds: number },
+        ];
+        Ok(typed
+            .into_iter()
+            .find(|typed| typed.to_string() == *message)
+            .unwrap_or(error))
+    }
 }
 
 impl Error {
@@ -165,5 +219,34 @@ impl Error {
     #[must_use]
     pub fn unexpected_response() -> Self {
         Self::Storage("the response type does not match the request".to_owned())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_without_a_tag_are_encoded_as_invalid() {
+        for (error, message) in [
+            (
+                Error::DocumentsTooLarge { limit: 16 << 20 },
+                "the documents exceed the response limit of 16777216 bytes: request fewer at a time",
+            ),
+            (
+                Error::KeyReused,
+                "this Idempotency-Key was already used with a different request, so nothing was written; resend the \
+                 original request unchanged, or use a new key",
+            ),
+            (
+                Error::RateLimited { seconds: 3 },
+                "the caller has reached the endpoint's rate limit; retry in 3 s",
+            ),
+            (Error::invalid("retry in 3 s"), "retry in 3 s"),
+        ] {
+            let encoded = serde_json::json!(error);
+            assert_eq!(encoded, serde_json::json!({"Invalid": message}));
+            assert_eq!(serde_json::from_value::<Error>(encoded).unwrap(), error);
+        }
     }
 }

@@ -76,7 +76,7 @@ impl Writer {
                 Ok(found.into_iter().map(|found| (found.id, found.body)).collect())
             }
             Ok(_) => Err(Error::unexpected_response()),
-            Err(Error::Denied(_) | Error::Invalid(_)) => Ok(HashMap::new()),
+            Err(Error::Denied(_) | Error::Invalid(_) | Error::DocumentsTooLarge { .. }) => Ok(HashMap::new()),
             Err(error) => Err(error),
         }
     }

@@ -295,8 +295,7 @@ impl<'a> Inspection<'a> {
                 Ok(Response::Documents(found)) => {
                     existing.extend(found.iter().map(|document| document.id.to_string()));
                 }
-                // The documents are too large together.
-                Err(Error::Invalid(_)) if ids.len() > 1 => chunks.extend(ids.chunks(1)),
+                Err(Error::DocumentsTooLarge { .. }) if ids.len() > 1 => chunks.extend(ids.chunks(1)),
                 other => return Err(other.err().unwrap_or_else(Error::unexpected_response)),
             }
         }

@@ -35,7 +35,7 @@ use storage_api::{StorageRequest, StorageResponse};
 use crate::backup_destination::{self, backup_error};
 use crate::cluster::node::{ClusterNode, QueueHandler};
 use crate::execution::boxing::boxed;
-use crate::execution::executor::{MAX_PAGE_BYTES, is_too_large, read_snapshot};
+use crate::execution::executor::{MAX_PAGE_BYTES, read_snapshot};
 
 use crate::backend::queue::{Broker, QueueRequest, QueueResponse};
 use crate::cluster::router::{self, ClusterSnapshot, RemoteSnapshot};
@@ -356,7 +356,7 @@ impl Databases {
                 };
                 Ok((Some(output.into_documents()?).filter(fits), position))
             }
-            Err(error) if is_too_large(&error) => Ok((None, None)),
+            Err(Error::DocumentsTooLarge { .. }) => Ok((None, None)),
             Err(error) => Err(error),
         }
     }

@@ -68,8 +68,8 @@ pub(crate) enum NotCalled {
     Parameters(Violations),
     /// The endpoint writes, but the request is read-only.
     ReadOnlyRequest,
-    /// The caller must wait this long.
-    RateLimited(Duration),
+    /// The caller must wait this many seconds.
+    RateLimited(u64),
     /// The request has an idempotency key, but the endpoint only reads, or not every node supports receipts.
     UnsupportedKey,
     /// The call's task has not finished, or has not succeeded.
@@ -88,7 +88,7 @@ impl NotCalled {
             Self::ReadOnlyRequest => {
                 Error::Invalid(format!("the endpoint {name} writes, but this call may only read"))
             }
-            Self::RateLimited(wait) => Error::Invalid(rate_limited(wait)),
+            Self::RateLimited(seconds) => Error::RateLimited { seconds },
             Self::UnsupportedKey => Error::unexpected_response(),
             Self::Task(task) => match (task.state, task.error) {
                 (State::Failed, Some(error)) | (State::Dead, Some(error @ Error::Api { .. })) => error,
@@ -208,7 +208,9 @@ impl Dispatcher {
                     limit,
                     Instant::now(),
                 )
-                .map_err(NotCalled::RateLimited)?;
+                .map_err(|wait| {
+                    NotCalled::RateLimited(wait.as_secs() + u64::from(wait.subsec_nanos() > 0))
+                })?;
             *is_counted = true;
         }
         Ok((schema, endpoint, call))
@@ -244,13 +246,6 @@ impl Dispatcher {
             Err(refusal) => Err(refusal.into_error(name)),
         }
     }
-}
-
-pub(crate) fn rate_limited(wait: Duration) -> String {
-    format!(
-        "the caller has reached the endpoint's rate limit; retry in {} s",
-        wait.as_secs_f64().ceil()
-    )
 }
 
 fn authorize(

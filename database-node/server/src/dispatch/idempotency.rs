@@ -147,7 +147,7 @@ impl Claim {
     /// use for this request, if it accepts the request at all.
     ///
     /// # Errors
-    /// [`key_reused`] if the key is bound to a different request, and the errors of a write.
+    /// [`Error::KeyReused`] if the key is bound to a different request, and the errors of a write.
     pub(crate) async fn bind(
         self,
         databases: &Databases,
@@ -194,7 +194,7 @@ impl Claim {
         if bound.fingerprint == self.fingerprint {
             Ok(bound.id)
         } else {
-            Err(key_reused())
+            Err(Error::KeyReused)
         }
     }
 
@@ -230,16 +230,8 @@ impl Claim {
             return Err(Error::unexpected_response());
         };
         let bound = outcome.current.and_then(|value| value.read().ok());
-        bound.ok_or_else(key_reused)
+        bound.ok_or(Error::KeyReused)
     }
-}
-
-/// The error for a key that was first used with a different request.
-pub(crate) fn key_reused() -> Error {
-    Error::invalid(
-        "this Idempotency-Key was already used with a different request, so nothing was written; resend the original \
-         request unchanged, or use a new key",
-    )
 }
 
 /// Refuses client requests that would read or change the bindings.

@@ -48,7 +48,7 @@ use crate::execution::schemas::{self, Schemas};
 use crate::execution::work::RequestOptions;
 use crate::limits::request_memory::Reserved;
 use crate::limits::write_admission::WriteAdmission;
-pub(crate) use endpoints::{Called, EndpointRequest, NotCalled, rate_limited};
+pub(crate) use endpoints::{Called, EndpointRequest, NotCalled};
 pub(crate) use tasks::QUEUE_FULL;
 pub(crate) use writes::Write;
 

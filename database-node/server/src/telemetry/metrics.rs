@@ -450,7 +450,10 @@ pub(crate) fn error_kind(error: &Error) -> &'static str {
         Error::UnknownDatabase(_) => "unknown_database",
         Error::UnknownView { .. } => "unknown_view",
         Error::UnknownApi(_) => "unknown_api",
-        Error::Invalid(_) => "invalid",
+        Error::Invalid(_)
+        | Error::DocumentsTooLarge { .. }
+        | Error::KeyReused
+        | Error::RateLimited { .. } => "invalid",
         Error::OtherType { .. } | Error::OtherNaturalId { .. } => "other_type",
         Error::View { .. } => "view",
         Error::CursorExpired => "cursor_expired",

@@ -166,12 +166,7 @@ pub(crate) fn bounded(mut request: Request) -> Request {
 }
 
 pub(crate) fn too_large() -> Error {
-    Error::Invalid(format!(
-        "the documents exceed the response limit of {MAX_PAGE_BYTES} bytes: request fewer at a time"
-    ))
-}
-
-/// Whether `error` is [`too_large`]. Other nodes send it as [`Error::Invalid`], so only its message identifies it.
-pub(crate) fn is_too_large(error: &Error) -> bool {
-    *error == too_large()
+    Error::DocumentsTooLarge {
+        limit: MAX_PAGE_BYTES as u64,
+    }
 }

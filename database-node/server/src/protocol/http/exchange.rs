@@ -23,7 +23,7 @@ use super::middleware::consistency;
 use super::request::parameters::parse;
 use super::request::{body, conditions};
 use crate::access::Caller;
-use crate::dispatch::idempotency::{IdempotencyKey, key_reused};
+use crate::dispatch::idempotency::IdempotencyKey;
 use crate::dispatch::{Called, EndpointRequest, NotCalled, Outcome, Write};
 use crate::execution::patch::Patch;
 use crate::execution::work::RequestOptions;
@@ -364,7 +364,7 @@ impl Exchange {
         });
         match tokio::time::timeout(self.app.request_timeout, tracker.observe(calling)).await {
             Ok(Err(error))
-                if error == key_reused()
+                if error == Error::KeyReused
                     || (self.key.is_some()
                         && matches!(error, Error::Rejected(Rejection::RequestExpired { .. }))) =>
             {
@@ -407,7 +407,7 @@ impl Exchange {
             Ok(Ok(outcome)) => response(self.finish(outcome)),
             Ok(Err(error)) => Err(match &self.key {
                 Some(IdempotencyKey::Opaque(key)) => key_problem(key, error),
-                Some(key) if error == key_reused() => key_problem(&key.to_string(), error),
+                Some(key) if error == Error::KeyReused => key_problem(&key.to_string(), error),
                 _ => error.into(),
             }),
             Err(_) => Err(Problem::unknown_outcome()),
@@ -499,11 +499,7 @@ fn key_problem(key: &str, error: Error) -> Problem {
             "this Idempotency-Key was first used more than five minutes ago (or the nodes' clocks differ by that much), \
              or before the collection's shardBy was set, so its result is no longer known; nothing was written now. Read the current state, then use a new key",
         ),
-        error if error == key_reused() => Problem::unprocessable(
-            "idempotency-key-reused",
-            "The idempotency key belongs to a different request",
-            error.to_string(),
-        ),
+        Error::KeyReused => error.into(),
         error => return error.into(),
     };
     problem

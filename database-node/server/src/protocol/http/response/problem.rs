@@ -457,7 +457,22 @@ impl From<Error> for Problem {
                     detail,
                 ),
             },
-            Error::Invalid(_) | Error::ReadOnlySnapshot(_) | Error::SnapshotExpired { .. } => {
+            Error::KeyReused => Self::unprocessable(
+                "idempotency-key-reused",
+                "The idempotency key belongs to a different request",
+                detail,
+            ),
+            Error::RateLimited { seconds } => Self::new(
+                StatusCode::TOO_MANY_REQUESTS,
+                "rate-limited",
+                "The caller has sent too many requests",
+                detail,
+            )
+            .with_header(RETRY_AFTER, seconds.into()),
+            Error::Invalid(_)
+            | Error::DocumentsTooLarge { .. }
+            | Error::ReadOnlySnapshot(_)
+            | Error::SnapshotExpired { .. } => {
                 Self::unprocessable("unfit-request", "The request cannot be executed", detail)
             }
             Error::OtherType {

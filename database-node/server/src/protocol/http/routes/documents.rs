@@ -16,7 +16,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::listing;
-use crate::execution::executor::MAX_PAGE_BYTES;
+use crate::execution::executor::{MAX_PAGE_BYTES, too_large};
 use crate::limits::request_memory::{Reserved, SMALL, with_reservation};
 use crate::protocol::http::Problem;
 use crate::protocol::http::exchange::{Exchange, unexpected};
@@ -121,9 +121,7 @@ pub(crate) async fn read_many(exchange: Exchange, request: Request) -> Result<Re
     drop((text, memory));
     let reserved = exchange.reserve(MAX_PAGE_BYTES, READ_COPIES).await?;
     let Some(documents) = exchange.read_many(database, collection, ids).await? else {
-        let detail = format!(
-            "the documents exceed the response limit of {MAX_PAGE_BYTES} bytes: request fewer at a time"
-        );
+        let detail = too_large().to_string();
         return Err(Problem::unprocessable(
             "answer-too-large",
             "The response is too large",

@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use axum::extract::{MatchedPath, Request, State};
-use axum::http::header::{ALLOW, CONTENT_TYPE, RETRY_AFTER};
+use axum::http::header::{ALLOW, CONTENT_TYPE};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Uri};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
@@ -16,7 +16,7 @@ use pliantdb_query::{Parameters, Schema, definition};
 
 use super::{live, tasks};
 use crate::access::Peer;
-use crate::dispatch::{Called, EndpointRequest, NotCalled, rate_limited};
+use crate::dispatch::{Called, EndpointRequest, NotCalled};
 use crate::protocol::app::App;
 use crate::protocol::http::Problem;
 use crate::protocol::http::exchange::{Exchange, header, unexpected};
@@ -196,16 +196,7 @@ pub(crate) async fn serve(
             .with("field", field)
             .with("errors", serde_json::json!(violations)))
         }
-        Err(NotCalled::RateLimited(wait)) => {
-            let seconds = HeaderValue::from(wait.as_secs() + u64::from(wait.subsec_nanos() > 0));
-            Err(Problem::new(
-                StatusCode::TOO_MANY_REQUESTS,
-                "rate-limited",
-                "The caller has sent too many requests",
-                rate_limited(wait),
-            )
-            .with_header(RETRY_AFTER, seconds))
-        }
+        Err(NotCalled::RateLimited(seconds)) => Err(Error::RateLimited { seconds }.into()),
         Err(NotCalled::Failed(Error::Unauthenticated(detail))) if exchange.caller.is_anonymous() => {
             Err(Problem::unauthorized(&detail, auth::CHALLENGE))
         }
