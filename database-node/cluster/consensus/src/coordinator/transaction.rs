@@ -78,7 +78,7 @@ pub async fn coordinate(
             return Ok(result);
         }
         if host.is_late() {
-            return Err(Failure::Retryable(
+            return Err(Failure::retryable(
                 "the transaction kept conflicting with others on the same documents".to_owned(),
             ));
         }

@@ -15,13 +15,64 @@ pub enum Failure {
     NotLeader(Option<NodeId>),
     /// Not executed, but a retry may succeed.
     #[error("{0}")]
-    Retryable(String),
+    Retryable(RetryReason),
     /// The request may or may not have been executed.
     #[error("{0}")]
     Ambiguous(String),
     /// A retry would not help.
     #[error("{0}")]
     Rejected(Error),
+    /// The login session that the request looks up was ended by a logout.
+    #[error("the session has ended")]
+    SessionEnded,
+}
+
+/// Why a request was not executed. Nodes exchange a reason as its message, so the messages are part of the wire format.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum RetryReason {
+    /// The request was routed by an outdated shard map.
+    #[error("the database's shards are being split or merged")]
+    ShardMoved,
+    /// A batched write involves other shards. It may wait for a transaction whose prepare is in the same batch, and a batch
+    /// responds only as a whole.
+    #[error("a transaction across shards cannot be part of a batch")]
+    Unbatchable,
+    /// The request is from a newer version. The sender can retry after this node's upgrade, or on another node.
+    #[error("{UNKNOWN_REQUEST}{0}")]
+    UnknownRequest(String),
+    /// No caller distinguishes this reason from others.
+    #[error("{0}")]
+    Other(String),
+}
+
+const UNKNOWN_REQUEST: &str = "this version of pliant-node does not know what another asks: ";
+
+impl RetryReason {
+    /// Decodes the reason that another node has sent.
+    #[must_use]
+    pub fn from_message(message: String) -> Self {
+        if let Some(detail) = message.strip_prefix(UNKNOWN_REQUEST) {
+            return Self::UnknownRequest(detail.to_owned());
+        }
+        let known = [Self::ShardMoved, Self::Unbatchable]
+            .into_iter()
+            .find(|known| known.to_string() == message);
+        known.unwrap_or(Self::Other(message))
+    }
+}
+
+impl From<RetryReason> for Failure {
+    fn from(reason: RetryReason) -> Self {
+        Self::Retryable(reason)
+    }
+}
+
+impl Failure {
+    /// A retryable failure whose reason only people read.
+    #[must_use]
+    pub fn retryable(reason: String) -> Self {
+        Self::Retryable(RetryReason::Other(reason))
+    }
 }
 
 impl From<Refusal> for Failure {
@@ -37,7 +88,7 @@ impl From<Refusal> for Failure {
             | Refusal::Locked
             | Refusal::Stale { .. }
             | Refusal::IncarnationMismatch { .. }
-            | Refusal::Halted(_) => Self::Retryable(reason),
+            | Refusal::Halted(_) => Self::retryable(reason),
         }
     }
 }
@@ -55,6 +106,7 @@ impl From<Failure> for Error {
     fn from(failure: Failure) -> Self {
         match failure {
             Failure::Rejected(error) => error,
+            Failure::SessionEnded => Self::Unauthenticated(failure.to_string()),
             Failure::Ambiguous(reason) => Self::UnknownOutcome(format!(
                 "the outcome of the request is unknown: {reason}; read the current state before you retry"
             )),

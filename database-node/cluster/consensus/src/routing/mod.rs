@@ -19,7 +19,7 @@ use pliantdb_core::{Error, GroupId, Precondition, Rejection, RequestId};
 use crate::ids::NodeId;
 use crate::meta::Meta;
 use crate::seeded_bugs::{SeededBug, has};
-pub use failure::Failure;
+pub use failure::{Failure, RetryReason};
 
 /// How long a request is retried.
 pub const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
@@ -254,13 +254,14 @@ impl Route {
         let is_wrong_target = match failure {
             Failure::NotLeader(_) => true,
             Failure::Retryable(_) | Failure::Ambiguous(_) => is_remote,
-            Failure::Rejected(_) => false,
+            Failure::Rejected(_) | Failure::SessionEnded => false,
         };
         if is_wrong_target && cache.leader == Some(self.target) {
             cache.leader = None;
         }
         match failure {
             Failure::Rejected(error) => return self.backoff_after_rejection(error),
+            Failure::SessionEnded => return Err(failure),
             Failure::Ambiguous(_) if !self.is_repeatable() && !has(SeededBug::RetryWithoutId) => {
                 return Err(failure);
             }
@@ -287,10 +288,10 @@ impl Route {
     /// The final failure of a request that is not retried after `last`.
     #[must_use]
     pub fn give_up(&self, last: &Failure) -> Failure {
-        if self.may_have_written {
-            Failure::Ambiguous(last.to_string())
-        } else {
-            Failure::Retryable(last.to_string())
+        match last {
+            _ if self.may_have_written => Failure::Ambiguous(last.to_string()),
+            Failure::Retryable(_) => last.clone(),
+            _ => Failure::retryable(last.to_string()),
         }
     }
 

@@ -25,7 +25,7 @@ fn ambiguous() -> Failure {
 }
 
 fn retryable() -> Failure {
-    Failure::Retryable("busy".to_owned())
+    Failure::retryable("busy".to_owned())
 }
 
 fn redirect(leader: u32) -> Failure {

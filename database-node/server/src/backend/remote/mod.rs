@@ -137,7 +137,7 @@ impl Remote {
                 return Err(if may_have_written {
                     Failure::Ambiguous(reason)
                 } else {
-                    Failure::Retryable(reason)
+                    Failure::retryable(reason)
                 }
                 .into());
             }

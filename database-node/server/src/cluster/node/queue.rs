@@ -33,7 +33,7 @@ impl ClusterNode {
             let result = match self.meta_leader() {
                 Some((leader, _)) if leader == self.router.node => self.serve_queue(request.clone()).await,
                 Some((leader, _)) => self.forward_queue(leader, request.clone()).await,
-                None => Err(Failure::Retryable(
+                None => Err(Failure::retryable(
                     "the task queue needs the meta leader, and there is none".to_owned(),
                 )),
             };
@@ -58,7 +58,7 @@ impl ClusterNode {
         request: QueueRequest,
     ) -> Result<QueueResponse, Failure> {
         match (self.broker)(Arc::clone(self), request).await {
-            Err(Error::Closed) => Err(Failure::Retryable(
+            Err(Error::Closed) => Err(Failure::retryable(
                 "the task queue is moving to another node".to_owned(),
             )),
             result => Ok(result?),

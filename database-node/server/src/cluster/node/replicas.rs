@@ -59,7 +59,7 @@ impl ReplicaContext {
             async move {
                 Bytes::from(match node {
                     Some(node) => node.handle_rpc(&request).await,
-                    None => rpc::encode_failure(&Failure::Retryable("the node is starting".to_owned())),
+                    None => rpc::encode_failure(&Failure::retryable("the node is starting".to_owned())),
                 })
             }
         })
@@ -173,6 +173,6 @@ fn storage_error(failure: Failure) -> StorageError {
             StorageError::Commit(reason)
         }
         Failure::Rejected(Error::DiskFull(reason)) => StorageError::Store(StoreError::NoSpace(reason)),
-        Failure::Rejected(_) => StorageError::Store(reason),
+        Failure::Rejected(_) | Failure::SessionEnded => StorageError::Store(reason),
     }
 }

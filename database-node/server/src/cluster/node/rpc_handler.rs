@@ -48,7 +48,7 @@ impl ClusterNode {
             MessagesLost { group, messages } => self.notify_lost(group, messages),
             FindSession { hash } => {
                 if self.sessions.was_ended(hash) {
-                    return Err(rpc::session_ended());
+                    return Err(Failure::SessionEnded);
                 }
                 self.sessions.share(hash)
             },
@@ -69,7 +69,7 @@ impl ClusterNode {
             ReleaseSnapshot { number } => router.snapshots.remove(number).is_some(),
             ReadShardSnapshot { number, at, read, lifetime } => {
                 let part = router.shard_snapshots.get(number, lifetime);
-                part.map_err(|error| Failure::Retryable(error.to_string()))?.read(router, at, read).await?
+                part.map_err(|error| Failure::retryable(error.to_string()))?.read(router, at, read).await?
             },
             ReleaseShardSnapshot { number } => router.shard_snapshots.remove(number).is_some(),
             Queue { request } => self.serve_queue(request).await?,
@@ -91,7 +91,7 @@ impl ClusterNode {
         dispatch! { bytes,
             Forward { group, work, options } => {
                 // The sender may already know that the version has risen.
-                self.check_upgraded().map_err(|error| Failure::Retryable(error.to_string()))?;
+                self.check_upgraded().map_err(|error| Failure::retryable(error.to_string()))?;
                 let group = self.router.groups.get(group);
                 match work {
                     Work::Declared(DeclaredWork::Call(call)) if call.is_write() => {

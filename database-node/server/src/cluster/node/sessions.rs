@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use pliantdb_cluster::routing::Failure;
+
 use super::ClusterNode;
 use crate::cluster::router::rpc;
 use crate::security::accounts_lease::LEASE;
@@ -12,9 +14,10 @@ impl ClusterNode {
     pub(crate) async fn session(&self, hash: [u8; 32]) -> Option<SharedSession> {
         let responses = self.router.peers.broadcast(&rpc::FindSession { hash }).await;
         let mut responses = responses.into_iter().map(|(_, response)| response);
+        // A node that still has the session after a logout has missed that logout.
         if responses
             .clone()
-            .any(|response| response.err() == Some(rpc::session_ended()))
+            .any(|response| matches!(response, Err(Failure::SessionEnded)))
         {
             return None;
         }

@@ -86,12 +86,12 @@ impl<'r> Replica<'r> {
             Ok(Err(refusal @ (Refusal::IncarnationMismatch { .. } | Refusal::Halted(_)))) => {
                 Err(Error::Unavailable(refusal.to_string()).into())
             }
-            Ok(Err(refusal)) => Err(Failure::Retryable(refusal.to_string())),
+            Ok(Err(refusal)) => Err(Failure::retryable(refusal.to_string())),
             Err(lagging @ Failure::NotLeader(_)) => {
                 // A client can invent a position, and the leader must not wait for one that it does not have.
                 let last = self.leader_index(Freshness::Linearizable).await?;
                 if last.incarnation == target.incarnation && last.index < target.index {
-                    return Err(Failure::Retryable(format!(
+                    return Err(Failure::retryable(format!(
                         "no node has reached the position {position} yet"
                     )));
                 }
@@ -140,7 +140,7 @@ impl<'r> Replica<'r> {
         }
         confirmed
             .await
-            .unwrap_or_else(|_| Err(Failure::Retryable("the server is shutting down".to_owned())))
+            .unwrap_or_else(|_| Err(Failure::retryable("the server is shutting down".to_owned())))
     }
 
     fn waiting_reads(self, freshness: Freshness) -> &'r WaitingReads {
@@ -156,7 +156,7 @@ impl<'r> Replica<'r> {
         if let Err(Failure::NotLeader(_)) = reached {
             self.forward_reads_until(read_index);
         }
-        reached?.map_err(|refusal| Failure::Retryable(refusal.to_string()))
+        reached?.map_err(|refusal| Failure::retryable(refusal.to_string()))
     }
 
     /// One attempt to get the leader's read index.
@@ -212,7 +212,7 @@ impl<'r> Replica<'r> {
         let mut read_index = fetch().await?;
         while let Err(refusal) = self.wait_for(Freshness::AtLeast(read_index)).await? {
             if !self.group.has_replica() || Instant::now() >= deadline {
-                return Err(Failure::Retryable(refusal.to_string()));
+                return Err(Failure::retryable(refusal.to_string()));
             }
             sleep(MAX_BACKOFF).await;
             if let Refusal::IncarnationMismatch { .. } = refusal {

@@ -61,12 +61,6 @@ pub(super) fn accepts(request: &[u8]) -> bool {
     request.len() <= MAX_REQUEST_BYTES
 }
 
-/// The response to a write that involves other shards. It may wait for a transaction whose prepare is in the same batch, and a
-/// batch responds only as a whole.
-pub(super) fn send_alone() -> Failure {
-    Failure::Retryable("a transaction across shards cannot be part of a batch".to_owned())
-}
-
 /// Sends an encoded write in the group's next batch, and returns the encoded response.
 pub(super) async fn forward(
     router: &Arc<Router>,

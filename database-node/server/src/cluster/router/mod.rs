@@ -189,7 +189,7 @@ impl Router {
             let delay = route.failed(failure.clone(), &mut group.hints().leaders, started.elapsed())?;
             // Detached tasks, such as a transaction's coordinator, would keep the data directory open while they retry.
             if self.groups.is_closed() {
-                return Err(route.give_up(&Failure::Retryable("the node is shutting down".to_owned())));
+                return Err(route.give_up(&Failure::retryable("the node is shutting down".to_owned())));
             }
             if !delay.is_zero() {
                 Box::pin(self.catalog.wait_for_change(&catalog, delay)).await;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use pliantdb_cluster::NodeId;
 use pliantdb_cluster::node::{Freshness, LogPosition};
-use pliantdb_cluster::routing::{Attempt, Failure};
+use pliantdb_cluster::routing::{Attempt, Failure, RetryReason};
 use pliantdb_cluster_transport::Pool;
 use pliantdb_core::{Operation, Outcome, Rejection, Request};
 use tokio::time::sleep;
@@ -71,7 +71,9 @@ impl Peer<'_> {
                 ))
                 .await?;
             match rpc::decode_response::<rpc::Forward>(&response) {
-                Err(failure) if failure == batch::send_alone() => unbatched.store(UNBATCHED_WRITES, Relaxed),
+                Err(Failure::Retryable(RetryReason::Unbatchable)) => {
+                    unbatched.store(UNBATCHED_WRITES, Relaxed);
+                }
                 result => return result,
             }
         }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures::future::join_all;
 use pliantdb_cluster::NodeId;
-use pliantdb_cluster::routing::Failure;
+use pliantdb_cluster::routing::{Failure, RetryReason};
 use pliantdb_cluster_transport::{MAX_RESPONSE, Pool, RequestError};
 use pliantdb_core::Error;
 use pliantdb_core::sync::Mutex;
@@ -59,7 +59,7 @@ impl Peers {
                 length: length as u64,
                 limit: MAX_RESPONSE as u64,
             }),
-            error => Failure::Retryable(error.to_string()),
+            error => Failure::retryable(error.to_string()),
         })
     }
 
@@ -99,7 +99,7 @@ impl Peers {
             loop {
                 match self.call(node, request).await {
                     Ok(response) => return Some(response),
-                    Err(failure) if rpc::is_unknown_request(&failure) => return None,
+                    Err(Failure::Retryable(RetryReason::UnknownRequest(_))) => return None,
                     Err(_) => sleep(POLL_BACKOFF).await,
                 }
             }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use pliantdb_cluster::node::{Freshness, LogPosition, NodeRequest, NodeResponse, Refusal};
-use pliantdb_cluster::routing::{Access, Failure};
+use pliantdb_cluster::routing::{Access, Failure, RetryReason};
 use pliantdb_core::{
     Consistency, Error, Operation, Outcome, Position, Rejection, Request, RequestId, Response, TakeSnapshot,
 };
@@ -14,7 +14,7 @@ use pliantdb_storage::internal::shard::{LockSet, needs_coordination};
 use pliantdb_storage::{AsyncDatabase, StorageError};
 
 use super::remote_snapshot::CONFIRM_TIMEOUT;
-use super::{Group, Router, batch, shard_of, target};
+use super::{Group, Router, shard_of, target};
 use crate::execution::schema_version::check_apply_version;
 use crate::execution::work::{DeclaredWork, Output, RequestOptions, Served, Work};
 
@@ -88,7 +88,7 @@ impl Replica<'_> {
                 Err(Failure::Ambiguous(replaced()))
             }
             Err(Failure::Rejected(Error::Closed)) if !self.router.executor.is_stopping() => {
-                Err(Failure::Retryable(replaced()))
+                Err(Failure::retryable(replaced()))
             }
             Err(Failure::Rejected(Error::Busy)) if access == Access::Idempotent => {
                 Err(Failure::NotLeader(None))
@@ -111,7 +111,7 @@ impl Replica<'_> {
             let prepared = if reads_related && !shard_of(database.blocking())?.is_whole() {
                 // The reads may wait for a transaction of the same batch.
                 if self.is_batched {
-                    return Err(batch::send_alone());
+                    return Err(RetryReason::Unbatchable.into());
                 }
                 let first = self.shard_map()?.first;
                 self.router
@@ -126,7 +126,7 @@ impl Replica<'_> {
             let (additions, outcome) = match prepared {
                 Ok((operation, additions)) => match self.propose(operation).await? {
                     Err(building @ Rejection::ViewBuilding { .. }) if self.is_batched => {
-                        return Err(Failure::Retryable(building.to_string()));
+                        return Err(Failure::retryable(building.to_string()));
                     }
                     outcome => (additions, into_response(outcome.map_err(StorageError::from))),
                 },
@@ -150,7 +150,7 @@ impl Replica<'_> {
             needs_coordination(&operation, &state, &shard.slots())
         };
         if is_coordinated && self.is_batched {
-            return Err(batch::send_alone());
+            return Err(RetryReason::Unbatchable.into());
         }
         let started = Instant::now();
         let result = if is_coordinated {
@@ -178,7 +178,7 @@ impl Replica<'_> {
         };
         let response = if self.is_contended(&operation) {
             if self.is_batched {
-                return Err(batch::send_alone());
+                return Err(RetryReason::Unbatchable.into());
             }
             let is_locked =
                 |response: &Result<_, Failure>| response.as_ref().err() == Some(&Refusal::Locked.into());

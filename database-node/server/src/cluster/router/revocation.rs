@@ -107,10 +107,10 @@ impl Router {
         if target != self.node {
             let request = rpc::AwaitMeta { index: 0 };
             let Ok(Ok(applied)) = timeout(PEER_TIMEOUT, self.peers.call(target, &request)).await else {
-                return Err(Failure::Retryable(format!("node {target} did not respond")));
+                return Err(Failure::retryable(format!("node {target} did not respond")));
             };
             if applied > self.handle.meta_view().borrow().applied {
-                return Err(Failure::Retryable(
+                return Err(Failure::retryable(
                     "this node is catching up with the meta group".to_owned(),
                 ));
             }

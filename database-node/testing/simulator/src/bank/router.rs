@@ -20,7 +20,7 @@ pub(super) const ATTEMPT_TIMEOUT: Time = 2 * SECOND;
 const LOCK_TIMEOUT: Time = 5 * SECOND;
 
 pub(super) fn moved() -> Failure {
-    Failure::Retryable("the shard has changed".to_owned())
+    Failure::retryable("the shard has changed".to_owned())
 }
 
 pub(super) fn unexpected() -> Failure {
@@ -74,7 +74,7 @@ impl Context {
                     self.call(target, ATTEMPT_TIMEOUT, |remote| work(remote, group))
                         .await
                 }
-                None => Err(Failure::Retryable("the target is down".to_owned())),
+                None => Err(Failure::retryable("the target is down".to_owned())),
             };
             let failure = match result {
                 Ok(value) => return Ok(value),

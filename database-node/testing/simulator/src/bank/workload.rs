@@ -140,7 +140,7 @@ impl Context {
         let host = self.random(0..self.world(|world| world.hosts.len() as u64));
         let process = self
             .process_on(host as usize)
-            .ok_or_else(|| Failure::Retryable("the host is down".to_owned()))?;
+            .ok_or_else(|| Failure::retryable("the host is down".to_owned()))?;
         self.call(process, CLIENT_TIMEOUT, work).await
     }
 

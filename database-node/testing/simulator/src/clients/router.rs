@@ -200,7 +200,7 @@ impl ActiveRoute {
         match std::mem::replace(&mut self.state, State::Backoff) {
             State::Backoff => {
                 let Some(meta) = node.meta() else {
-                    let failure = Failure::Retryable("the routing node has no meta state".to_owned());
+                    let failure = Failure::retryable("the routing node has no meta state".to_owned());
                     return ControlFlow::Break(Err(self.route.give_up(&failure)));
                 };
                 let has_replica = node.incarnation(group).is_some() && !node.is_fetching(group);
@@ -248,7 +248,7 @@ impl ActiveRoute {
         self.at = None;
         let is_up = |host: &usize| world.hosts.get(*host).is_some_and(crate::world::Host::is_up);
         let Some(host) = world.host_of(attempt.target).filter(is_up) else {
-            return self.fail(world, cache, Failure::Retryable("the target is down".to_owned()));
+            return self.fail(world, cache, Failure::retryable("the target is down".to_owned()));
         };
         world.log(|| format!("route {} on host {}: {attempt:?}", self.id, self.host));
         let group = self.request.group;
@@ -315,7 +315,7 @@ impl ActiveRoute {
             (response, _) => return Err(Failure::Ambiguous(format!("unexpected response {response:?}"))),
         };
         let Some(Ok(Response::Documents(documents))) = read else {
-            return Err(Failure::Retryable("the replica cannot be read".to_owned()));
+            return Err(Failure::retryable("the replica cannot be read".to_owned()));
         };
         self.at = Some(at);
         Ok(Reply::Documents(documents))

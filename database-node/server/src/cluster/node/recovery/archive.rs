@@ -261,7 +261,7 @@ impl NodeCall for rpc::ReadArchivePart {
             .millis()
             .saturating_sub(now_ms().max(monitor.status().closed().millis()));
         if lead > MAX_CLOCK_LEAD_MS {
-            return Err(Failure::Retryable(format!(
+            return Err(Failure::retryable(format!(
                 "until is {lead} ms ahead of a replica's clock; synchronize the clocks of the nodes"
             )));
         }

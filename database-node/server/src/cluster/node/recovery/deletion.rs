@@ -191,7 +191,7 @@ impl ClusterNode {
         // After a split, the retries would keep asking for the former slots, and the fence would expire.
         let horizons = timeout(LEASE / 2, try_join_all(shards))
             .await
-            .map_err(|_| Failure::Retryable("a shard is unavailable".to_owned()))??;
+            .map_err(|_| Failure::retryable("a shard is unavailable".to_owned()))??;
         Ok(horizons.into_iter().flatten().min())
     }
 }

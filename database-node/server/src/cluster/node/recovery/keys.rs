@@ -40,7 +40,7 @@ impl ClusterNode {
                 Ok(None) => {}
                 Err(failure) => {
                     let node = node_name(meta, node);
-                    result = Err(Failure::Retryable(format!(
+                    result = Err(Failure::retryable(format!(
                         "node {node} cannot generate the backup key: {failure}"
                     )));
                 }

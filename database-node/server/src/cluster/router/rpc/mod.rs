@@ -11,7 +11,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use pliantdb_cluster::node::LogPosition;
-use pliantdb_cluster::routing::Failure;
+use pliantdb_cluster::routing::{Failure, RetryReason};
 use pliantdb_cluster_transport::Pool;
 use pliantdb_core::{
     Error, GroupId, Message, Operation, Outcome, Position, Rejection, Request, Subslot, Timestamp,
@@ -29,9 +29,6 @@ use crate::security::login_sessions::SharedSession;
 pub(crate) use recovery::{ArchiveState, FreeSpace, OpenedPart, SealedPage};
 
 const VERSION: u8 = 1;
-
-/// Starts the response to a request that cannot be decoded. Newer nodes recognize older ones by it, so it must not change.
-const UNKNOWN_REQUEST: &str = "this version of pliant-node does not know what another asks";
 
 /// A request to another node.
 pub(crate) trait Rpc: Serialize + DeserializeOwned + Sync {
@@ -74,7 +71,7 @@ rpcs! {
     4, Bulk: AwaitMeta { index: u64 } -> [3] u64;
     /// Proposes an operation that was prepared on the sender.
     5, Bulk: Propose { group: GroupId, operation: Operation } -> [7] Result<Outcome, Rejection>;
-    /// Looks up a session by its token hash. Fails with [`session_ended`] after a logout.
+    /// Looks up a session by its token hash. Fails with [`Failure::SessionEnded`] after a logout.
     6, Control: FindSession { hash: [u8; 32] } -> [8] Option<SharedSession>;
     /// Stores a session that was created on the sender.
     7, Control: StoreSession { hash: [u8; 32], session: SharedSession } -> [2] u64;
@@ -131,18 +128,8 @@ const RETRYABLE: u8 = 5;
 const AMBIGUOUS: u8 = 6;
 const SESSION_ENDED: u8 = 9;
 
-/// The response to [`FindSession`] after a logout. Any node that still has the session missed the logout.
-pub(crate) fn session_ended() -> Failure {
-    Failure::Rejected(Error::Unauthenticated("the session has ended".to_owned()))
-}
-
-/// The response to a request from a newer version. The sender can retry after this node's upgrade, or on another node.
 pub(crate) fn unknown_request(reason: &str) -> Failure {
-    Failure::Retryable(format!("{UNKNOWN_REQUEST}: {reason}"))
-}
-
-pub(crate) fn is_unknown_request(failure: &Failure) -> bool {
-    matches!(failure, Failure::Retryable(reason) if reason.starts_with(UNKNOWN_REQUEST))
+    RetryReason::UnknownRequest(reason.to_owned()).into()
 }
 
 fn frame(tag: &[u8], value: &impl Serialize) -> Result<Vec<u8>, Error> {
@@ -171,9 +158,9 @@ pub(crate) fn encode_response<R: Rpc>(response: Result<R::Response, Failure>) ->
 pub(crate) fn encode_failure(failure: &Failure) -> Vec<u8> {
     let encoded = match failure {
         Failure::NotLeader(leader) => frame(&[NOT_LEADER], leader),
-        Failure::Retryable(reason) => frame(&[RETRYABLE], reason),
+        Failure::Retryable(reason) => frame(&[RETRYABLE], &reason.to_string()),
         Failure::Ambiguous(reason) => frame(&[AMBIGUOUS], reason),
-        Failure::Rejected(_) if *failure == session_ended() => frame(&[SESSION_ENDED], &()),
+        Failure::SessionEnded => frame(&[SESSION_ENDED], &()),
         Failure::Rejected(error) => frame(&REJECTED, &(error, None::<Position>)),
     };
     // The receiver treats an empty response as ambiguous.
@@ -192,9 +179,9 @@ pub(crate) fn decode_response<R: Rpc>(bytes: &[u8]) -> Result<R::Response, Failu
             Err(Failure::Rejected(parse(error)?))
         }
         [VERSION, NOT_LEADER, leader @ ..] => Err(Failure::NotLeader(parse(leader)?)),
-        [VERSION, RETRYABLE, reason @ ..] => Err(Failure::Retryable(parse(reason)?)),
+        [VERSION, RETRYABLE, reason @ ..] => Err(RetryReason::from_message(parse(reason)?).into()),
         [VERSION, AMBIGUOUS, reason @ ..] => Err(Failure::Ambiguous(parse(reason)?)),
-        [VERSION, SESSION_ENDED] => Err(session_ended()),
+        [VERSION, SESSION_ENDED] => Err(Failure::SessionEnded),
         _ => Err(Failure::Ambiguous(
             "another node sent an unexpected response".to_owned(),
         )),

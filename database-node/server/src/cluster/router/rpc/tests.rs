@@ -123,11 +123,11 @@ fn responses() -> Vec<Vec<u8>> {
         response::<HoldSnapshot>(Ok(true)),
         response::<AwaitMeta>(Ok(300)),
         failed(Failure::NotLeader(Some(node))),
-        failed(Failure::Retryable("later".to_owned())),
+        failed(Failure::retryable("later".to_owned())),
         failed(Failure::Ambiguous("unknown".to_owned())),
         response::<Propose>(Ok(Err(rejection))),
         response::<FindSession>(Ok(Some(session()))),
-        response::<FindSession>(Err(session_ended())),
+        response::<FindSession>(Err(Failure::SessionEnded)),
         output(Output::Defined),
         output(Output::Schema(Some(offer()))),
         output(Output::Snapshot(node, 300)),
@@ -165,7 +165,34 @@ fn every_request_round_trips() {
     }
     assert!(requests > 15);
     assert!(decode::<Forward>(&[]).is_none() && decode::<Forward>(&[9, 0]).is_none());
-    assert!(is_unknown_request(
-        &decode::<Forward>(&[1, 0, 7, 99]).unwrap().unwrap_err()
+    assert!(matches!(
+        decode::<Forward>(&[1, 0, 7, 99]).unwrap().unwrap_err(),
+        Failure::Retryable(RetryReason::UnknownRequest(_))
     ));
+}
+
+#[test]
+fn retry_reasons_are_encoded_as_their_messages() {
+    for (reason, message) in [
+        (
+            RetryReason::ShardMoved,
+            "the database's shards are being split or merged",
+        ),
+        (
+            RetryReason::Unbatchable,
+            "a transaction across shards cannot be part of a batch",
+        ),
+        (
+            RetryReason::UnknownRequest("id 99".to_owned()),
+            "this version of pliant-node does not know what another asks: id 99",
+        ),
+        (RetryReason::Other("later".to_owned()), "later"),
+    ] {
+        let encoded = frame(&[RETRYABLE], &message).unwrap();
+        assert_eq!(encode_failure(&reason.clone().into()), encoded);
+        assert_eq!(
+            decode_response::<FindSession>(&encoded).err(),
+            Some(reason.into())
+        );
+    }
 }

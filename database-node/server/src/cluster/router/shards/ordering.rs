@@ -33,8 +33,8 @@ pub(super) async fn wait_for_status(
 ) -> Result<(), Failure> {
     match timeout(LOCK_TIMEOUT, monitor.wait(is_reached)).await {
         Ok(true) => Ok(()),
-        Ok(false) => Err(Failure::Retryable("the local replica was replaced".to_owned())),
-        Err(_) => Err(Failure::Retryable(
+        Ok(false) => Err(Failure::retryable("the local replica was replaced".to_owned())),
+        Err(_) => Err(Failure::retryable(
             "a transaction across shards is not resolved yet; one of its shards may have no leader"
                 .to_owned(),
         )),

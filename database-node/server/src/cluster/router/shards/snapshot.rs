@@ -53,7 +53,7 @@ impl OpenSnapshot {
         }
         let reading = spawn_blocking(move || {
             if !self.snapshot.seal(at) {
-                return Err(Failure::Retryable(
+                return Err(Failure::retryable(
                     "the database's views changed while the snapshot was taken".to_owned(),
                 ));
             }
@@ -102,7 +102,7 @@ impl Router {
                 self.replica(&self.groups.get(group))
                     .wait_for(Freshness::AtLeast(position))
                     .await?
-                    .map_err(|refusal| Failure::Retryable(refusal.to_string()))?;
+                    .map_err(|refusal| Failure::retryable(refusal.to_string()))?;
             }
             monitor.record_promise(promised);
             Ok(())
@@ -164,7 +164,7 @@ impl Replica<'_> {
             }
         };
         match opened {
-            Err(Error::Closed) => Err(Failure::Retryable("the local replica was replaced".to_owned())),
+            Err(Error::Closed) => Err(Failure::retryable("the local replica was replaced".to_owned())),
             opened => Ok(Arc::new(OpenSnapshot {
                 group: self.group.id,
                 snapshot: opened?,
@@ -301,7 +301,7 @@ impl ClusterSnapshot {
                     .call(*node, &request)
                     .await
                     .map_err(|failure| match failure {
-                        Failure::Ambiguous(reason) => Failure::Retryable(reason),
+                        Failure::Ambiguous(reason) => Failure::retryable(reason),
                         failure => failure,
                     })
             }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use pliantdb_cluster::meta::ShardMap;
-use pliantdb_cluster::routing::Failure;
+use pliantdb_cluster::routing::{Failure, RetryReason};
 use pliantdb_core::{Change, ChangeAction, Consistency, DocumentId, Error, GroupId, Request, RequestId};
 use pliantdb_query::id_prefix;
 use pliantdb_storage::internal::ShardReplica;
@@ -15,7 +15,7 @@ use crate::execution::work::{DeclaredWork, Work};
 
 /// The failure of a request that was routed by an outdated shard map.
 pub(crate) fn moved() -> Failure {
-    Failure::Retryable("the database's shards are being split or merged".to_owned())
+    RetryReason::ShardMoved.into()
 }
 
 /// Whether `shardBy` can affect the shard or the ids of work.
@@ -43,7 +43,7 @@ impl Router {
         consistency: Consistency,
         failure: Failure,
     ) -> Failure {
-        let is_refused = failure == moved()
+        let is_refused = matches!(failure, Failure::Retryable(RetryReason::ShardMoved))
             || matches!(&failure, Failure::Rejected(Error::OtherType { reason, .. }) if reason.contains("shardBy"));
         match self.adopt_local_schema(first, used) {
             _ if !is_refused => failure,
@@ -51,7 +51,7 @@ impl Router {
             false => match self.refresh_partitioner(first, used, consistency).await {
                 Ok(true) => moved(),
                 Ok(false) => failure,
-                Err(unavailable) => Failure::Retryable(unavailable.to_string()),
+                Err(unavailable) => Failure::retryable(unavailable.to_string()),
             },
         }
     }
