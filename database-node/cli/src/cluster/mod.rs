@@ -283,6 +283,8 @@ fn has_drained(status: &ClusterStatus, name: &str) -> Result<Option<()>, Failure
     Ok((node.holds == 0 && is_stable).then_some(()))
 }
 
+const MAX_REMOVAL_CONFLICTS: u32 = 10;
+
 fn remove(args: &RemoveArgs, out: Output) -> Result<(), Failure> {
     let admin = args.admin.connect()?;
     let path = format!("/nodes/{}", path_segment(&args.name));
@@ -292,14 +294,16 @@ fn remove(args: &RemoveArgs, out: Output) -> Result<(), Failure> {
     }
     admin.send("POST", &format!("{path}/drain"), None)?;
     let mut poller = Poller::new(&admin, args.timeout, out);
+    let mut conflicts = 0;
     loop {
         poller.until(|status| has_drained(status, &args.name))?;
         match admin.try_send("DELETE", &path, None)? {
             AdminResponse::Success(_) => return print_done(out, "removed", &args.name),
-            // The node was assigned a replica since the last poll.
-            AdminResponse::Problem {
-                status: 409, detail, ..
-            } if detail.contains("still holds") => poller.sleep()?,
+            // The node may have been assigned a replica since the last poll. Any other conflict outlasts the retries.
+            AdminResponse::Problem { status: 409, .. } if conflicts < MAX_REMOVAL_CONFLICTS => {
+                conflicts += 1;
+                poller.sleep()?;
+            }
             AdminResponse::Problem { status, detail } => return Err(connection::failure(status, detail)),
         }
     }

@@ -35,6 +35,10 @@ use crate::{CollectionName, DatabaseName, DocumentId, KeyName, NamespaceName};
 /// The path prefix of all routes.
 pub const PATH: &str = "/admin/v1/cluster";
 
+/// Starts the error of a restore whose time a running archiver will soon reach. A failed Job reports only its output, so
+/// the operator recognizes that error by this string, also in images of earlier releases.
+pub const ARCHIVE_BEHIND: &str = "the archive has not reached";
+
 /// The node attribute that is set if the node encrypts data at rest.
 pub const ENCRYPTED: &str = "encrypted";
 

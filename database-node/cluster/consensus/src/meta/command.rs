@@ -206,7 +206,7 @@ pub enum MetaRejection {
     /// The node is the leader of one-leader mode.
     #[error("node {0} is the leader; promote another node first")]
     IsLeader(NodeId),
-    /// The node is not drained yet. The server's command line matches on "still holds" in this message.
+    /// The node is not drained yet.
     #[error("node {node} still holds {groups} groups; drain it first, or remove it as lost")]
     HoldsGroups {
         node: NodeId,

@@ -135,8 +135,10 @@ mod tests {
     async fn failed_job_is_replaced_at_once_only_for_an_early_time_or_a_changed_spec() {
         const JOB: &str = "/apis/batch/v1/namespaces/store/jobs/shop-restore-u-1";
         let early = "the archive has not reached that time";
+        let cut_off = "this node has not reached the meta leader for five minutes";
         for (request, error, expected, is_kept) in [
             ("a", "denied", LoadState::Failed("denied".into()), true),
+            ("a", cut_off, LoadState::Failed(cut_off.into()), true),
             ("a", early, LoadState::Early(early.into()), false),
             ("b", "denied", LoadState::Running(None), false),
         ] {

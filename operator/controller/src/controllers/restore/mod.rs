@@ -16,6 +16,7 @@ pub(super) mod seed;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use pliant_crds::{BackupSource, RestorePhase, RestoreStatus};
+use pliantdb_core::admin::ARCHIVE_BEHIND;
 use serde::Deserialize;
 
 use super::cluster::reconcile_result::Problem;
@@ -102,7 +103,7 @@ fn with_missing_databases(mut arguments: Vec<String>, source: &BackupSource) -> 
 
 /// Whether a restore has failed only because a running archiver has yet to reach its time.
 fn is_early(error: &str) -> bool {
-    error.contains("has not reached")
+    error.contains(ARCHIVE_BEHIND)
 }
 
 fn failed(error: String) -> Problem {

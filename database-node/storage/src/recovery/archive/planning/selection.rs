@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::str::FromStr;
 
+use pliantdb_core::admin::ARCHIVE_BEHIND;
 use pliantdb_core::{DatabaseName, shorten};
 
 use crate::recovery::RecoveryError;
@@ -224,7 +225,7 @@ impl Inventory {
             }
             [archive] if !is_future && is_live(archive) && will_reach(archive) => {
                 return Err(RecoveryError::Invalid(format!(
-                    "the archive has not reached {time} yet: {}. The archiver uploads every {} s, and the nodes keep \
+                    "{ARCHIVE_BEHIND} {time} yet: {}. The archiver uploads every {} s, and the nodes keep \
                      the writes until then, so retry shortly with the same time. Do not delete the database meanwhile",
                     self.ranges(&running, database),
                     archive.head.index.interval_millis.div_ceil(1_000)
