@@ -12,6 +12,16 @@ full_commit() {
         fail "commit $1 is not in this clone: check the name, or run git fetch --unshallow"
 }
 
+# cargo_in DIRECTORY ARGUMENT...: runs cargo on a copy of the sources. Its outputs are in DIRECTORY/target.
+cargo_in() {
+    local directory=$1
+    shift
+    # Dependencies have no debug information anyway. Turning it off for the workspace gives the copy's crates
+    # different hashes from the clone's, so that neither overwrites the other.
+    (cd "$directory" && CARGO_PROFILE_DEV_DEBUG=false CARGO_BUILD_BUILD_DIR=$CARGO_TARGET_DIR \
+        CARGO_TARGET_DIR=$directory/target cargo "$@")
+}
+
 # cargo_at COMMIT DIRECTORY ARGUMENT...: runs cargo on the commit's sources. Its outputs are in DIRECTORY/target.
 cargo_at() {
     local commit=$1 directory=$2
@@ -22,10 +32,7 @@ cargo_at() {
     # With the current profiles, the build reuses the dependencies that are already compiled.
     sed -i '/^\[profile\./,$d' "$directory/Cargo.toml"
     sed -n '/^\[profile\./,$p' "$ROOT/Cargo.toml" >>"$directory/Cargo.toml"
-    # Dependencies have no debug information anyway. Turning it off for the workspace gives the commit's crates
-    # different hashes from the current ones, so that neither overwrites the other.
-    (cd "$directory" && CARGO_PROFILE_DEV_DEBUG=false CARGO_BUILD_BUILD_DIR=$CARGO_TARGET_DIR \
-        CARGO_TARGET_DIR=$directory/target cargo "$@") || fail "could not build commit $commit: see the messages above"
+    cargo_in "$directory" "$@" || fail "could not build commit $commit: see the messages above"
 }
 
 # programs_at COMMIT: prints a directory that has the commit's pliant-node and shop_node. Builds them once.
