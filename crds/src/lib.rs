@@ -63,6 +63,3 @@ pub use restore::{
     BackupSource, Bootstrap, DatabaseBootstrap, DatabaseSource, IfMissing, RestorePhase, RestoreStatus,
 };
 pub use yaml::{MANIFEST_FOLDERS, Manifest, manifests};
-
-/// The API group of every custom resource here.
-pub const GROUP: &str = "pliantdb.dev";

@@ -138,21 +138,6 @@ impl Maintenance {
         let opening = upcoming.find(|opening| opening.fits(from, expected))?;
         Some(opening.opens.map_or(from, |opens| opens.max(from)))
     }
-
-    /// Whether no opening that starts within `within` is long enough for the operation.
-    #[must_use]
-    pub fn is_too_short(
-        &self,
-        kind: OperationKind,
-        expected: SignedDuration,
-        now: Timestamp,
-        within: SignedDuration,
-    ) -> bool {
-        let end = later(now, within);
-        let openings = self.openings(Some(kind), now);
-        let mut upcoming = openings.take_while(|opening| opening.opens.is_none_or(|opens| opens <= end));
-        !upcoming.any(|opening| opening.fits(now, expected))
-    }
 }
 
 /// One occurrence of a window.

@@ -108,10 +108,6 @@ impl Window {
             || (is_part_of_rebalance && self.allowed.contains(&OperationKind::Rebalance))
     }
 
-    pub fn allowed(&self) -> impl Iterator<Item = OperationKind> {
-        self.allowed.iter().copied()
-    }
-
     pub(crate) fn duration(&self) -> SignedDuration {
         self.duration
     }

@@ -265,15 +265,6 @@ fn operation_must_fit_into_an_opening() {
     ];
     let maintenance = Maintenance::new(windows, Vec::new()).unwrap();
     let hours = SignedDuration::from_hours;
-    let now = at("2026-11-28T00:00:00Z");
-    let week = hours(7 * 24);
-    assert!(!maintenance.is_too_short(OperationKind::Upgrade, hours(4), now, week));
-    assert!(maintenance.is_too_short(OperationKind::Upgrade, hours(5), now, week));
-    assert!(
-        maintenance.is_too_short(OperationKind::Upgrade, hours(2), now, hours(24)),
-        "Saturday"
-    );
-    assert!(maintenance.is_too_short(OperationKind::Split, hours(0), now, week));
     let Gate::Open(saturday) = maintenance.gate(None, at("2026-11-28T01:00:00Z")) else {
         panic!()
     };

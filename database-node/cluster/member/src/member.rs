@@ -316,20 +316,6 @@ impl Member {
         self.client.shard_usage().await
     }
 
-    /// Sends a request to the [`crate::Services`] of another node and waits up to `deadline` for the response.
-    ///
-    /// # Errors
-    /// [`RequestError`]. After [`RequestError::Unknown`], the request may have been executed.
-    pub async fn request(
-        &self,
-        node: NodeId,
-        payload: &[u8],
-        deadline: Duration,
-    ) -> Result<Bytes, RequestError> {
-        let request = crate::services::wrap(payload);
-        self.client.network.request(node, request, deadline).await
-    }
-
     /// Like [`Member::request`], within the limit of another pool.
     ///
     /// # Errors

@@ -39,7 +39,6 @@ mod streams;
 pub use certificates::{
     Authority, CertificateError, CertificateFiles, Credentials, Fingerprint, NODE_URI, NodeKey,
 };
-pub use connection::address::DEFAULT_PORT;
 pub use counters::Counters;
 pub use hooks::{ForeignPeer, Hooks, TransportEvent};
 pub use join::{

@@ -8,7 +8,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use crate::{
     Collection, CollectionName, Document, DocumentId, Emit, Error, Id, InvalidName, Map, SchemaName, Stored,
-    ViewDefinition, ViewEntry, ViewName, ViewPolicy,
+    ViewDefinition, ViewEntry, ViewName,
 };
 
 /// The collections and views that an application expects in a database. A [`Collection`] is also a schema by itself.
@@ -292,12 +292,6 @@ impl ViewSchema {
     #[must_use]
     pub fn definition(&self) -> &ViewDefinition {
         &self.definition
-    }
-
-    /// Whether the view is updated in the same transaction as its documents.
-    #[must_use]
-    pub fn is_eager(&self) -> bool {
-        self.definition.policy != ViewPolicy::Lazy
     }
 
     /// Runs the view's map function on a document.

@@ -12,7 +12,7 @@ use crate::embedded::database::Database;
 use crate::engine::monitor::Monitor;
 use crate::engine::point_in_time::{CapturedState, PointInTime};
 use crate::error::StorageError;
-use crate::layout::catalog::{DatabaseEntry, DatabaseState};
+use crate::layout::catalog::DatabaseState;
 use crate::layout::extent::Extent;
 use crate::layout::partitioner::Partitioner;
 use crate::layout::{keys, records};
@@ -53,11 +53,6 @@ impl<'d> ShardReplica<'d> {
     #[must_use]
     pub fn is_whole(self) -> bool {
         self.1.is_whole()
-    }
-
-    #[must_use]
-    pub fn entry(self) -> DatabaseEntry {
-        self.1.database
     }
 
     #[must_use]

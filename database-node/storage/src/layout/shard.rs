@@ -47,14 +47,6 @@ impl Shard {
         Self::new(self.database.clone(), self.entry, range)
     }
 
-    /// The slots that the shard has wholly or in part. A group that is about to receive its first slots, or has given up its
-    /// last, has none.
-    #[must_use]
-    pub fn slots(&self) -> Range<u16> {
-        let Range { start, end } = self.range();
-        start.slot()..if start < end { end.next_slot() } else { end.slot() }
-    }
-
     /// Whether the shard has all slots of its database.
     #[must_use]
     pub fn is_whole(&self) -> bool {

@@ -20,15 +20,6 @@ pub struct Object {
 }
 
 impl Object {
-    #[must_use]
-    pub fn new(path: String, bytes: &[u8]) -> Self {
-        Self {
-            path,
-            size: bytes.len() as u64,
-            checksum: Hasher::blake3().hash(bytes),
-        }
-    }
-
     pub(super) fn error(&self, location: &str, reason: String) -> RecoveryError {
         RecoveryError::Object {
             location: location.to_owned(),

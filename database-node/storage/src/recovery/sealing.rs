@@ -12,10 +12,6 @@ pub fn seal(key: Option<&BackupKey>, plain: &[u8]) -> Result<Vec<u8>, StoreError
     encrypt(key, block::compress(plain)?)
 }
 
-pub fn unseal(key: Option<&BackupKey>, sealed: Vec<u8>) -> Result<Vec<u8>, StoreError> {
-    block::decompress(&decrypt(key, sealed)?)
-}
-
 /// The second half of [`seal`].
 pub fn encrypt(key: Option<&BackupKey>, compressed: Vec<u8>) -> Result<Vec<u8>, StoreError> {
     let Some(key) = key else { return Ok(compressed) };
@@ -23,7 +19,7 @@ pub fn encrypt(key: Option<&BackupKey>, compressed: Vec<u8>) -> Result<Vec<u8>, 
         .ok_or_else(|| StoreError::Engine("cannot encrypt a block".to_owned()))
 }
 
-/// The first half of [`unseal`].
+/// The inverse of [`encrypt`].
 pub fn decrypt(key: Option<&BackupKey>, sealed: Vec<u8>) -> Result<Vec<u8>, StoreError> {
     let Some(key) = key else { return Ok(sealed) };
     key.decrypt(sealed)

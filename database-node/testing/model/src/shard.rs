@@ -365,12 +365,4 @@ impl Replica {
     }
 }
 
-impl Target {
-    /// The node of the single voter, if the target is one-leader mode.
-    pub fn home(self) -> Option<usize> {
-        match self {
-            Self::One(node) => Some(usize::from(node)),
-            Self::Quorum => None,
-        }
-    }
-}
+impl Target {}

@@ -7,9 +7,6 @@ use tokio::task::JoinSet;
 
 use crate::socket::canonical;
 
-/// The default peer port.
-pub const DEFAULT_PORT: u16 = 6482;
-
 /// The maximum length of an address: a DNS name and a port.
 pub(crate) const MAX_LENGTH: usize = 255 + 6;
 

@@ -37,12 +37,6 @@ impl JoinToken {
         Ok(Self { authority, secret })
     }
 
-    /// Returns the fingerprint of the cluster CA.
-    #[must_use]
-    pub fn authority(&self) -> Fingerprint {
-        self.authority
-    }
-
     /// Returns the token as a string, including its secret.
     #[must_use]
     pub fn reveal(&self) -> String {

@@ -238,18 +238,6 @@ impl<S: OrderedStore> GroupState<S> {
         Ok(results)
     }
 
-    /// Sets only [`Position::config`], for example for a forced membership change. The write is buffered.
-    ///
-    /// # Errors
-    /// [`StorageError::Commit`], in which case nothing is changed.
-    pub fn set_config(&mut self, config: Vec<u8>) -> Result<(), StorageError> {
-        let position = Position {
-            config,
-            ..self.position.clone()
-        };
-        self.commit(&mut Batch::default(), position)
-    }
-
     /// Writes a batch together with the resulting position.
     fn commit(&mut self, batch: &mut Batch, position: Position) -> Result<(), StorageError> {
         self.put_position(batch, &position)?;

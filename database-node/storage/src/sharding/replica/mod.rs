@@ -48,7 +48,6 @@ pub use installation::{Installation, install, is_installing};
 pub use receiver::Receiver;
 #[cfg(test)]
 pub(crate) use records::decode_all as decode_records;
-pub use size::SizeScan;
 pub use size::{ShardSize, estimate_size, rehearse_transfer};
 pub use snapshot::GroupSnapshot;
 pub use staging::{Staged, discard_staged, stage, staged};

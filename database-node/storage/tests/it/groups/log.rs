@@ -270,7 +270,7 @@ fn rejects_inapplicable_entries_without_changes() {
         matches!(error, StorageError::Commit(StoreError::NoSpace(_))),
         "{error}"
     );
-    assert!(state.set_config(vec![1]).is_err() && GroupState::destroy(&store, GROUP).is_err());
+    assert!(GroupState::destroy(&store, GROUP).is_err());
     store.set_fault(Fault::Corrupt {
         prefix: vec![0, 0, 0, 1],
     });
@@ -312,16 +312,9 @@ fn persists_logged_and_forced_configuration() {
         ..Position::default()
     };
     assert_eq!(*state.position(), position);
-    state.set_config(vec![9]).unwrap();
     assert_eq!(state.last_batch(), store.written());
     let again = GroupState::open(&store, GROUP).unwrap().unwrap();
-    assert_eq!(
-        *again.position(),
-        Position {
-            config: vec![9],
-            ..position
-        }
-    );
+    assert_eq!(*again.position(), position);
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
 use pliantdb_core::{APPLY_VERSION, GroupId, Timestamp};
-use pliantdb_storage::internal::group::{Handover, HandoverCommand, Position, SizeScan};
+use pliantdb_storage::internal::group::{Handover, HandoverCommand, Position};
 use pliantdb_storage::internal::shard::{Entry, RepackOperation, ShardCommand, ShardOperation};
 
 use super::*;
@@ -378,14 +378,8 @@ fn size_is_constant_during_a_repack() {
     let store = store(&directory);
     let model = Model::built(&store);
     let estimate = || group::estimate_size(&*store, &shard(0, 8)).unwrap().bytes;
-    let (size, mut scan) = (estimate(), SizeScan::new(&shard(0, 8)).unwrap());
+    let size = estimate();
     assert!(size > 10_000);
-    model.replica.repack(CUT, |_| {
-        assert_eq!(estimate(), size);
-        assert_eq!(scan.step(&*store, 100), Ok(None));
-    });
-    assert_eq!(
-        (estimate(), scan.step(&*store, usize::MAX)),
-        (size, Ok(Some(size)))
-    );
+    model.replica.repack(CUT, |_| assert_eq!(estimate(), size));
+    assert_eq!(estimate(), size);
 }
