@@ -49,7 +49,7 @@ impl<'p> Retry<'p> {
 
     /// Whether a change that the declared schema added to the write has failed.
     #[must_use]
-    pub fn has_conflicted(&self) -> bool {
+    pub(crate) fn has_conflicted(&self) -> bool {
         self.conflicts > 0
     }
 

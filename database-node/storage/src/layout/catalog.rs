@@ -64,7 +64,7 @@ impl DatabaseId {
 
     /// Returns the following id.
     #[must_use]
-    pub const fn next(self) -> Self {
+    pub(crate) const fn next(self) -> Self {
         Self(self.0.saturating_add(1))
     }
 }
@@ -100,7 +100,7 @@ pub struct DatabaseMetadata {
 impl DatabaseMetadata {
     /// Looks up a view by collection and name.
     #[must_use]
-    pub fn view(&self, collection: &CollectionName, name: &ViewName) -> Option<&ViewRecord> {
+    pub(crate) fn view(&self, collection: &CollectionName, name: &ViewName) -> Option<&ViewRecord> {
         self.views
             .iter()
             .find(|view| view.definition.collection == *collection && view.definition.name == *name)
@@ -137,7 +137,7 @@ impl DatabaseMetadata {
     }
 
     /// Returns the views of a collection that are updated with each write, except failed ones.
-    pub fn eager_views(&self, collection: &CollectionName) -> impl Iterator<Item = &ViewRecord> {
+    pub(crate) fn eager_views(&self, collection: &CollectionName) -> impl Iterator<Item = &ViewRecord> {
         self.views.iter().filter(move |view| {
             view.definition.policy != ViewPolicy::Lazy
                 && view.definition.collection == *collection
@@ -318,7 +318,7 @@ impl Catalog {
     }
 
     /// Iterates over the databases in name order.
-    pub fn databases(&self) -> impl Iterator<Item = (&DatabaseName, &DatabaseState)> {
+    pub(crate) fn databases(&self) -> impl Iterator<Item = (&DatabaseName, &DatabaseState)> {
         self.all_stored().map(|(name, stored)| (name, &stored.state))
     }
 

@@ -119,7 +119,7 @@ impl<S: OrderedStore> StateMachine<S> {
 
     /// The users, roles and API keys, shared with readers and updated as commands are applied.
     #[must_use]
-    pub fn accounts(&self) -> Arc<SharedAccounts> {
+    pub(crate) fn accounts(&self) -> Arc<SharedAccounts> {
         Arc::clone(&self.accounts)
     }
 
@@ -131,7 +131,7 @@ impl<S: OrderedStore> StateMachine<S> {
 
     /// The timestamp of the last durable command. Later commands were rejected and changed nothing.
     #[must_use]
-    pub fn synced(&self) -> Timestamp {
+    pub(crate) fn synced(&self) -> Timestamp {
         self.synced
     }
 
@@ -250,7 +250,7 @@ impl<S: OrderedStore> StateMachine<S> {
     ///
     /// # Errors
     /// [`StorageError::Commit`] if it does not.
-    pub fn probe(&self) -> Result<(), StorageError> {
+    pub(crate) fn probe(&self) -> Result<(), StorageError> {
         let mut batch = Batch::default();
         batch.put(
             keys::APPLIED,

@@ -74,7 +74,7 @@ pub struct Content {
 
 impl Content {
     #[must_use]
-    pub fn in_folder(&self, folder: &str) -> Object {
+    pub(crate) fn in_folder(&self, folder: &str) -> Object {
         Object {
             path: format!("{folder}/{}", self.checksum),
             size: self.size,

@@ -164,7 +164,7 @@ impl Batch {
     }
 
     /// Drops the changes after the first `length`.
-    pub fn truncate(&mut self, length: usize) {
+    pub(crate) fn truncate(&mut self, length: usize) {
         if let Some(first) = self.changes.get(length) {
             self.bytes.truncate(first.start);
             self.changes.truncate(length);
@@ -190,7 +190,7 @@ impl Batch {
     }
 
     /// The changes, in order.
-    pub fn changes(&self) -> impl Iterator<Item = Change<'_>> {
+    pub(crate) fn changes(&self) -> impl Iterator<Item = Change<'_>> {
         self.changes.iter().map(|span| self.decode(*span))
     }
 

@@ -110,7 +110,7 @@ impl<S: OrderedStore> EncryptedStore<S> {
 
     /// Whether values are encrypted.
     #[must_use]
-    pub fn is_encrypted(&self) -> bool {
+    pub(crate) fn is_encrypted(&self) -> bool {
         self.keys.is_some()
     }
 
@@ -118,7 +118,7 @@ impl<S: OrderedStore> EncryptedStore<S> {
     ///
     /// # Errors
     /// [`StoreError::Corrupt`] if decryption fails.
-    pub fn decrypt<'v>(&self, key: &[u8], stored: &'v [u8]) -> Result<Cow<'v, [u8]>, StoreError> {
+    pub(crate) fn decrypt<'v>(&self, key: &[u8], stored: &'v [u8]) -> Result<Cow<'v, [u8]>, StoreError> {
         let Some(keys) = &self.keys else {
             return Ok(Cow::Borrowed(stored));
         };

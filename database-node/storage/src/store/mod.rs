@@ -97,7 +97,7 @@ impl KeyRange {
 
     /// The keys that start with `base` followed by `prefix`, and whose part after `base` follows `after` in `order`.
     #[must_use]
-    pub fn listed(base: &[u8], prefix: &str, after: Option<&str>, order: Order) -> Self {
+    pub(crate) fn listed(base: &[u8], prefix: &str, after: Option<&str>, order: Order) -> Self {
         let mut range = Self::prefixed(&[base, prefix.as_bytes()].concat());
         if let Some(after) = after {
             let after = [base, after.as_bytes()].concat();

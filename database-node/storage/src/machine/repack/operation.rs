@@ -37,7 +37,7 @@ pub enum RepackOperation {
 impl RepackOperation {
     /// Whether a full disk must not stop it.
     #[must_use]
-    pub fn frees(&self) -> bool {
+    pub(crate) fn frees(&self) -> bool {
         matches!(self, Self::Commit | Self::Abort)
     }
 }

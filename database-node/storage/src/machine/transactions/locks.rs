@@ -135,7 +135,7 @@ pub struct LockSet {
 
 impl LockSet {
     #[must_use]
-    pub fn of_part(transaction: TransactionId, part: &Part) -> Self {
+    pub(crate) fn of_part(transaction: TransactionId, part: &Part) -> Self {
         Self {
             owner: Some(transaction),
             keys: part_keys(part).collect(),

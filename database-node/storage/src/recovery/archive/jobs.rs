@@ -27,7 +27,7 @@ pub(super) struct Context {
 }
 
 impl Context {
-    pub fn client(&self) -> Client<'_> {
+    pub(crate) fn client(&self) -> Client<'_> {
         Client {
             transport: &*self.transport,
             retry_timeout: self.settings.round_timeout(),
@@ -121,7 +121,7 @@ impl Job {
         }
     }
 
-    pub fn run(&self, context: &Context) -> Result<Option<Event>, RecoveryError> {
+    pub(crate) fn run(&self, context: &Context) -> Result<Option<Event>, RecoveryError> {
         let store = Store {
             target: &context.target,
             cluster: &self.cluster,

@@ -59,7 +59,7 @@ impl From<serde_json::Error> for DecodeError {
 }
 
 impl Manifest {
-    pub fn encode(&self) -> serde_json::Result<Vec<u8>> {
+    pub(crate) fn encode(&self) -> serde_json::Result<Vec<u8>> {
         let manifest = serde_json::value::to_raw_value(self)?;
         serde_json::to_vec(&Envelope {
             sha256: Hasher::sha256().hash(manifest.get().as_bytes()),
@@ -67,7 +67,7 @@ impl Manifest {
         })
     }
 
-    pub fn decode(number: u64, bytes: &[u8]) -> Result<Self, DecodeError> {
+    pub(crate) fn decode(number: u64, bytes: &[u8]) -> Result<Self, DecodeError> {
         #[derive(Deserialize)]
         struct AnyFormat {
             format: u32,
@@ -92,7 +92,7 @@ impl Manifest {
     }
 
     /// The numbers of the unpruned manifests, if this is the head.
-    pub fn retained(&self) -> Range<u64> {
+    pub(crate) fn retained(&self) -> Range<u64> {
         self.index.first_manifest..self.number + 1
     }
 }

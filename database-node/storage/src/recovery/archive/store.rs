@@ -105,23 +105,23 @@ fn unencodable(error: serde_json::Error) -> RecoveryError {
 }
 
 impl Store<'_> {
-    pub fn path(&self, rest: &str) -> String {
+    pub(crate) fn path(&self, rest: &str) -> String {
         format!("{ROOT}/{}/{rest}", self.cluster)
     }
 
-    pub fn manifest_path(&self, number: u64) -> String {
+    pub(crate) fn manifest_path(&self, number: u64) -> String {
         self.path(&format!(
             "segments/{:09}/{number:012}.json",
             number / MANIFESTS_PER_FOLDER
         ))
     }
 
-    pub fn base_folder(&self, id: &str) -> String {
+    pub(crate) fn base_folder(&self, id: &str) -> String {
         self.path(&format!("bases/{id}"))
     }
 
     /// Reads the newest intact manifest, which normally takes three requests.
-    pub fn head(&self) -> Result<Option<Archive>, RecoveryError> {
+    pub(crate) fn head(&self) -> Result<Option<Archive>, RecoveryError> {
         let (mut newest, mut damage) = (None, None::<RecoveryError>);
         let root = self.path("segments");
         for folder in folders(self.target, &root)?.iter().rev() {
@@ -148,13 +148,13 @@ impl Store<'_> {
     }
 
     /// Returns false if another process has written a manifest with this number.
-    pub fn append(&self, manifest: &Manifest) -> Result<bool, RecoveryError> {
+    pub(crate) fn append(&self, manifest: &Manifest) -> Result<bool, RecoveryError> {
         let bytes = manifest.encode().map_err(unencodable)?;
         self.write(&self.manifest_path(manifest.number), bytes, PutMode::Create)
     }
 
     /// Some S3-compatible stores ignore the condition that [`Self::append`] relies on.
-    pub fn check_conditional_writes(&self) -> Result<(), RecoveryError> {
+    pub(crate) fn check_conditional_writes(&self) -> Result<(), RecoveryError> {
         let create = || self.write(&self.path("probe"), b"probe".to_vec(), PutMode::Create);
         let is_first = create()?;
         if is_first && create()? {
@@ -167,7 +167,7 @@ impl Store<'_> {
     }
 
     /// The name starts with `at`, so that a prune needs no manifest to find old objects, even those of a killed archiver.
-    pub fn put(&self, at: Timestamp, bytes: Vec<u8>) -> Result<Object, RecoveryError> {
+    pub(crate) fn put(&self, at: Timestamp, bytes: Vec<u8>) -> Result<Object, RecoveryError> {
         let checksum = Hasher::blake3().hash(&bytes);
         let path = self.path(&format!(
             "objects/{:07}/{:016x}-{:.32}",
@@ -180,7 +180,7 @@ impl Store<'_> {
         Ok(Object { path, size, checksum })
     }
 
-    pub fn read_json<T: DeserializeOwned>(&self, object: &Object) -> Result<T, RecoveryError> {
+    pub(crate) fn read_json<T: DeserializeOwned>(&self, object: &Object) -> Result<T, RecoveryError> {
         serde_json::from_slice(&object.fetch(self.target)?)
             .map_err(|error| self.unusable(&object.path, &format!("is damaged: {error}")))
     }

@@ -20,7 +20,7 @@ impl Time {
     }
 
     /// The earliest time whose state includes `timestamp`.
-    pub fn after(timestamp: Timestamp) -> Self {
+    pub(crate) fn after(timestamp: Timestamp) -> Self {
         Self(timestamp.millis() + 1)
     }
 

@@ -82,7 +82,7 @@ impl Workers {
     }
 
     /// Replaces the queue. The database that has waited longest goes first.
-    pub fn schedule(&mut self, mut jobs: Vec<Job>) {
+    pub(crate) fn schedule(&mut self, mut jobs: Vec<Job>) {
         let due = BTreeSet::from_iter(jobs.iter().map(Key::of));
         self.last.retain(|key, _| due.contains(key));
         jobs.sort_by_key(|job| self.last.get(&Key::of(job)).map(|attempt| attempt.ended));
@@ -91,7 +91,7 @@ impl Workers {
     }
 
     /// Skips the jobs of busy databases.
-    pub fn enqueue(&mut self, jobs: Vec<Job>) {
+    pub(crate) fn enqueue(&mut self, jobs: Vec<Job>) {
         let queued = BTreeSet::from_iter(self.queue.iter().map(|(_, job)| Key::of(job)));
         for job in jobs {
             let key = Key::of(&job);
@@ -111,19 +111,19 @@ impl Workers {
     }
 
     /// Makes the running jobs give way to the queued ones.
-    pub fn demote_running(&mut self) {
+    pub(crate) fn demote_running(&mut self) {
         for lane in self.running.values_mut().filter(|lane| **lane == Lane::Normal) {
             *lane = Lane::Slow;
         }
     }
 
-    pub fn is_idle(&self, lane: Lane) -> bool {
+    pub(crate) fn is_idle(&self, lane: Lane) -> bool {
         let queued = self.queue.iter().map(|(lane, _)| lane);
         !self.running.values().chain(queued).any(|busy| *busy == lane)
     }
 
     /// Starts jobs and collects their events, until the deadline or until `is_done`.
-    pub fn run_until(&mut self, deadline: Instant, is_done: impl Fn(&Self) -> bool) {
+    pub(crate) fn run_until(&mut self, deadline: Instant, is_done: impl Fn(&Self) -> bool) {
         loop {
             self.start_jobs();
             let timeout = deadline.saturating_duration_since(Instant::now());
@@ -137,13 +137,13 @@ impl Workers {
     }
 
     /// Collects the events of finished jobs without waiting.
-    pub fn poll(&mut self) {
+    pub(crate) fn poll(&mut self) {
         while let Ok(outcome) = self.receiver.try_recv() {
             self.finish(outcome);
         }
     }
 
-    pub fn error(&self) -> Option<String> {
+    pub(crate) fn error(&self) -> Option<String> {
         self.last.values().find_map(|attempt| attempt.error.clone())
     }
 

@@ -40,7 +40,7 @@ impl Record {
     }
 
     /// A damaged record counts as missing, which only causes refusals.
-    pub fn read(target: &BackupTarget, origin: &str) -> Result<Option<Self>, BackupError> {
+    pub(crate) fn read(target: &BackupTarget, origin: &str) -> Result<Option<Self>, BackupError> {
         let stored = target.get_unless_archived(&Self::path(origin))?;
         Ok(stored.and_then(|bytes| serde_json::from_slice(&bytes).ok()))
     }

@@ -74,7 +74,7 @@ impl Plan {
         Ok(self)
     }
 
-    pub fn objects(&self) -> impl Iterator<Item = Object> {
+    pub(crate) fn objects(&self) -> impl Iterator<Item = Object> {
         let of_databases = self.databases.iter().flat_map(DatabasePlan::objects);
         iter::once(self.accounts.object.clone()).chain(of_databases)
     }

@@ -30,7 +30,7 @@ pub struct Observation {
 impl ShardRead {
     /// Whether it depends only on keys whose writes a replica tracks.
     #[must_use]
-    pub fn is_observable(&self) -> bool {
+    pub(crate) fn is_observable(&self) -> bool {
         matches!(
             self,
             Self::Declared(_)

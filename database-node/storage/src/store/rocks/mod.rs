@@ -350,7 +350,7 @@ impl RocksStore {
     ///
     /// # Errors
     /// Any [`StoreError`].
-    pub fn checkpoint(&self, path: &Path) -> Result<(), StoreError> {
+    pub(crate) fn checkpoint(&self, path: &Path) -> Result<(), StoreError> {
         // RocksDB lists the tables before it measures the WAL. The copy would lack an ingestion in between, but have
         // the writes that depend on it.
         let _exclusive = self.kind.has_wal().then(|| self.reclamation.file_changes.lock());
@@ -367,7 +367,7 @@ impl RocksStore {
     ///
     /// # Errors
     /// Any [`StoreError`].
-    pub fn file_starts(&self) -> Result<Vec<Vec<u8>>, StoreError> {
+    pub(crate) fn file_starts(&self) -> Result<Vec<Vec<u8>>, StoreError> {
         let files = self.db.live_files().map_err(store_error)?;
         Ok(files.into_iter().filter_map(|file| file.start_key).collect())
     }

@@ -105,7 +105,7 @@ pub(crate) enum Event {
 }
 
 impl Database {
-    pub fn open_timeline(&self) -> Option<&Timeline> {
+    pub(crate) fn open_timeline(&self) -> Option<&Timeline> {
         self.timelines.last().filter(|timeline| timeline.is_open)
     }
 
@@ -141,7 +141,7 @@ impl Database {
 
 impl Timeline {
     /// The id of a base that starts now. It changes when a prune drops the earlier base, so the two never share objects.
-    pub fn base_id(&self) -> String {
+    pub(crate) fn base_id(&self) -> String {
         format!("{:016x}-{:016x}", self.id, self.from.bits())
     }
 
@@ -152,7 +152,7 @@ impl Timeline {
 
 impl Index {
     /// Whether two times are as close as a working archiver keeps them. This bounds the imprecision of the database list.
-    pub fn is_prompt(&self, earlier: Time, later: Time) -> bool {
+    pub(crate) fn is_prompt(&self, earlier: Time, later: Time) -> bool {
         later.millis_since(earlier) <= self.tolerance_millis()
     }
 
@@ -161,21 +161,21 @@ impl Index {
     }
 
     /// Excludes deleted databases, because an unsafe recovery of the meta group can bring their ids back.
-    pub fn database(&self, id: DatabaseId) -> Option<&Database> {
+    pub(crate) fn database(&self, id: DatabaseId) -> Option<&Database> {
         self.databases
             .iter()
             .find(|database| database.id == id && database.deleted.is_none())
     }
 
-    pub fn timelines(&self) -> impl Iterator<Item = &Timeline> {
+    pub(crate) fn timelines(&self) -> impl Iterator<Item = &Timeline> {
         self.databases.iter().flat_map(|database| &database.timelines)
     }
 
-    pub fn timeline(&self, id: u64) -> Option<&Timeline> {
+    pub(crate) fn timeline(&self, id: u64) -> Option<&Timeline> {
         self.timelines().find(|timeline| timeline.id == id)
     }
 
-    pub fn timelines_mut(&mut self) -> impl Iterator<Item = &mut Timeline> {
+    pub(crate) fn timelines_mut(&mut self) -> impl Iterator<Item = &mut Timeline> {
         self.databases
             .iter_mut()
             .flat_map(|database| &mut database.timelines)
@@ -186,7 +186,7 @@ impl Index {
     }
 
     /// `description` must have been requested after this index was read.
-    pub fn observe(&mut self, description: &Description) {
+    pub(crate) fn observe(&mut self, description: &Description) {
         let previous = self.at;
         self.at = description
             .now
@@ -236,7 +236,7 @@ impl Index {
     }
 
     /// Returns whether the event applied.
-    pub fn apply(&mut self, event: &Event) -> bool {
+    pub(crate) fn apply(&mut self, event: &Event) -> bool {
         match event {
             Event::Started {
                 timeline,
@@ -258,7 +258,7 @@ impl Index {
         }
     }
 
-    pub fn interrupt_all(&mut self, reason: &str) {
+    pub(crate) fn interrupt_all(&mut self, reason: &str) {
         self.record_gaps(|database| database.interrupt(reason));
     }
 

@@ -33,14 +33,18 @@ pub(crate) struct Replay<'a> {
 }
 
 impl<'a> Coverage<'a> {
-    pub fn own_backups(self) -> impl Iterator<Item = &'a BackupEntry> {
+    pub(crate) fn own_backups(self) -> impl Iterator<Item = &'a BackupEntry> {
         self.backups
             .iter()
             .filter(move |backup| backup.origin.as_deref() == Some(self.cluster))
     }
 
     /// Oldest first, including those that the timeline has not reached.
-    pub fn bases(self, database: &Database, timeline: &'a Timeline) -> Vec<(Timestamp, BaseSource<'a>)> {
+    pub(crate) fn bases(
+        self,
+        database: &Database,
+        timeline: &'a Timeline,
+    ) -> Vec<(Timestamp, BaseSource<'a>)> {
         let own = timeline.base.as_ref();
         let mut bases = Vec::from_iter(own.map(|base| (base.at, BaseSource::Archive(&base.manifest))));
         for backup in self
@@ -58,7 +62,7 @@ impl<'a> Coverage<'a> {
         bases
     }
 
-    pub fn of_database(self, database: &'a Database) -> Vec<Span> {
+    pub(crate) fn of_database(self, database: &'a Database) -> Vec<Span> {
         let spans = database.timelines.iter().filter_map(|timeline| {
             let (oldest, _) = *self.bases(database, timeline).first()?;
             Span::new(Time::after(oldest), Time::of(timeline.until))
@@ -67,7 +71,7 @@ impl<'a> Coverage<'a> {
     }
 
     /// The databases that are recoverable up to the end of an open timeline.
-    pub fn current_databases(self) -> Vec<DatabaseId> {
+    pub(crate) fn current_databases(self) -> Vec<DatabaseId> {
         let is_current = |database: &&'a Database| {
             let end = self.of_database(database).last().map(|span| span.until);
             database
@@ -80,7 +84,7 @@ impl<'a> Coverage<'a> {
 
     /// The ranges of the databases with this name, or those of the cluster. There, every database is recoverable
     /// except around its creation and deletion.
-    pub fn spans(self, name: Option<&DatabaseName>) -> Vec<Span> {
+    pub(crate) fn spans(self, name: Option<&DatabaseName>) -> Vec<Span> {
         let databases = self.index.databases.iter();
         if let Some(name) = name {
             let named = databases.filter(|database| database.name == *name);
@@ -109,14 +113,14 @@ impl<'a> Coverage<'a> {
 
     /// The databases that may have existed at this time, but have no state then. Within the cluster's ranges, they were
     /// created or deleted around it.
-    pub fn missing(self, time: Time) -> Vec<&'a Database> {
+    pub(crate) fn missing(self, time: Time) -> Vec<&'a Database> {
         let mut databases = Vec::from_iter(&self.index.databases);
         databases.retain(|&database| !self.known_spans(database).iter().any(|span| span.contains(time)));
         databases
     }
 
     /// The parts of the cluster's ranges in which no database is missing.
-    pub fn complete_spans(self) -> Vec<Span> {
+    pub(crate) fn complete_spans(self) -> Vec<Span> {
         let databases = self.index.databases.iter();
         databases.fold(self.spans(None), |common, database| {
             intersection(&common, &self.known_spans(database))
@@ -131,7 +135,7 @@ impl<'a> Coverage<'a> {
     }
 
     /// Returns `None` unless the time is recoverable.
-    pub fn replays(self, name: Option<&DatabaseName>, time: Time) -> Option<Vec<Replay<'a>>> {
+    pub(crate) fn replays(self, name: Option<&DatabaseName>, time: Time) -> Option<Vec<Replay<'a>>> {
         if !self.spans(name).iter().any(|span| span.contains(time)) {
             return None;
         }
@@ -173,7 +177,7 @@ impl<'a> Coverage<'a> {
     }
 
     /// Whether the time becomes recoverable if the archiver continues without a gap.
-    pub fn will_reach(self, name: Option<&DatabaseName>, time: Time) -> bool {
+    pub(crate) fn will_reach(self, name: Option<&DatabaseName>, time: Time) -> bool {
         let (mut index, end) = (self.index.clone(), Timestamp::at_millis(time.0));
         index.at = index.at.max(end);
         for timeline in index.timelines_mut().filter(|timeline| timeline.is_open) {
