@@ -148,7 +148,7 @@ impl<'a> Rewrite<'a> {
             let Some(ids) = deleted.get(&referrer.reference.target) else {
                 continue;
             };
-            for document in self.referencing(referrer, ids, MAX_RELATED + 1)? {
+            for document in schema.referencing(self.reader()?, referrer, ids, MAX_RELATED + 1)? {
                 let address = (referrer.collection.name.clone(), document.id);
                 if !self.written.contains_key(&address) {
                     pending

@@ -4,6 +4,7 @@ pub(crate) mod accumulator;
 mod added_references;
 pub(crate) mod aggregate;
 pub(crate) mod call;
+mod cascade;
 mod duplicates;
 pub(crate) mod evaluation;
 pub(crate) mod find;

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::execution::aggregate::Groups;
 use crate::execution::call::Arguments;
 use crate::execution::find::Find;
+use crate::execution::replay::Replay;
 use crate::limits::{MAX_INTERMEDIATE_BYTES, MAX_RESULT_BYTES};
 use crate::planning::access::Side;
 use crate::planning::semi_join::Resolved;
@@ -98,6 +99,11 @@ pub trait Reader {
     /// # Errors
     /// The error of any shard.
     fn read(&self, read: &Read) -> Result<Vec<Partial>, Error>;
+
+    /// The reader itself, if it is a [`Replay`], which keeps the progress of a cascading delete between runs.
+    fn as_replay(&self) -> Option<&Replay> {
+        None
+    }
 }
 
 /// A request to one shard. Nodes exchange it, so add variants only at the end.

@@ -10,6 +10,8 @@ use pliantdb_core::{Body, ChangeAction, CollectionName, Document, DocumentId, Er
 
 use crate::error::{Refusal, Violation, Violations};
 use crate::execution::call::Arguments;
+use crate::execution::cascade::{Cascade, OwnWrites};
+use crate::execution::protocol::Reader;
 use crate::execution::rewrite::{Address, Rewrite};
 use crate::execution::session::Session;
 use crate::limits::MAX_RELATED;
@@ -46,6 +48,37 @@ impl Schema {
                 self.added_referrers()
                     .filter(move |referrer| referrer.reference.target == *target),
             )
+    }
+
+    /// The documents that refer to `ids`, up to `limit` for each id.
+    pub(super) fn referencing(
+        &self,
+        reader: &dyn Reader,
+        referrer: Referrer<'_>,
+        ids: &BTreeSet<DocumentId>,
+        limit: usize,
+    ) -> Result<Vec<Document>, Error> {
+        let Referrer {
+            model,
+            collection,
+            reference,
+        } = referrer;
+        let session = Session {
+            schema: self,
+            reader,
+            version: model.version(),
+            arguments: &Arguments::default(),
+        };
+        let keys = ids
+            .iter()
+            .filter_map(|id| key_of_id(id.as_str(), &reference.path))
+            .collect();
+        let found = session.joined(model.query(&reference_query(collection, reference))?, keys, limit)?;
+        // The limit may have hidden some.
+        if limit > MAX_RELATED && found.values().any(|rows| rows.len() >= limit) {
+            return Err(too_many());
+        }
+        Ok(found.into_values().flatten().map(|row| row.document).collect())
     }
 }
 
@@ -164,46 +197,47 @@ impl Rewrite<'_> {
         Ok(())
     }
 
-    fn follow_deletes(&mut self) -> Result<(), Error> {
-        let schema = self.schema;
-        let is_referenced = |collection: &CollectionName| schema.referrers(collection).next().is_some();
+    /// The deleted documents of the collections that have references to them.
+    fn deleted_targets(&self) -> BTreeMap<CollectionName, BTreeSet<DocumentId>> {
         let mut deleted = BTreeMap::<CollectionName, BTreeSet<DocumentId>>::new();
-        for ((collection, id), _) in self
-            .written
-            .iter()
-            .filter(|((collection, _), body)| body.is_none() && is_referenced(collection))
-        {
-            deleted.entry(collection.clone()).or_default().insert(id.clone());
-        }
-        let (mut pending, own_count) = (deleted.clone(), self.changes.len());
-        while let Some((target, ids)) = pending.pop_first() {
-            for referrer in schema
-                .referrers(&target)
-                .filter(|referrer| referrer.reference.on_delete == OnDelete::Cascade)
-            {
-                for Document { id, revision, .. } in self.referencing(referrer, &ids, MAX_RELATED + 1)? {
-                    let collection = referrer.collection.name.clone();
-                    if self.written.contains_key(&(collection.clone(), id.clone())) {
-                        continue;
-                    }
-                    for set in [&mut deleted, &mut pending]
-                        .into_iter()
-                        .filter(|_| is_referenced(&collection))
-                    {
-                        set.entry(collection.clone()).or_default().insert(id.clone());
-                    }
-                    self.written.insert((collection.clone(), id.clone()), None);
-                    self.add(
-                        collection,
-                        ChangeAction::Delete {
-                            id,
-                            precondition: Precondition::Revision(revision),
-                        },
-                    );
-                }
-                self.check_size(own_count)?;
+        for ((collection, id), body) in &self.written {
+            if body.is_none() && self.schema.referrers(collection).next().is_some() {
+                deleted.entry(collection.clone()).or_default().insert(id.clone());
             }
         }
+        deleted
+    }
+
+    fn add_cascading_deletes(&mut self) -> Result<(), Error> {
+        let (schema, reader) = (self.schema, self.reader()?);
+        let own: OwnWrites = self
+            .written
+            .iter()
+            .map(|(address, body)| (address.clone(), body.is_none()))
+            .collect();
+        let found = match reader.as_replay() {
+            Some(replay) => replay.follow_cascade(schema, own)?,
+            None => {
+                let mut cascade = Cascade::new(schema, own);
+                cascade.advance(schema, reader)?;
+                cascade.found
+            }
+        };
+        for ((collection, id), revision) in found {
+            self.written.insert((collection.clone(), id.clone()), None);
+            let precondition = Precondition::Revision(revision);
+            self.add(collection, ChangeAction::Delete { id, precondition });
+        }
+        Ok(())
+    }
+
+    fn follow_deletes(&mut self) -> Result<(), Error> {
+        if self.deleted_targets().is_empty() {
+            return Ok(());
+        }
+        let (schema, own_count) = (self.schema, self.changes.len());
+        self.add_cascading_deletes()?;
+        let deleted = self.deleted_targets();
         // These concern only the documents that no cascade deletes.
         let mut cleared = BTreeMap::<Address, Document>::new();
         for (target, ids) in &deleted {
@@ -272,7 +306,8 @@ impl Rewrite<'_> {
             .keys()
             .filter(|(other, _)| other == collection)
             .count();
-        for document in self.referencing(
+        for document in self.schema.referencing(
+            self.reader()?,
             referrer,
             ids,
             written + if is_restricted { 1 } else { MAX_RELATED + 1 },
@@ -297,36 +332,6 @@ impl Rewrite<'_> {
         Ok(())
     }
 
-    /// Up to `limit` documents for each id.
-    pub(super) fn referencing(
-        &self,
-        referrer: Referrer<'_>,
-        ids: &BTreeSet<DocumentId>,
-        limit: usize,
-    ) -> Result<Vec<Document>, Error> {
-        let Referrer {
-            model,
-            collection,
-            reference,
-        } = referrer;
-        let session = Session {
-            schema: self.schema,
-            reader: self.reader()?,
-            version: model.version(),
-            arguments: &Arguments::default(),
-        };
-        let keys = ids
-            .iter()
-            .filter_map(|id| key_of_id(id.as_str(), &reference.path))
-            .collect();
-        let found = session.joined(model.query(&reference_query(collection, reference))?, keys, limit)?;
-        // The limit may have hidden some.
-        if limit > MAX_RELATED && found.values().any(|rows| rows.len() >= limit) {
-            return Err(too_many());
-        }
-        Ok(found.into_values().flatten().map(|row| row.document).collect())
-    }
-
     fn check_size(&self, own_count: usize) -> Result<(), Error> {
         if self.changes.len() - own_count > MAX_RELATED {
             Err(too_many())
@@ -336,7 +341,7 @@ impl Rewrite<'_> {
     }
 }
 
-fn too_many() -> Error {
+pub(super) fn too_many() -> Error {
     Error::Invalid(format!(
         "the delete would change more than {MAX_RELATED} referencing documents, so nothing was changed; delete those first, in smaller transactions"
     ))

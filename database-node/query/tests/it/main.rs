@@ -4,6 +4,7 @@
 
 mod aggregates;
 mod blog;
+mod cascades;
 mod corrections;
 mod definitions;
 mod expressions;

@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
+use std::ops::{ControlFlow, Range};
 
 use pliantdb_core::{
     APPLY_VERSION, Body, Change, ChangeAction, CollectionName, Error, Order, Precondition, Revision, Subslot,
@@ -146,11 +146,10 @@ impl<'a> Memory<'a> {
     pub(crate) fn replay<T>(&self, compute: impl Fn(&Replay) -> T) -> T {
         let mut replay = Replay::default();
         loop {
-            let result = compute(&replay);
-            let Some(read) = replay.take_missing() else {
-                return result;
-            };
-            replay.insert(&read, self.read(&read).unwrap());
+            match replay.run(Some(self.schema), &compute) {
+                ControlFlow::Break(result) => return result,
+                ControlFlow::Continue(read) => replay.insert(&read, self.read(&read).unwrap()),
+            }
         }
     }
 

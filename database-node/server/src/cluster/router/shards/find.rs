@@ -25,7 +25,9 @@ impl Router {
         let schema = declared.map(|declared| Arc::clone(&declared.schema));
         let snapshot = Box::pin(self.snapshot_for_queries(first, None, consistency)).await?;
         let (request, now) = (request.clone(), now_ms());
-        let find = Computation::new(move |reads: &Replay| request.run(schema.as_deref(), now, reads));
+        let find = Computation::new(None, move |reads: &Replay| {
+            request.run(schema.as_deref(), now, reads)
+        });
         let body = Session::Snapshot(&snapshot).replay(&find, None).await??;
         let output = Output::Response(Response::Called(Ok(body)));
         Ok((output, Some(position(&snapshot.map, snapshot.bounds.last_write))))

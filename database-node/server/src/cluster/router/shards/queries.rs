@@ -55,7 +55,8 @@ impl Router {
     ) -> Result<(T, Option<Position>), Failure> {
         let declared = self.declared(first, call.generation(), consistency).await?;
         let schema = Arc::clone(&declared.schema);
-        let mut computation = Computation::new(move |reads: &Replay| run(schema.as_ref(), reads));
+        let compute = move |reads: &Replay| run(schema.as_ref(), reads);
+        let mut computation = Computation::new(Some(Arc::clone(&declared.schema)), compute);
         computation.is_cheap = call.parameters().len() <= INLINE_PARAMETER_BYTES;
         let is_short = !declared.schema.may_scan(call);
         for _ in 0..if is_short { OBSERVING_ATTEMPTS } else { 0 } {

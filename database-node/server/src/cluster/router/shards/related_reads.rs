@@ -24,9 +24,10 @@ impl Router {
         let shard = shard.blocking().clone();
         // A read can name an inserted document, so every run must generate the same ids.
         let id_seed = RequestId::new(shard.now_ms(), rand::random());
-        let prepare =
-            Computation::new(move |reads: &Replay| shard.prepare_with(request.clone(), id, reads, id_seed));
         Box::pin(async move {
+            let prepare = Computation::new(shard.declared_schema()?, move |reads: &Replay| {
+                shard.prepare_with(request.clone(), id, reads, id_seed)
+            });
             let snapshot = self
                 .snapshot_for_queries(first, None, Consistency::default())
                 .await?;

@@ -1,12 +1,14 @@
 //! Runs synchronous code of the query crate on several shards, without a thread that waits for them.
 //!
 //! The code stops at its first read that has no result yet. The loop fetches that read, and runs the code again from its start.
+//! A cascading delete resumes instead, as [`Replay::run`] describes.
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use pliantdb_cluster::routing::Failure;
 use pliantdb_core::{Error, GroupId};
-use pliantdb_query::{Partial, Read, Replay};
+use pliantdb_query::{Partial, Read, Replay, Schema};
 use pliantdb_storage::internal::shard::{INLINE_BYTES, ShardRead, ShardResponse};
 use tokio::task::spawn_blocking;
 
@@ -14,17 +16,23 @@ use super::declared::Declared;
 use super::session::Session;
 use super::work::unexpected;
 
+type Run<T> = dyn Fn(&mut Replay) -> ControlFlow<T, Read> + Send + Sync;
+
 /// Computes a result from the reads so far. It must request the same reads whenever it is given the same results.
 pub(super) struct Computation<T> {
-    run: Arc<dyn Fn(&Replay) -> T + Send + Sync>,
+    run: Arc<Run<T>>,
     /// Whether it needs no blocking thread while the results of its reads are small.
     pub(super) is_cheap: bool,
 }
 
-impl<T> Computation<T> {
-    pub(super) fn new(run: impl Fn(&Replay) -> T + Send + Sync + 'static) -> Self {
+impl<T: 'static> Computation<T> {
+    /// `schema` is the one that `compute` uses, if it can delete documents.
+    pub(super) fn new(
+        schema: Option<Arc<Schema>>,
+        compute: impl Fn(&Replay) -> T + Send + Sync + 'static,
+    ) -> Self {
         Self {
-            run: Arc::new(run),
+            run: Arc::new(move |replay: &mut Replay| replay.run(schema.as_deref(), &compute)),
             is_cheap: false,
         }
     }
@@ -40,17 +48,18 @@ impl Session<'_> {
     ) -> Result<T, Failure> {
         let mut replay = Replay::default();
         loop {
-            let result;
-            (result, replay) = if computation.is_cheap && replay.bytes() <= INLINE_BYTES {
-                ((computation.run)(&replay), replay)
+            let progress;
+            (progress, replay) = if computation.is_cheap && replay.bytes() <= INLINE_BYTES {
+                ((computation.run)(&mut replay), replay)
             } else {
                 let run = Arc::clone(&computation.run);
-                spawn_blocking(move || (run(&replay), replay))
+                spawn_blocking(move || (run(&mut replay), replay))
                     .await
                     .map_err(|_| Error::Closed)?
             };
-            let Some(read) = replay.take_missing() else {
-                return Ok(result);
+            let read = match progress {
+                ControlFlow::Break(result) => return Ok(result),
+                ControlFlow::Continue(read) => read,
             };
             let partials = match declared {
                 Some(declared) => self.select(declared, read.clone()).await?,
