@@ -17,6 +17,8 @@ pub(crate) struct Permits {
     /// A schema command holds its thread while it waits for other shards. Those need threads too, so commands must never
     /// fill the pool.
     commands: Arc<Semaphore>,
+    /// A small write can read many large documents, which its memory reservation does not cover.
+    related_reads: Arc<Semaphore>,
     queries: Arc<Semaphore>,
     /// Apart from the queries, so that slow scans do not delay writes.
     plans: Arc<Semaphore>,
@@ -26,10 +28,11 @@ pub(crate) struct Permits {
 
 impl Permits {
     pub(super) fn new() -> Self {
-        let [commands, queries, plans, finds] =
-            [4, 16, 16, 4].map(|permits| Arc::new(Semaphore::new(permits)));
+        let [commands, related_reads, queries, plans, finds] =
+            [4, 8, 16, 16, 4].map(|permits| Arc::new(Semaphore::new(permits)));
         Self {
             commands,
+            related_reads,
             queries,
             plans,
             finds,
@@ -48,6 +51,11 @@ impl Permits {
 
     pub(crate) async fn find(&self) -> Result<OwnedSemaphorePermit, Error> {
         acquire(&self.finds).await
+    }
+
+    /// For preparing a write that reads other shards.
+    pub(crate) async fn related_reads(&self) -> Result<OwnedSemaphorePermit, Error> {
+        acquire(&self.related_reads).await
     }
 }
 
