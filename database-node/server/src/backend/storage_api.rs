@@ -10,7 +10,7 @@ use pliantdb_cluster::meta::Layout;
 use pliantdb_cluster::routing::Access;
 use pliantdb_core::access::{Accounts, AccountsChange};
 use pliantdb_core::protocol::{BackupSummary, DatabaseHandle};
-use pliantdb_core::{Body, DatabaseName, Error};
+use pliantdb_core::{Body, DatabaseName, Error, Request};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -66,6 +66,16 @@ pub(crate) struct Heartbeat {
 }
 
 impl StorageRequest {
+    /// Whether it is a small request that can wait for an event.
+    pub(crate) fn is_long_poll(&self) -> bool {
+        matches!(
+            self,
+            Self::Heartbeat { .. }
+                | Self::Execute(_, Work::Request(Request::Changes { .. }), _)
+                | Self::Queue(QueueRequest::Get { .. } | QueueRequest::Poll(_))
+        )
+    }
+
     pub(super) fn access(&self) -> Access {
         match self {
             Self::Execute(_, work, options) => work.access(options.id),

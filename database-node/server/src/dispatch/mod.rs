@@ -163,13 +163,6 @@ impl Dispatcher {
                 return Ok(Reply::Response(Response::Called(Ok(result))).into());
             }
             ServerRequest::Request {
-                request: Request::Call { api, body },
-                ..
-            } if api.as_str() == STORAGE_API && caller.is_peer() => {
-                let result = Box::pin(self.serve_storage(caller, body)).await?;
-                return Ok(Reply::Response(Response::Called(Ok(result))).into());
-            }
-            ServerRequest::Request {
                 database,
                 request: Request::Call { api, body },
             } if !self.has_custom_api(api.as_str()) => {
@@ -196,7 +189,8 @@ impl Dispatcher {
     }
 
     /// Like [`Dispatcher::dispatch`], holding the request's memory reservation. A write continues after cancellation,
-    /// because it may already be queued for the disk, and keeps the reservation until it completes.
+    /// because it may already be queued for the disk, and keeps the reservation until it completes. A long poll
+    /// releases it at once, because it is small and can be idle for long. This also serves stateless servers and workers.
     pub(crate) fn dispatch_with_memory(
         self: &Arc<Self>,
         caller: &Caller,
@@ -217,6 +211,23 @@ impl Dispatcher {
         };
         let (dispatcher, caller) = (Arc::clone(self), caller.clone());
         let future = async move {
+            let memory = match &command {
+                ServerRequest::Request {
+                    request: Request::Call { api, body },
+                    ..
+                } if api.as_str() == STORAGE_API && caller.is_peer() => {
+                    let result = Box::pin(dispatcher.serve_storage(&caller, body, memory)).await?;
+                    return Ok(Outcome::from(Reply::Response(Response::Called(Ok(result)))));
+                }
+                ServerRequest::Request {
+                    request: Request::Changes { .. },
+                    ..
+                } => {
+                    drop(memory);
+                    None
+                }
+                _ => memory,
+            };
             let outcome = dispatcher.dispatch(&caller, command, options).await;
             drop(memory);
             outcome

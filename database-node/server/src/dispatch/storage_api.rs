@@ -10,6 +10,7 @@ use super::{Dispatcher, sanitize_error};
 use crate::access::Caller;
 use crate::backend::storage_api::{self, Heartbeat, StorageRequest, StorageResponse};
 use crate::execution::detach::DetachOnDrop;
+use crate::limits::request_memory::Reserved;
 use crate::security::secrets::{TokenHash, hash};
 
 /// How long a heartbeat waits for a change of the accounts.
@@ -19,9 +20,16 @@ const ACCOUNTS_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Dispatcher {
     /// The outer error is that of the encoding, and so tells the sender that nothing was executed.
-    pub(super) async fn serve_storage(&self, caller: &Caller, request: &Body) -> Result<Body, Error> {
+    pub(super) async fn serve_storage(
+        &self,
+        caller: &Caller,
+        request: &Body,
+        memory: Option<Reserved>,
+    ) -> Result<Body, Error> {
         caller.check_authenticated()?;
-        let result = self.execute_storage(caller, storage_api::decode(request)?).await;
+        let request: StorageRequest = storage_api::decode(request)?;
+        let _memory = memory.filter(|_| !request.is_long_poll());
+        let result = self.execute_storage(caller, request).await;
         storage_api::encode(&result.map_err(sanitize_error))
     }
 

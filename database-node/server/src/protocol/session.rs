@@ -340,12 +340,7 @@ impl Session {
             ..
         } = envelope;
         async move {
-            // A long poll for changes is small and must not hold memory that other requests need.
-            let mut memory = if is_long_poll(&command) {
-                None
-            } else {
-                Some(memory)
-            };
+            let mut memory = Some(memory);
             let tracker = context
                 .app
                 .metrics
@@ -483,16 +478,6 @@ impl RequestContext {
             .await?;
         Ok(Reply::Response(response).into())
     }
-}
-
-fn is_long_poll(command: &ServerRequest) -> bool {
-    matches!(
-        command,
-        ServerRequest::Request {
-            request: Request::Changes { .. },
-            ..
-        }
-    )
 }
 
 fn creates_handle(command: &ServerRequest) -> bool {

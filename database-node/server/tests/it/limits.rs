@@ -4,17 +4,21 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use pliantdb_client::{
-    AsyncClient, AsyncRemoteDatabase, Collection, Connection, DocumentId, Error, Options, StorageConnection,
-    TakeSnapshot,
+    AsyncClient, AsyncRemoteDatabase, Collection, Connection, Credentials, DocumentId, Error, Options,
+    Secret, StorageConnection, TakeSnapshot,
 };
-use pliantdb_server::Server;
+use pliantdb_core::protocol::ServerRequest;
+use pliantdb_core::{DatabaseName, FeedStart, Request};
 use pliantdb_server::config::{Inputs, Settings};
+use pliantdb_server::{Role, Server};
 use pliantdb_testkit::{InProcessServer, local_inputs};
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 use tokio::runtime::{Handle, Runtime};
+use tokio::task::JoinSet;
 
-use crate::node::Node;
+use crate::node::{Node, agent, http_request};
+use crate::queue::{ADMIN, Processes, TOKEN, eventually};
 use crate::raw_quic::RawQuic;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Collection)]
@@ -198,4 +202,91 @@ fn a_request_does_not_wait_for_its_own_memory() {
         }
         server.shutdown().await;
     });
+}
+
+/// More than the 4,096 reservations that the pool for small messages has with a memory limit of 64 MiB.
+const LONG_POLLS: usize = 4200;
+
+/// The requests that a server is executing, of all protocols.
+fn operations_in_flight(admin: SocketAddr) -> usize {
+    let response = http_request(
+        &agent(),
+        admin,
+        "GET",
+        "/metrics",
+        &[("Authorization", ADMIN)],
+        "",
+    )
+    .unwrap();
+    let gauges = response
+        .body
+        .lines()
+        .filter(|line| line.starts_with("pliantdb_operations_in_flight{"));
+    gauges
+        .map(|line| line.rsplit(' ').next().unwrap().parse::<usize>().unwrap())
+        .sum()
+}
+
+/// Sends long polls to `url`, and another request once they all wait on the storage node whose admin listener is `admin`.
+async fn read_during_long_polls(url: &str, admin: SocketAddr) {
+    let options = Options {
+        credentials: Some(Credentials::Token(Secret::new(TOKEN))),
+        ..Options::default()
+    };
+    let client = AsyncClient::connect(url, options).await.unwrap();
+    let database = client.database::<Note>("default").await.unwrap();
+    let mut polls = JoinSet::new();
+    for _ in 0..LONG_POLLS {
+        let client = client.clone();
+        let poll = ServerRequest::Request {
+            database: DatabaseName::default_database().into(),
+            request: Request::Changes {
+                from: FeedStart::Now,
+                limit: 1,
+                wait: Duration::from_secs(600),
+            },
+        };
+        polls.spawn(async move { client.request(poll).await });
+    }
+    eventually(|| operations_in_flight(admin), |count| *count >= LONG_POLLS);
+    assert_eq!(database.collection::<Note>().list().count().await, Ok(0));
+    assert!(polls.try_join_next().is_none(), "a long poll has ended");
+    polls.shutdown().await;
+}
+
+#[test]
+fn idle_long_polls_hold_no_request_memory() {
+    let (processes, max_in_flight) = (Processes::new(), LONG_POLLS + 10);
+    for route in ["quic", "websocket", "stateless"] {
+        runtime().block_on(async {
+            let inputs = Inputs {
+                token_file: Some(processes.path("token")),
+                max_in_flight: Some(max_in_flight),
+                ..local_inputs(&processes.path(route))
+            };
+            let builder = Server::builder(Settings::load(inputs, None).unwrap()).role(Role::Storage);
+            let storage = builder.memory_limit(64 << 20).start().await.unwrap();
+            let storage = InProcessServer::spawn(storage, &Handle::current());
+            let admin = storage.addresses.admin;
+            match route {
+                "quic" => read_during_long_polls(&storage.quic_url(), admin).await,
+                "websocket" => read_during_long_polls(&storage.websocket_url(), admin).await,
+                _ => {
+                    let (address, limit) = (format!("http://{admin}"), max_in_flight.to_string());
+                    let arguments = [
+                        "--role",
+                        "server",
+                        "--storage",
+                        &address,
+                        "--max-in-flight",
+                        &limit,
+                    ];
+                    let server = processes.start("server", &arguments);
+                    server.wait_until_ready();
+                    read_during_long_polls(&server.websocket_url(), admin).await;
+                }
+            }
+            storage.stop().await.unwrap();
+        });
+    }
 }
