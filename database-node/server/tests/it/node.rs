@@ -1,7 +1,7 @@
 //! A `pliant-node` process, and a client for it.
 
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::TcpStream;
 use std::ops::{Deref, DerefMut};
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
@@ -11,8 +11,9 @@ use nix::sys::ptrace;
 use nix::sys::wait::{WaitPidFlag, waitpid};
 use nix::unistd::Pid;
 use pliantdb_conformance::ports::reserved_address;
+use pliantdb_testkit::cluster::ClusterNode;
+pub(crate) use pliantdb_testkit::http::{HttpResponse, agent, http_request};
 use pliantdb_testkit::{NodeProcess, TIMEOUT, serve_command};
-use serde_json::Value;
 
 /// A `pliant-node` command with an empty environment.
 pub(crate) fn command() -> Command {
@@ -60,6 +61,16 @@ impl Deref for Node {
 impl DerefMut for Node {
     fn deref_mut(&mut self) -> &mut NodeProcess {
         &mut self.process
+    }
+}
+
+impl ClusterNode for Node {
+    fn wait_until_listening(&mut self) {
+        self.wait_for_listeners();
+    }
+
+    fn captured_log(&self) -> Option<String> {
+        Some(self.log())
     }
 }
 
@@ -188,91 +199,5 @@ impl Node {
         let mut response = Vec::new();
         let _ = stream.read_to_end(&mut response);
         String::from_utf8_lossy(&response).into_owned()
-    }
-}
-
-pub(crate) fn agent() -> ureq::Agent {
-    ureq::Agent::config_builder()
-        .http_status_as_error(false)
-        .timeout_global(Some(TIMEOUT))
-        .build()
-        .new_agent()
-}
-
-pub(crate) fn http_request(
-    agent: &ureq::Agent,
-    mut address: SocketAddr,
-    method: &str,
-    path: &str,
-    headers: &[(&str, &str)],
-    body: &str,
-) -> Result<HttpResponse, ureq::Error> {
-    if address.ip().is_unspecified() {
-        address.set_ip([127, 0, 0, 1].into());
-    }
-    let mut request = ureq::http::Request::builder()
-        .method(method)
-        .uri(format!("http://{address}{path}"));
-    for (name, value) in headers {
-        request = request.header(*name, *value);
-    }
-    let mut response = match body {
-        "" if method != "PUT" && method != "POST" => agent.run(request.body(()).unwrap())?,
-        body => agent.run(request.body(body).unwrap())?,
-    };
-    let body = response
-        .body_mut()
-        .with_config()
-        .limit(64 << 20)
-        .read_to_string()?;
-    Ok(HttpResponse {
-        status: response.status().as_u16(),
-        headers: response.headers().clone(),
-        body,
-    })
-}
-
-#[derive(Debug)]
-pub(crate) struct HttpResponse {
-    pub(crate) status: u16,
-    headers: ureq::http::HeaderMap,
-    pub(crate) body: String,
-}
-
-impl HttpResponse {
-    pub(crate) fn header(&self, name: &str) -> &str {
-        self.headers.get(name).map_or("", |value| value.to_str().unwrap())
-    }
-
-    pub(crate) fn json(&self) -> Value {
-        serde_json::from_str(&self.body).unwrap_or_else(|error| panic!("{error}: {}", self.body))
-    }
-
-    /// Asserts an `invalid-value` problem with this field and value.
-    pub(crate) fn invalid(&self, field: &str, value: &str) {
-        let problem = self.problem(400, "invalid-value");
-        assert_eq!(
-            (problem["field"].as_str(), problem["value"].as_str()),
-            (Some(field), Some(value)),
-            "{problem}"
-        );
-    }
-
-    /// Asserts a problem document of this status and type, and returns it.
-    pub(crate) fn problem(&self, status: u16, name: &str) -> Value {
-        assert_eq!(self.status, status, "{}", self.body);
-        assert_eq!(self.header("content-type"), "application/problem+json");
-        let problem = self.json();
-        assert_eq!(
-            problem["type"],
-            format!("https://pliantdb.dev/problems/{name}"),
-            "{problem}"
-        );
-        assert_eq!(problem["status"], status);
-        assert!(
-            problem["title"].is_string() && problem["detail"].is_string(),
-            "{problem}"
-        );
-        problem
     }
 }

@@ -3,6 +3,7 @@
 #![allow(clippy::panic, clippy::unwrap_used, reason = "tests fail by panicking")]
 
 pub mod cluster;
+pub mod http;
 mod in_process;
 mod polling;
 mod process;

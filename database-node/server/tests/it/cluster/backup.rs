@@ -2,40 +2,30 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Output;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use pliantdb_server::config::{Inputs, Settings};
-use pliantdb_server::{Collection, Connection, Embedded, Options, Server, Storage, StorageConnection};
+use pliantdb_server::config::Settings;
+use pliantdb_server::{Collection, Connection, Options, Server, Storage, StorageConnection};
 use pliantdb_storage::backup::{BackupTarget, restore};
 use pliantdb_storage::check::check;
 use pliantdb_storage::encryption::MasterKey;
 use pliantdb_storage::internal::recovery::protocol;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use tempfile::TempDir;
 use tokio::time::sleep;
 
-use super::nodes::{ADMIN, TestCluster, is_settled, names, send, token, until};
-use crate::node::{HttpResponse, Node, agent, command, http_request, run};
+use super::nodes::{EmbeddedCluster, TestCluster, embed_cluster, is_settled, names, send, token, until};
+use crate::node::{HttpResponse, Node, command, run};
 
-const TIMEOUT: Duration = Duration::from_secs(120);
-const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
+const NAMES: [&str; 5] = ["node-0", "node-1", "node-2", "node-3", "node-4"];
 const DATABASES: usize = 7;
 
 #[derive(Debug, PartialEq, Serialize, Deserialize, Collection)]
 #[collection(name = "items")]
 struct Item(String);
-
-/// Five encrypted nodes in this process, in quorum mode.
-struct Cluster {
-    nodes: Vec<Embedded>,
-    /// The number of [`Cluster::write`] calls so far.
-    rounds: usize,
-    root: TempDir,
-}
 
 fn database_name(number: usize) -> String {
     format!("db-{number}")
@@ -50,154 +40,89 @@ fn items(database: usize, round: usize) -> Vec<String> {
     }
 }
 
-impl Cluster {
-    async fn start() -> Self {
-        let mut cluster = Self {
-            nodes: Vec::new(),
-            rounds: 0,
-            root: tempfile::tempdir().unwrap(),
-        };
-        fs::write(cluster.path("key"), "a1".repeat(32)).unwrap();
-        fs::set_permissions(cluster.path("key"), fs::Permissions::from_mode(0o400)).unwrap();
-        for name in NAMES {
-            cluster.add_node(name).await;
-        }
-        cluster.settled_status().await;
-        // The test relies on where the replicas are.
-        cluster
-            .admin("PATCH", "/rebalance/settings", r#"{"approval": "Manual"}"#)
-            .await;
-        cluster.admin("PUT", "/mode", r#"{"mode": "Quorum"}"#).await;
-        assert_eq!(cluster.settled_status().await["mode"], "Quorum");
-        let databases = cluster.nodes[0].databases();
-        for number in 0..DATABASES {
-            databases
-                .create_database::<()>(&database_name(number))
-                .await
-                .unwrap();
-        }
-        cluster
+/// Five encrypted nodes.
+async fn start() -> EmbeddedCluster {
+    let root = tempfile::tempdir().unwrap();
+    let (key, backups) = (root.path().join("key"), root.path().join("backups"));
+    fs::write(&key, "a1".repeat(32)).unwrap();
+    fs::set_permissions(&key, fs::Permissions::from_mode(0o400)).unwrap();
+    // The test relies on where the replicas are.
+    let cluster = embed_cluster(root, NAMES.len(), "Manual", move |mut inputs| {
+        inputs.master_key_file = Some(key.clone());
+        inputs.backup_destinations = Some(vec![backups.display().to_string()]);
+        Server::builder(Settings::load(inputs, None).unwrap())
+    });
+    let databases = cluster.nodes[0].databases();
+    for number in 0..DATABASES {
+        databases
+            .create_database::<()>(&database_name(number))
+            .await
+            .unwrap();
     }
+    cluster
+}
 
-    fn path(&self, name: &str) -> PathBuf {
-        self.root.path().join(name)
-    }
-
-    async fn add_node(&mut self, name: &str) {
-        let any_port = || Some("127.0.0.1:0".to_owned());
-        let mut inputs = Inputs {
-            data: Some(self.path(name)),
-            quic_listen: any_port(),
-            admin_listen: any_port(),
-            nodes_listen: any_port(),
-            node_name: Some(name.to_owned()),
-            master_key_file: Some(self.path("key")),
-            backup_destinations: Some(vec![self.path("backups").display().to_string()]),
-            ..Inputs::default()
-        };
-        if self.nodes.len() == 1 {
-            self.admin("PUT", "/mode", r#"{"mode": "OneLeader"}"#).await;
-        }
-        if !self.nodes.is_empty() {
-            let join_token = self.admin("POST", "/join-tokens", "{}").await;
-            let token = self.path(&format!("{name}.token"));
-            fs::write(&token, join_token["token"].as_str().unwrap()).unwrap();
-            inputs.join = Some(vec![join_token["seeds"][0].as_str().unwrap().to_owned()]);
-            inputs.join_token_file = Some(token);
-        }
-        let builder = Server::builder(Settings::load(inputs, None).unwrap());
-        self.nodes
-            .push(builder.memory_limit(128 << 20).embed().await.unwrap());
-    }
-
-    /// Retries an admin request at the first node until it succeeds.
-    async fn admin(&self, method: &str, path: &str, body: &str) -> Value {
-        let (address, began) = (self.nodes[0].admin_address().unwrap(), Instant::now());
-        loop {
-            let response =
-                http_request(&agent(), address, method, &format!("{ADMIN}{path}"), &[], body).unwrap();
-            if (200..300).contains(&response.status) {
-                return serde_json::from_str(&response.body).unwrap_or_default();
-            }
-            assert!(began.elapsed() < TIMEOUT, "{}", response.body);
-            sleep(Duration::from_millis(50)).await;
+/// Writes once more to each database, and counts the round.
+async fn write(cluster: &EmbeddedCluster, rounds: &mut usize) {
+    let databases = cluster.nodes[*rounds % cluster.nodes.len()].databases();
+    for number in 0..DATABASES {
+        let database = databases.database::<()>(&database_name(number)).await.unwrap();
+        for item in items(number, *rounds) {
+            database.collection::<Item>().insert(Item(item)).await.unwrap();
         }
     }
+    *rounds += 1;
+}
 
-    async fn settled_status(&self) -> Value {
-        let began = Instant::now();
-        loop {
-            let status = self.admin("GET", "", "").await;
-            if is_settled(&status) {
-                return status;
-            }
-            assert!(began.elapsed() < TIMEOUT, "{status:#}");
-            sleep(Duration::from_millis(50)).await;
-        }
-    }
+fn back_up(cluster: &EmbeddedCluster, node: usize) -> Output {
+    let node = &cluster.nodes[node];
+    let server = format!(
+        "pliant://{}?fingerprint={}",
+        node.quic_address(),
+        node.fingerprint()
+    );
+    let mut backup = command();
+    backup
+        .args(["backup", "--server", &server, "--to"])
+        .arg(cluster.path("backups"));
+    backup.output().unwrap()
+}
 
-    /// Writes once more to each database.
-    async fn write(&mut self) {
-        let databases = self.nodes[self.rounds % self.nodes.len()].databases();
-        for number in 0..DATABASES {
-            let database = databases.database::<()>(&database_name(number)).await.unwrap();
-            for item in items(number, self.rounds) {
-                database.collection::<Item>().insert(Item(item)).await.unwrap();
-            }
-        }
-        self.rounds += 1;
-    }
+/// Backs up at a node, restores, and expects every acknowledged write.
+fn assert_complete_backup(cluster: &EmbeddedCluster, node: usize, rounds: usize) {
+    let output = back_up(cluster, node);
+    assert!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+    let restored = cluster.path(&format!("restored-{rounds}"));
+    std::thread::scope(|scope| scope.spawn(|| assert_restores(cluster, &restored, rounds)).join()).unwrap();
+}
 
-    fn back_up(&self, node: usize) -> Output {
-        let node = &self.nodes[node];
-        let server = format!(
-            "pliant://{}?fingerprint={}",
-            node.quic_address(),
-            node.fingerprint()
-        );
-        let mut backup = command();
-        backup
-            .args(["backup", "--server", &server, "--to"])
-            .arg(self.path("backups"));
-        backup.output().unwrap()
-    }
-
-    /// Backs up at a node, restores, and expects every acknowledged write.
-    fn assert_complete_backup(&self, node: usize) {
-        let output = self.back_up(node);
-        assert!(
-            output.status.success(),
-            "{}",
-            String::from_utf8_lossy(&output.stderr)
-        );
-        let restored = self.path(&format!("restored-{}", self.rounds));
-        std::thread::scope(|scope| scope.spawn(|| self.assert_restores(&restored)).join()).unwrap();
-    }
-
-    /// Runs outside the runtime, because the storage API blocks.
-    fn assert_restores(&self, restored: &Path) {
-        let target = BackupTarget::open(self.path("backups").to_str().unwrap(), []).unwrap();
-        restore(&target, None, restored).unwrap();
-        assert!(Storage::open(restored).is_err(), "the backup is not encrypted");
-        let key = Arc::new(MasterKey::from_file(&self.path("key")).unwrap());
-        let report = check(restored, Some(&*key)).unwrap();
-        assert!(
-            report.is_sound() && report.databases.len() == DATABASES + 1,
-            "{report:?}"
-        );
-        let options = Options {
-            encryption: Some(key),
-            ..Options::default()
-        };
-        let storage = Storage::open_with(restored, options).unwrap();
-        for number in 0..DATABASES {
-            let database = storage.database::<()>(&database_name(number)).unwrap();
-            let found = database.collection::<Item>().list().all().unwrap();
-            let mut found: Vec<_> = found.into_iter().map(|found| found.contents.0).collect();
-            found.sort();
-            let written = (0..self.rounds).flat_map(|round| items(number, round));
-            assert!(found == written.collect::<Vec<_>>(), "database {number} differs");
-        }
+/// Runs outside the runtime, because the storage API blocks.
+fn assert_restores(cluster: &EmbeddedCluster, restored: &Path, rounds: usize) {
+    let target = BackupTarget::open(cluster.path("backups").to_str().unwrap(), []).unwrap();
+    restore(&target, None, restored).unwrap();
+    assert!(Storage::open(restored).is_err(), "the backup is not encrypted");
+    let key = Arc::new(MasterKey::from_file(&cluster.path("key")).unwrap());
+    let report = check(restored, Some(&*key)).unwrap();
+    assert!(
+        report.is_sound() && report.databases.len() == DATABASES + 1,
+        "{report:?}"
+    );
+    let options = Options {
+        encryption: Some(key),
+        ..Options::default()
+    };
+    let storage = Storage::open_with(restored, options).unwrap();
+    for number in 0..DATABASES {
+        let database = storage.database::<()>(&database_name(number)).unwrap();
+        let found = database.collection::<Item>().list().all().unwrap();
+        let mut found: Vec<_> = found.into_iter().map(|found| found.contents.0).collect();
+        found.sort();
+        let written = (0..rounds).flat_map(|round| items(number, round));
+        assert!(found == written.collect::<Vec<_>>(), "database {number} differs");
     }
 }
 
@@ -208,29 +133,29 @@ fn holds(database: &Value, node: &str) -> bool {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn any_node_backs_up_the_databases_that_it_does_not_hold() {
-    let mut cluster = Cluster::start().await;
-    let status = cluster.settled_status().await;
+    let (mut cluster, mut rounds) = (start().await, 0);
+    let status = cluster.until(is_settled);
     for name in NAMES {
         let mut databases = status["databases"].as_array().unwrap().iter();
         assert!(!databases.all(|database| holds(database, name)), "{status:#}");
     }
     for node in [0, 4] {
-        cluster.write().await;
-        cluster.assert_complete_backup(node);
+        write(&cluster, &mut rounds).await;
+        assert_complete_backup(&cluster, node, rounds);
     }
 
     // With one node down, nodes without a replica find the new leaders for their writes, and backups use other sources.
     cluster.nodes.remove(1).stop().await;
     for _ in 0..cluster.nodes.len() {
-        cluster.write().await;
+        write(&cluster, &mut rounds).await;
     }
-    cluster.assert_complete_backup(2);
+    assert_complete_backup(&cluster, 2, rounds);
 
     // With two nodes down, a database that both of them hold has no leader.
-    let mut running = vec!["a", "c", "d", "e"];
+    let mut running = vec![NAMES[0], NAMES[2], NAMES[3], NAMES[4]];
     let leaderless = |second| {
         let databases = status["databases"].as_array().unwrap().iter();
-        databases.filter(move |database| holds(database, "b") && holds(database, second))
+        databases.filter(move |database| holds(database, NAMES[1]) && holds(database, second))
     };
     let shared = |node: &usize| leaderless(running[*node]).count();
     let second = (0..running.len())
@@ -250,14 +175,14 @@ async fn any_node_backs_up_the_databases_that_it_does_not_hold() {
     let backup_node = (0..running.len()).min_by_key(held).unwrap();
     let backups = || fs::read_dir(cluster.path("backups/backups")).unwrap().count();
     let before = backups();
-    let refused = cluster.back_up(backup_node);
+    let refused = back_up(&cluster, backup_node);
     let reason = String::from_utf8_lossy(&refused.stderr);
     assert!(
         !refused.status.success() && reason.contains("no backup was made"),
         "{reason}"
     );
     assert_eq!(backups(), before);
-    for node in cluster.nodes {
+    for node in std::mem::take(&mut cluster.nodes) {
         node.stop().await;
     }
 }

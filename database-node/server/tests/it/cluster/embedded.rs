@@ -11,33 +11,33 @@ use pliantdb_server::{
     Api, Builder, Connection, Database, Embedded, Error, PlacementNode, PlacementRule, Schema, Server,
     StorageConnection, Suitability,
 };
+use pliantdb_testkit::cluster::node_name;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 use tokio::time::sleep;
 
-use super::nodes::ADMIN;
-use crate::node::{HttpResponse, agent, http_request};
+use super::nodes::embed_cluster;
+use crate::node::{agent, http_request};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The settings of a node in this process.
-fn node(directory: &Path, name: &str) -> Inputs {
+/// Starts a single-node cluster with the schema `S`.
+async fn start<S: Schema>(directory: &Path) -> Embedded {
     let any_port = || Some("127.0.0.1:0".to_owned());
-    Inputs {
-        data: Some(directory.join(name)),
+    let inputs = Inputs {
+        data: Some(directory.join("a")),
         quic_listen: any_port(),
         admin_listen: any_port(),
         nodes_listen: any_port(),
-        node_name: Some(name.to_owned()),
+        node_name: Some("a".to_owned()),
         ..Inputs::default()
-    }
+    };
+    builder(inputs).schema::<S>().embed().await.unwrap()
 }
 
-/// Starts a single-node cluster with the schema `S`.
-async fn start<S: Schema>(directory: &Path) -> Embedded {
-    let settings = Settings::load(node(directory, "a"), None).unwrap();
-    Server::builder(settings).schema::<S>().embed().await.unwrap()
+fn builder(inputs: Inputs) -> Builder {
+    Server::builder(Settings::load(inputs, None).unwrap())
 }
 
 #[test]
@@ -155,9 +155,9 @@ async fn forwarded_call_completes_on_former_leader() {
     call_during_a_promotion(|[_, replica]| replica, Duration::from_secs(3)).await;
 }
 
-/// Calls the API through the node that `pick_node` selects. The handler runs on a, and resumes `after` b's promotion.
+/// Calls the API through the node that `pick_node` selects. The handler runs on the first node, and resumes `after` the
+/// second one's promotion.
 async fn call_during_a_promotion(pick_node: fn([&Embedded; 2]) -> &Embedded, after: Duration) {
-    let directory = tempfile::tempdir().unwrap();
     let (started_tx, started_rx) = sync_channel(1);
     let (resume_tx, resume_rx) = sync_channel(1);
     let resume_rx = Mutex::new(resume_rx);
@@ -173,49 +173,35 @@ async fn call_during_a_promotion(pick_node: fn([&Embedded; 2]) -> &Embedded, aft
         let counts: Result<_, Error> = (0..20).map(insert).collect();
         counts.map_err(|error| error.to_string())
     };
-    let settings = Settings::load(node(directory.path(), "a"), None).unwrap();
-    let a = Server::builder(settings).api(insert_some).embed().await.unwrap();
-    let admin = a.admin_address().unwrap();
-    let send = move |path: &str, body: &str| {
-        http_request(&agent(), admin, "POST", &format!("{ADMIN}{path}"), &[], body).unwrap()
-    };
-    let join_token = eventually(|| send("/join-tokens", "{}"), 201).json();
-    let token = directory.path().join("token");
-    std::fs::write(&token, join_token["token"].as_str().unwrap()).unwrap();
-    let joining = Inputs {
-        join: Some(vec![join_token["seeds"][0].as_str().unwrap().to_owned()]),
-        join_token_file: Some(token),
-        ..node(directory.path(), "b")
-    };
-    let b = Server::builder(Settings::load(joining, None).unwrap());
-    let b = b.embed().await.unwrap();
+    // Only the first node has the handler.
+    let handler = Mutex::new(Some(insert_some));
+    let mut cluster = embed_cluster(
+        tempfile::tempdir().unwrap(),
+        2,
+        "Automatic",
+        move |inputs| match handler.lock().unwrap().take() {
+            Some(handler) => builder(inputs).api(handler),
+            None => builder(inputs),
+        },
+    );
 
-    let databases = pick_node([&a, &b]).databases();
+    let databases = pick_node([&cluster.nodes[0], &cluster.nodes[1]]).databases();
     let database = databases.database::<()>("default").await.unwrap();
     let calling = tokio::spawn({
         let database = database.clone();
         async move { database.call(&InsertSome).await }
     });
     started_rx.recv().unwrap();
-    eventually(|| send("/promote", r#"{"node": "b"}"#), 202);
-    let leads = || {
-        let status = http_request(&agent(), admin, "GET", ADMIN, &[], "")
-            .unwrap()
-            .json();
-        status["leader"] == "b" && status["switch"].is_null()
-    };
-    let began = Instant::now();
-    while !leads() {
-        assert!(began.elapsed() < TIMEOUT);
-        sleep(Duration::from_millis(50)).await;
-    }
+    cluster.admin("POST", "/promote", &json!({"node": "node-1"}));
+    cluster.until(|status| status["leader"] == "node-1" && status["switch"].is_null());
     sleep(after).await;
     resume_tx.send(()).unwrap();
     let counts = calling.await.unwrap().unwrap();
     assert_eq!(counts, Ok((1..=20).collect()));
     drop((database, databases));
-    b.stop().await;
-    a.stop().await;
+    while let Some(node) = cluster.nodes.pop() {
+        node.stop().await;
+    }
 }
 
 /// Keeps each database off the node that has its name.
@@ -231,53 +217,24 @@ impl PlacementRule for AvoidNamesake {
     }
 }
 
-/// Starts the node a and the `others`, and switches them to quorum mode.
-async fn start_quorum(directory: &Path, others: &[&str], configure: fn(Builder) -> Builder) -> Vec<Embedded> {
-    let start = async |inputs| {
-        let builder = Server::builder(Settings::load(inputs, None).unwrap());
-        configure(builder).embed().await.unwrap()
-    };
-    let mut nodes = vec![start(node(directory, "a")).await];
-    eventually(
-        || send(&nodes[0], "PUT", "/mode", r#"{"mode": "OneLeader"}"#),
-        200,
-    );
-    for name in others {
-        let join_token = eventually(|| send(&nodes[0], "POST", "/join-tokens", "{}"), 201).json();
-        let token = directory.join(format!("{name}.token"));
-        std::fs::write(&token, join_token["token"].as_str().unwrap()).unwrap();
-        let joining = Inputs {
-            join: Some(vec![join_token["seeds"][0].as_str().unwrap().to_owned()]),
-            join_token_file: Some(token),
-            ..node(directory, name)
-        };
-        nodes.push(start(joining).await);
-    }
-    // The response is 200 once the switch has finished.
-    eventually(|| send(&nodes[0], "PUT", "/mode", r#"{"mode": "Quorum"}"#), 200);
-    nodes
-}
-
-/// Sends a request to a node's admin API.
-fn send(node: &Embedded, method: &str, path: &str, body: &str) -> HttpResponse {
-    let admin = node.admin_address().unwrap();
-    http_request(&agent(), admin, method, &format!("{ADMIN}{path}"), &[], body).unwrap()
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn a_programs_placement_rule_applies_to_new_databases() {
-    let directory = tempfile::tempdir().unwrap();
-    let with_rule = |builder: Builder| builder.placement_rule(AvoidNamesake);
-    let nodes = start_quorum(directory.path(), &["b", "c", "d"], with_rule).await;
-    for name in ["a", "b", "c", "d"] {
-        nodes[0].databases().create_database::<()>(name).await.unwrap();
-        let explanation = send(&nodes[0], "GET", &format!("/databases/{name}/placement"), "").json();
+    let mut cluster = embed_cluster(tempfile::tempdir().unwrap(), 4, "Automatic", |inputs| {
+        builder(inputs).placement_rule(AvoidNamesake)
+    });
+    for name in (0..4).map(node_name) {
+        cluster.nodes[0]
+            .databases()
+            .create_database::<()>(&name)
+            .await
+            .unwrap();
+        let explanation = cluster.admin("GET", &format!("/databases/{name}/placement"), &Value::Null);
         for node in explanation["nodes"].as_array().unwrap() {
             assert_eq!(node["hasReplica"], node["name"] != name, "{explanation:#}");
             assert_eq!(node["excluded"].is_string(), node["name"] == name);
         }
     }
-    futures::future::join_all(nodes.into_iter().map(Embedded::stop)).await;
+    futures::future::join_all(cluster.nodes.drain(..).map(Embedded::stop)).await;
 }
 
 const THREADS: &str = "
@@ -319,30 +276,18 @@ fn prune_thread(database: &Database) -> Result<Vec<usize>, Box<dyn std::error::E
 
 #[tokio::test(flavor = "multi_thread")]
 async fn custom_api_calls_endpoints_across_shards() {
-    let directory = tempfile::tempdir().unwrap();
-    let with_api = |builder: Builder| {
-        builder.api(|database: &Database, _: PruneThread| {
+    let mut cluster = embed_cluster(tempfile::tempdir().unwrap(), 3, "Automatic", |inputs| {
+        builder(inputs).api(|database: &Database, _: PruneThread| {
             prune_thread(database).map_err(|error| error.to_string())
         })
-    };
-    let nodes = start_quorum(directory.path(), &["b", "c"], with_api).await;
-    let create = "/databases/blog/placement?create=true&shards=4";
-    eventually(|| send(&nodes[0], "PUT", create, "{}"), 200);
-    let blog = nodes[1].databases().database::<()>("blog").await.unwrap();
+    });
+    cluster.admin(
+        "PUT",
+        "/databases/blog/placement?create=true&shards=4",
+        &json!({}),
+    );
+    let blog = cluster.nodes[1].databases().database::<()>("blog").await.unwrap();
     assert_eq!(blog.call(&PruneThread).await.unwrap(), Ok(vec![10, 3]));
     drop(blog);
-    futures::future::join_all(nodes.into_iter().map(Embedded::stop)).await;
-}
-
-/// Repeats a request until it returns this status.
-fn eventually(request: impl Fn() -> HttpResponse, status: u16) -> HttpResponse {
-    let began = Instant::now();
-    loop {
-        let response = request();
-        if response.status == status {
-            return response;
-        }
-        assert!(began.elapsed() < TIMEOUT, "{}", response.body);
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    futures::future::join_all(cluster.nodes.drain(..).map(Embedded::stop)).await;
 }

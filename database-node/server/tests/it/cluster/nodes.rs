@@ -1,22 +1,66 @@
-//! Helpers that run a cluster of node processes.
+//! Starts a whole cluster, or single node processes for the tests that form a cluster themselves.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use pliantdb_conformance::ports::reserved_address;
-use pliantdb_testkit::cluster::{Join, MemberConfig, is_caught_up, nodes};
+use pliantdb_server::config::Inputs;
+use pliantdb_server::{Builder, Embedded};
+pub(crate) use pliantdb_testkit::cluster::ADMIN;
+use pliantdb_testkit::cluster::{Cluster, Join, MemberConfig, NodeConfig, is_caught_up, nodes};
 use pliantdb_testkit::poll;
 use serde_json::{Value, json};
 use tempfile::TempDir;
+use tokio::runtime::Handle;
+use tokio::task::block_in_place;
 
-use crate::node::{HttpResponse, Node, serve};
+use crate::node::{HttpResponse, Node, command, serve};
 
 /// The timeout of every wait.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The base path of the cluster admin API.
-pub(crate) const ADMIN: &str = "/admin/v1/cluster";
+pub(crate) type ProcessCluster = Cluster<Node>;
+pub(crate) type EmbeddedCluster = Cluster<Embedded>;
+
+/// A cluster of processes whose plans need a permit.
+pub(crate) fn start_cluster(count: usize) -> ProcessCluster {
+    start_cluster_in(tempfile::tempdir().unwrap(), count, &[])
+}
+
+pub(crate) fn start_cluster_in(root: TempDir, count: usize, arguments: &[&str]) -> ProcessCluster {
+    let arguments = Vec::from_iter(arguments.iter().map(ToString::to_string));
+    Cluster::start(
+        root,
+        count,
+        "Manual",
+        reserved_address,
+        move |config: NodeConfig| {
+            let mut command = config.serve(command());
+            command.args(&arguments);
+            Node::launch(command)
+        },
+    )
+}
+
+/// A cluster in this process. The test needs a multi-threaded runtime.
+pub(crate) fn embed_cluster(
+    root: TempDir,
+    count: usize,
+    approval: &str,
+    builder: impl Fn(Inputs) -> Builder + Send + Sync + 'static,
+) -> EmbeddedCluster {
+    Cluster::start(
+        root,
+        count,
+        approval,
+        reserved_address,
+        move |config: NodeConfig| {
+            let embedding = builder(config.inputs()).memory_limit(128 << 20).embed();
+            block_in_place(|| Handle::current().block_on(embedding)).unwrap()
+        },
+    )
+}
 
 /// Starts nodes, each with its own directory under one temporary root.
 pub(crate) struct TestCluster {

@@ -10,19 +10,18 @@ use pliantdb_core::{
     Api, Collection, Connection, Consistency, DocumentId, Emit, Error, FeedStart, Map, Reduce, Rejection,
     Schema, StorageConnection, TakeSnapshot, Transaction, View,
 };
-use pliantdb_server::config::{Inputs, Settings};
-use pliantdb_server::{Embedded, LocalDatabase, Server};
+use pliantdb_server::config::Settings;
+use pliantdb_server::{LocalDatabase, Server};
 use pliantdb_storage::backup::{BackupTarget, restore};
 use pliantdb_storage::check::check;
 use pliantdb_storage::{Database, Storage};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
-use tempfile::TempDir;
+use serde_json::json;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use super::nodes::{ADMIN, is_settled};
-use crate::node::{agent, command, http_request};
+use super::nodes::{EmbeddedCluster, embed_cluster, is_settled};
+use crate::node::command;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 const ACCOUNTS: u64 = 40;
@@ -98,197 +97,117 @@ fn id(number: u64) -> DocumentId {
     format!("account-{}", number % ACCOUNTS).parse().unwrap()
 }
 
-struct Cluster {
-    nodes: Vec<Embedded>,
-    root: TempDir,
+/// Three nodes in quorum mode, with a database `bank` of one shard.
+async fn start() -> EmbeddedCluster {
+    let root = tempfile::tempdir().unwrap();
+    let backups = root.path().join("backups");
+    let cluster = embed_cluster(root, 3, "Automatic", move |mut inputs| {
+        inputs.backup_destinations = Some(vec![backups.display().to_string()]);
+        Server::builder(Settings::load(inputs, None).unwrap())
+            .schema::<Bank>()
+            .api(audit)
+    });
+    let bank = cluster.nodes[0]
+        .databases()
+        .create_database::<Bank>("bank")
+        .await
+        .unwrap();
+    for number in 0..ACCOUNTS {
+        let account = Account {
+            owner: format!("owner-{number}"),
+            balance: 100,
+        };
+        bank.collection::<Account>()
+            .insert_as(&id(number), account)
+            .await
+            .unwrap();
+    }
+    wait_for_shards(&cluster, 1);
+    cluster
 }
 
-impl Cluster {
-    /// Three nodes in quorum mode, with a database `bank` of one shard.
-    async fn start() -> Self {
-        let mut cluster = Self {
-            nodes: Vec::new(),
-            root: tempfile::tempdir().unwrap(),
-        };
-        for _ in 0..3 {
-            cluster.add_node().await;
-        }
-        cluster.until(is_settled).await;
-        cluster.switch(r#"{"mode": "Quorum"}"#).await;
-        let bank = cluster.nodes[0]
-            .databases()
-            .create_database::<Bank>("bank")
-            .await
+fn meta(cluster: &EmbeddedCluster) -> Arc<pliantdb_cluster::Meta> {
+    cluster.nodes[0].member().unwrap().meta().unwrap()
+}
+
+/// The admin API waits until the shard is idle, because the planner may be moving its leadership.
+fn split(cluster: &EmbeddedCluster, at: u16, shards: usize) {
+    cluster.admin(
+        "POST",
+        "/databases/bank/shards/split?wait=false",
+        &json!({"at": at}),
+    );
+    wait_for_shards(cluster, shards);
+}
+
+async fn set_minimum(cluster: &EmbeddedCluster, shards: u16) {
+    let command = MetaCommand::Reshard(ReshardCommand::SetMinimum {
+        database: "bank".parse().unwrap(),
+        shards,
+    });
+    cluster.nodes[0].member().unwrap().change(command).await.unwrap();
+    wait_for_shards(cluster, shards.into());
+}
+
+fn wait_for_shards(cluster: &EmbeddedCluster, shards: usize) {
+    cluster.until(|status| {
+        let meta = meta(cluster);
+        status["settled"] == status["groups"]
+            && meta.resharding().transfers.is_empty()
+            && meta.shards_of(&"bank".parse().unwrap()).count() == shards
+    });
+}
+
+async fn open_bank(cluster: &EmbeddedCluster, node: usize) -> LocalDatabase {
+    cluster.nodes[node]
+        .databases()
+        .database::<Bank>("bank")
+        .await
+        .unwrap()
+}
+
+/// Backs up, restores, and returns the total of the restored accounts.
+async fn backed_up_total(cluster: &EmbeddedCluster, name: &str) -> i64 {
+    let (node, backups, restored) = (&cluster.nodes[1], cluster.path("backups"), cluster.path(name));
+    let server = format!(
+        "pliant://{}?fingerprint={}",
+        node.quic_address(),
+        node.fingerprint()
+    );
+    let total = move || {
+        let output = command()
+            .args(["backup", "--server", &server, "--to"])
+            .arg(&backups)
+            .output()
             .unwrap();
-        for number in 0..ACCOUNTS {
-            let account = Account {
-                owner: format!("owner-{number}"),
-                balance: 100,
-            };
-            bank.collection::<Account>()
-                .insert_as(&id(number), account)
-                .await
-                .unwrap();
-        }
-        cluster.wait_for_shards(1).await;
-        cluster
-    }
-
-    async fn add_node(&mut self) {
-        let (name, any_port) = (format!("node-{}", self.nodes.len()), || {
-            Some("127.0.0.1:0".to_owned())
-        });
-        let mut inputs = Inputs {
-            data: Some(self.root.path().join(&name)),
-            quic_listen: any_port(),
-            admin_listen: any_port(),
-            nodes_listen: any_port(),
-            node_name: Some(name),
-            backup_destinations: Some(vec![self.root.path().join("backups").display().to_string()]),
-            ..Inputs::default()
-        };
-        if self.nodes.len() == 1 {
-            self.admin("PUT", "/mode", r#"{"mode": "OneLeader"}"#).await;
-        }
-        if !self.nodes.is_empty() {
-            let (join_token, file) = (
-                self.admin("POST", "/join-tokens", "{}").await,
-                self.root.path().join("token"),
-            );
-            std::fs::write(&file, join_token["token"].as_str().unwrap()).unwrap();
-            inputs.join = Some(vec![join_token["seeds"][0].as_str().unwrap().to_owned()]);
-            inputs.join_token_file = Some(file);
-        }
-        let builder = Server::builder(Settings::load(inputs, None).unwrap())
-            .schema::<Bank>()
-            .api(audit);
-        self.nodes
-            .push(builder.memory_limit(128 << 20).embed().await.unwrap());
-    }
-
-    /// Retries an admin request until it succeeds.
-    async fn admin(&self, method: &'static str, path: &str, body: &str) -> Value {
-        let (address, began) = (self.nodes[0].admin_address().unwrap(), Instant::now());
-        loop {
-            let (path, body) = (format!("{ADMIN}{path}"), body.to_owned());
-            let response = tokio::task::spawn_blocking(move || {
-                http_request(&agent(), address, method, &path, &[], &body).unwrap()
-            })
-            .await
-            .unwrap();
-            if (200..300).contains(&response.status) {
-                return serde_json::from_str(&response.body).unwrap_or_default();
-            }
-            assert!(began.elapsed() < TIMEOUT, "{}", response.body);
-            sleep(Duration::from_millis(50)).await;
-        }
-    }
-
-    async fn until(&self, condition: impl Fn(&Value) -> bool) {
-        let began = Instant::now();
-        while !condition(&self.admin("GET", "", "").await) {
-            assert!(
-                began.elapsed() < TIMEOUT,
-                "{:#?}\n{:#}",
-                self.meta().resharding(),
-                self.admin("GET", "/rebalance", "").await
-            );
-            sleep(Duration::from_millis(50)).await;
-        }
-    }
-
-    fn meta(&self) -> Arc<pliantdb_cluster::Meta> {
-        self.nodes[0].member().unwrap().meta().unwrap()
-    }
-
-    async fn switch(&self, mode: &str) {
-        self.admin("PUT", "/mode", mode).await;
-        self.until(|status| is_settled(status) && mode.contains(status["mode"].as_str().unwrap()))
-            .await;
-    }
-
-    /// The admin API waits until the shard is idle, because the planner may be moving its leadership.
-    async fn split(&self, at: u16, shards: usize) {
-        let body = format!(r#"{{"at": {at}}}"#);
-        self.admin("POST", "/databases/bank/shards/split?wait=false", &body)
-            .await;
-        self.wait_for_shards(shards).await;
-    }
-
-    async fn set_minimum(&self, shards: u16) {
-        let command = MetaCommand::Reshard(ReshardCommand::SetMinimum {
-            database: "bank".parse().unwrap(),
-            shards,
-        });
-        self.nodes[0].member().unwrap().change(command).await.unwrap();
-        self.wait_for_shards(shards.into()).await;
-    }
-
-    async fn wait_for_shards(&self, shards: usize) {
-        self.until(|status| {
-            let meta = self.meta();
-            status["settled"] == status["groups"]
-                && meta.resharding().transfers.is_empty()
-                && meta.shards_of(&"bank".parse().unwrap()).count() == shards
-        })
-        .await;
-    }
-
-    async fn bank(&self, node: usize) -> LocalDatabase {
-        self.nodes[node]
-            .databases()
-            .database::<Bank>("bank")
-            .await
+        assert!(
+            output.status.success(),
+            "{}",
+            String::from_utf8_lossy(&output.stderr)
+        );
+        restore(
+            &BackupTarget::open(backups.to_str().unwrap(), []).unwrap(),
+            None,
+            &restored,
+        )
+        .unwrap();
+        let report = check(&restored, None).unwrap();
+        assert!(report.is_sound(), "{report:?}");
+        let bank = Storage::open(&restored)
             .unwrap()
-    }
-
-    /// Backs up, restores, and returns the total of the restored accounts.
-    async fn backed_up_total(&self, name: &str) -> i64 {
-        let (node, backups, restored) = (
-            &self.nodes[1],
-            self.root.path().join("backups"),
-            self.root.path().join(name),
-        );
-        let server = format!(
-            "pliant://{}?fingerprint={}",
-            node.quic_address(),
-            node.fingerprint()
-        );
-        let total = move || {
-            let output = command()
-                .args(["backup", "--server", &server, "--to"])
-                .arg(&backups)
-                .output()
-                .unwrap();
-            assert!(
-                output.status.success(),
-                "{}",
-                String::from_utf8_lossy(&output.stderr)
-            );
-            restore(
-                &BackupTarget::open(backups.to_str().unwrap(), []).unwrap(),
-                None,
-                &restored,
-            )
+            .database::<Bank>("bank")
             .unwrap();
-            let report = check(&restored, None).unwrap();
-            assert!(report.is_sound(), "{report:?}");
-            let bank = Storage::open(&restored)
-                .unwrap()
-                .database::<Bank>("bank")
-                .unwrap();
-            let total = audit(&bank, Audit {}).unwrap()[0];
-            assert_eq!(
-                [
-                    bank.view::<LazyBalance>().reduce(),
-                    bank.view::<EagerBalance>().reduce()
-                ],
-                [Ok(total), Ok(total)]
-            );
-            total
-        };
-        tokio::task::spawn_blocking(total).await.unwrap()
-    }
+        let total = audit(&bank, Audit {}).unwrap()[0];
+        assert_eq!(
+            [
+                bank.view::<LazyBalance>().reduce(),
+                bank.view::<EagerBalance>().reduce()
+            ],
+            [Ok(total), Ok(total)]
+        );
+        total
+    };
+    tokio::task::spawn_blocking(total).await.unwrap()
 }
 
 /// Clients on every node. Any error other than a failed precondition fails the test.
@@ -344,9 +263,9 @@ async fn assert_totals(bank: &LocalDatabase) {
 }
 
 impl Load {
-    async fn start(cluster: &Cluster) -> Self {
+    async fn start(cluster: &EmbeddedCluster) -> Self {
         let (is_stopped, transfers) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
-        let first = cluster.bank(0).await;
+        let first = open_bank(cluster, 0).await;
         let mut cursor = first
             .changes(FeedStart::Now, 1, Duration::ZERO)
             .await
@@ -354,7 +273,10 @@ impl Load {
             .next;
         let mut tasks = Vec::new();
         for node in 0..3 {
-            let (bank, other) = (cluster.bank(node).await, cluster.bank((node + 1) % 3).await);
+            let (bank, other) = (
+                open_bank(cluster, node).await,
+                open_bank(cluster, (node + 1) % 3).await,
+            );
             let (is_stopped, transfers) = (Arc::clone(&is_stopped), Arc::clone(&transfers));
             tasks.push(tokio::spawn(async move {
                 let (key, mut count) = (format!("counter-{node}"), 0_u64);
@@ -442,8 +364,8 @@ impl Load {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn two_splits_and_the_switch_to_one_leader_lose_nothing() {
-    let cluster = Cluster::start().await;
-    let bank = cluster.bank(2).await;
+    let cluster = start().await;
+    let bank = open_bank(&cluster, 2).await;
     let names: Vec<String> = (0..32).map(|number| format!("key-{number:02}")).collect();
     for name in &names {
         bank.key_value("kept")
@@ -457,17 +379,16 @@ async fn two_splits_and_the_switch_to_one_leader_lose_nothing() {
     }
     let load = Load::start(&cluster).await;
     for (at, shards) in [(8, 2), (4, 3)] {
-        cluster.split(at, shards).await;
+        split(&cluster, at, shards);
         load.progress().await;
     }
-    assert_eq!(cluster.backed_up_total("sharded").await, TOTAL);
+    assert_eq!(backed_up_total(&cluster, "sharded").await, TOTAL);
 
-    cluster
-        .switch(r#"{"mode": "OneLeader", "leader": "node-1"}"#)
-        .await;
-    assert_eq!(cluster.meta().sharded_databases().count(), 0);
+    cluster.admin("PUT", "/mode", &json!({"mode": "OneLeader", "leader": "node-1"}));
+    cluster.until(|status| status["mode"] == "OneLeader" && is_settled(status));
+    assert_eq!(meta(&cluster).sharded_databases().count(), 0);
     load.finish(&bank).await;
-    assert_eq!(cluster.backed_up_total("merged").await, TOTAL);
+    assert_eq!(backed_up_total(&cluster, "merged").await, TOTAL);
 
     let kept = bank.key_value("kept").list().all::<u64>().await.unwrap();
     assert_eq!(
@@ -490,33 +411,31 @@ async fn two_splits_and_the_switch_to_one_leader_lose_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn planner_splits_spreads_and_merges_under_load() {
-    let mut cluster = Cluster::start().await;
+    let mut cluster = start().await;
     for _ in 0..2 {
-        cluster.add_node().await;
+        cluster.add_node();
     }
     let load = Load::start(&cluster).await;
-    cluster.set_minimum(8).await;
-    cluster
-        .until(|_| {
-            let (meta, mut held) = (cluster.meta(), BTreeMap::<_, usize>::new());
-            for node in meta.shards().flat_map(|(_, record, _)| &record.voters) {
-                *held.entry(*node).or_default() += 1;
-            }
-            held.len() == 5 && meta.rebalancing().plan.is_none()
-        })
-        .await;
+    set_minimum(&cluster, 8).await;
+    cluster.until(|_| {
+        let (meta, mut held) = (meta(&cluster), BTreeMap::<_, usize>::new());
+        for node in meta.shards().flat_map(|(_, record, _)| &record.voters) {
+            *held.entry(*node).or_default() += 1;
+        }
+        held.len() == 5 && meta.rebalancing().plan.is_none()
+    });
     load.progress().await;
-    assert_eq!(cluster.backed_up_total("spread").await, TOTAL);
-    cluster.set_minimum(2).await;
-    load.finish(&cluster.bank(4).await).await;
+    assert_eq!(backed_up_total(&cluster, "spread").await, TOTAL);
+    set_minimum(&cluster, 2).await;
+    load.finish(&open_bank(&cluster, 4).await).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn repeated_backup_of_shards_uploads_no_unchanged_block() {
     const BYTES: u64 = 256 << 10;
-    let cluster = Cluster::start().await;
-    cluster.split(8, 2).await;
-    let bank = cluster.bank(0).await;
+    let cluster = start().await;
+    split(&cluster, 8, 2);
+    let bank = open_bank(&cluster, 0).await;
     for key in 0..BYTES / 4096 {
         let noise: Vec<u64> = (0..512).map(|_| rand::random()).collect();
         bank.key_value("noise")
@@ -526,8 +445,8 @@ async fn repeated_backup_of_shards_uploads_no_unchanged_block() {
     }
     let mut sizes = Vec::new();
     for round in 0..2 {
-        assert_eq!(cluster.backed_up_total(&format!("round-{round}")).await, TOTAL);
-        let files = std::fs::read_dir(cluster.root.path().join("backups/files")).unwrap();
+        assert_eq!(backed_up_total(&cluster, &format!("round-{round}")).await, TOTAL);
+        let files = std::fs::read_dir(cluster.path("backups/files")).unwrap();
         sizes.push(
             files
                 .map(|file| file.unwrap().metadata().unwrap().len())

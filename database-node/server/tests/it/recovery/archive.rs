@@ -4,16 +4,16 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
+use pliantdb_testkit::cluster::node_name;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use super::cluster::{Cluster, node_name};
 use super::commands::{Process, Store, parse_time};
 use super::data::{DOCUMENT_BYTES, DOCUMENTS, contents, fill, shop};
 use super::gate::Gate;
 use super::{between_writes, request, wait_for};
-use crate::cluster::nodes::{is_settled, until};
+use crate::cluster::nodes::{is_settled, start_cluster, until};
 use crate::node::{Node, agent, http_request};
 
 #[test]
@@ -32,7 +32,7 @@ fn deleted_document_is_restored_beside_the_running_database() {
 
 #[test]
 fn archive_follows_a_database_that_is_created_deleted_and_recreated() {
-    let (cluster, store) = (Cluster::start(1), Store::directory());
+    let (cluster, store) = (start_cluster(1), Store::directory());
     let archiver = store.archive(&cluster.urls(), &[]);
     let incarnations = [0..4, 4..8].map(|numbers| {
         cluster.create("shop", 1);
@@ -105,7 +105,7 @@ fn forced_failover_starts_a_new_base_without_the_lost_writes() {
     assert!(parse_time(&archiver.status()["recoverable"]["from"]) > Some(before));
     archiver.terminate();
 
-    let target = Cluster::start(1);
+    let target = start_cluster(1);
     assert_eq!(store.restored_at(&target, before), replicated);
     assert_eq!(store.restored_at(&target, after), current);
 }
@@ -172,7 +172,7 @@ fn retention_keeps_what_recoverable_times_and_running_restores_need() {
         state
     });
 
-    let (target, old) = (Cluster::start(1), format!("--time={old}"));
+    let (target, old) = (start_cluster(1), format!("--time={old}"));
     let gate = Gate::new(&target.admin_addresses());
     let restore = Process::held_at(&gate, || store.restore_copy(&gate.urls(), &[&old]));
     assert_eq!(store.prune()["deferred"], true);

@@ -1,16 +1,17 @@
 //! Backups while the cluster changes, and their size.
 
+use pliantdb_testkit::cluster::node_name;
 use serde_json::{Value, json};
 
-use super::cluster::{Cluster, node_name};
 use super::commands::{Process, Store};
 use super::data::{DOCUMENT_BYTES, DOCUMENTS, fill, shop};
 use super::gate::Gate;
 use super::wait_for;
+use crate::cluster::nodes::{ProcessCluster, start_cluster};
 
 /// Holds a backup midway, overwrites documents of all shards in one transaction, and calls `change`. The backup may restart with a
 /// later snapshot, but must not mix the two.
-fn assert_backup_survives(change: impl FnOnce(&mut Cluster)) {
+fn assert_backup_survives(change: impl FnOnce(&mut ProcessCluster)) {
     let (mut cluster, before) = shop(4, 4);
     let (store, gate) = (Store::directory(), Gate::new(&cluster.admin_addresses()));
     let backup = Process::held_at(&gate, || store.backup(&gate.urls(), &["--verify"]));
@@ -49,7 +50,7 @@ fn backup_survives_a_restart_of_each_node() {
     assert_backup_survives(|cluster| {
         for index in 0..cluster.nodes.len() {
             cluster.nodes[index].kill();
-            cluster.restart(index);
+            cluster.restart(&[index]);
             cluster.settle();
         }
     });
@@ -73,7 +74,7 @@ fn unchanged_data_is_not_uploaded_after_a_merge_or_from_another_replica() {
     let killed = cluster.kill_leader("shop");
     let second = store.backup(&cluster.urls(), &[]).succeeds();
     assert!(sent_bytes(&second) < sent_bytes(&first) / 50, "{second}");
-    cluster.restart(killed);
+    cluster.restart(&[killed]);
     cluster.settle();
     assert_eq!(store.prune()["backups"], json!([first["backup"]]));
     assert_eq!(store.restored(&cluster, &[]), written);
@@ -81,7 +82,7 @@ fn unchanged_data_is_not_uploaded_after_a_merge_or_from_another_replica() {
 
 #[test]
 fn backup_after_appending_one_percent_uploads_under_a_tenth() {
-    let (cluster, store) = (Cluster::start(1), Store::directory());
+    let (cluster, store) = (start_cluster(1), Store::directory());
     // An append changes the last blocks of every segment.
     cluster.create("shop", 1);
     let count = (128 << 20) / DOCUMENT_BYTES;

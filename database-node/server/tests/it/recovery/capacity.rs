@@ -3,13 +3,13 @@
 use std::path::PathBuf;
 use std::process::Command;
 
+use pliantdb_testkit::cluster::node_name;
 use serde_json::Value;
 
-use super::cluster::{Cluster, node_name};
 use super::commands::Store;
 use super::data::fill;
-use super::{get, request, wait_for};
-use crate::cluster::nodes::TestCluster;
+use super::{assert_not_served, get, request, wait_for};
+use crate::cluster::nodes::{ProcessCluster, start_cluster_in};
 
 /// With three replicas, each node holds a quarter of the data. That leaves space for its log and its reserve.
 const NODES: usize = 12;
@@ -54,10 +54,10 @@ impl Drop for Disk {
     }
 }
 
-fn with_small_disks<T>(nodes: usize, run: impl FnOnce(&Cluster) -> T) -> T {
-    let directories = TestCluster::new();
-    let disks = Vec::from_iter((0..nodes).map(|index| Disk::mount(directories.path(&node_name(index)))));
-    let cluster = Cluster::start_in(directories, nodes, &["--min-free-space=16Mi"]);
+fn with_small_disks<T>(nodes: usize, run: impl FnOnce(&ProcessCluster) -> T) -> T {
+    let root = tempfile::tempdir().unwrap();
+    let disks = Vec::from_iter((0..nodes).map(|index| Disk::mount(root.path().join(node_name(index)))));
+    let cluster = start_cluster_in(root, nodes, &["--min-free-space=16Mi"]);
     let result = run(&cluster);
     // The cluster cannot remove its directories while they are mounted.
     drop(disks);
@@ -79,7 +79,7 @@ fn database_larger_than_any_disk_is_backed_up_and_restored() {
     });
     with_small_disks(1, |too_small| {
         store.restore_copy(&too_small.urls(), &[]).fails("free");
-        too_small.assert_not_served("copy");
+        assert_not_served(too_small, "copy");
         fill(too_small.http(), "default", 0..1);
     });
     with_small_disks(NODES, |target| {
@@ -98,7 +98,7 @@ fn nearly_full_disk_interrupts_the_archive_but_not_writes() {
         let store = Store::directory();
         cluster.create("shop", 1);
         store.archive(&cluster.urls(), &[]).terminate();
-        let disk = cluster.directories.path(&node_name(0));
+        let disk = cluster.path(&node_name(0));
         let (space, ballast) = (rustix::fs::statvfs(&disk).unwrap(), disk.join("ballast"));
         // This leaves 12 MiB above the reserve, and the archive needs 16.
         let bytes = usize::try_from(space.f_bavail * space.f_frsize).unwrap() - (28 << 20);

@@ -11,10 +11,10 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::{NamedTempFile, TempDir};
 
-use super::cluster::Cluster;
 use super::data::{Contents, MIDWAY, contents};
 use super::gate::Gate;
 use super::{between_writes, get, wait_for};
+use crate::cluster::nodes::ProcessCluster;
 use crate::node::command;
 
 pub(super) struct Store {
@@ -73,7 +73,7 @@ impl Store {
 
     /// Restores `shop` beside itself, reads the copy, and deletes it.
     #[track_caller]
-    pub(super) fn restored(&self, cluster: &Cluster, options: &[&str]) -> Contents {
+    pub(super) fn restored(&self, cluster: &ProcessCluster, options: &[&str]) -> Contents {
         self.restore_copy(&cluster.urls(), options).succeeds();
         let restored = contents(cluster.http(), "copy");
         cluster.delete("copy");
@@ -81,7 +81,7 @@ impl Store {
     }
 
     #[track_caller]
-    pub(super) fn restored_at(&self, cluster: &Cluster, time: Timestamp) -> Contents {
+    pub(super) fn restored_at(&self, cluster: &ProcessCluster, time: Timestamp) -> Contents {
         self.restored(cluster, &["--time", &time.to_string()])
     }
 

@@ -7,8 +7,8 @@ use std::ops::Range;
 
 use serde_json::{Value, json};
 
-use super::cluster::Cluster;
 use super::{get, request};
+use crate::cluster::nodes::{ProcessCluster, start_cluster};
 
 pub(super) const DOCUMENT_BYTES: usize = 16 << 10;
 /// Enough for several documents in every slot.
@@ -20,8 +20,8 @@ pub(super) const MIDWAY: usize = DOCUMENTS * DOCUMENT_BYTES / 3;
 pub(super) type Contents = BTreeMap<String, u64>;
 
 /// A cluster whose database `shop` has [`DOCUMENTS`].
-pub(super) fn shop(nodes: usize, shards: usize) -> (Cluster, Contents) {
-    let cluster = Cluster::start(nodes);
+pub(super) fn shop(nodes: usize, shards: usize) -> (ProcessCluster, Contents) {
+    let cluster = start_cluster(nodes);
     cluster.create("shop", shards);
     let written = fill(cluster.http(), "shop", 0..DOCUMENTS);
     (cluster, written)

@@ -2,10 +2,10 @@
 
 use std::thread;
 
-use super::cluster::Cluster;
 use super::commands::Store;
 use super::data::{contents, fill};
 use super::wait_for;
+use crate::cluster::nodes::start_cluster;
 use crate::node::{agent, http_request};
 
 /// No round is due during a test, unless a deletion asks for one.
@@ -13,7 +13,7 @@ const INTERVAL: &str = "--interval=5m";
 
 #[test]
 fn deleted_database_is_restored_with_its_last_writes() {
-    let (cluster, store) = (Cluster::start(3), Store::directory());
+    let (cluster, store) = (start_cluster(3), Store::directory());
     cluster.create("shop", 2);
     let _archiver = store.spawn(
         &["archive", "--pull", &cluster.urls(), "--to", &store.location],
@@ -66,7 +66,7 @@ fn deleted_database_is_restored_with_its_last_writes() {
 
 #[test]
 fn new_database_gets_its_base_before_it_is_deleted() {
-    let (cluster, store) = (Cluster::start(1), Store::directory());
+    let (cluster, store) = (start_cluster(1), Store::directory());
     let _archiver = store.archive(&cluster.urls(), &[]);
     cluster.create("shop", 1);
     let written = fill(cluster.http(), "shop", 0..2);
@@ -76,7 +76,7 @@ fn new_database_gets_its_base_before_it_is_deleted() {
 
 #[test]
 fn deletion_is_refused_while_the_archiver_is_down_and_has_a_backlog() {
-    let (cluster, store) = (Cluster::start(1), Store::directory());
+    let (cluster, store) = (start_cluster(1), Store::directory());
     cluster.create("shop", 1);
     store.archive(&cluster.urls(), &[]).terminate();
     let node = &cluster.nodes[0];

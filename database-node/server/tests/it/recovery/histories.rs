@@ -1,12 +1,12 @@
 //! A second cluster in the location of the first.
 
-use super::cluster::Cluster;
 use super::commands::Store;
 use super::data::fill;
+use crate::cluster::nodes::start_cluster;
 
 #[test]
 fn second_cluster_is_refused_and_a_database_restores_from_its_own() {
-    let (store, [production, staging]) = (Store::directory(), [1, 1].map(Cluster::start));
+    let (store, [production, staging]) = (Store::directory(), [1, 1].map(start_cluster));
     let [original, copied] = [(&production, 0..2), (&staging, 2..4)].map(|(cluster, numbers)| {
         cluster.create("shop", 1);
         fill(cluster.http(), "shop", numbers)

@@ -11,10 +11,10 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 
-use super::cluster::Cluster;
 use super::commands::Store;
 use super::writers::{State, Writer, assert_derived_data, wait_for_indexes};
 use super::{TIMEOUT, between_writes, request, wait_for};
+use crate::cluster::nodes::{ProcessCluster, start_cluster};
 use crate::node::Node;
 use crate::queue::functions::build;
 
@@ -128,7 +128,7 @@ fn change_function(store: &Store, node: &Node, arguments: &[&str]) -> Step {
 }
 
 /// Every client writes after each change.
-fn disturb(cluster: &mut Cluster, clients: &[Client]) {
+fn disturb(cluster: &mut ProcessCluster, clients: &[Client]) {
     let wait_for_writes = || clients.iter().for_each(Client::wait_for_a_write);
     for _ in 0..2 {
         cluster.split("shop");
@@ -137,7 +137,7 @@ fn disturb(cluster: &mut Cluster, clients: &[Client]) {
     let killed = cluster.kill_leader("shop");
     // This read needs a leader for every shard.
     Writer::KeyValues.read(&cluster.nodes[(killed + 1) % cluster.nodes.len()], "shop");
-    cluster.restart(killed);
+    cluster.restart(&[killed]);
     cluster.settle();
     wait_for_writes();
     // The switch copies every shard to every node, and merges them.
@@ -151,7 +151,7 @@ fn disturb(cluster: &mut Cluster, clients: &[Client]) {
 
 #[test]
 fn ten_random_times_equal_the_acknowledged_history() {
-    let (mut cluster, store) = (Cluster::start(4), Store::directory());
+    let (mut cluster, store) = (start_cluster(4), Store::directory());
     // Another test's build may replace the file.
     let (built, probe) = (
         build("database-node/server/tests/function", "probe"),

@@ -7,11 +7,11 @@ use pliantdb_conformance::ports::reserved_address;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::cluster::Cluster;
 use super::commands::{Process, Store};
 use super::data::{DOCUMENTS, MIDWAY, contents, fill, shop};
 use super::gate::Gate;
-use super::{between_writes, get, wait_for};
+use super::{assert_not_served, between_writes, get, wait_for};
+use crate::cluster::nodes::ProcessCluster;
 
 const ACCESS_KEY: &str = "backups";
 const SECRET_KEY: &str = "a-secret-of-the-store";
@@ -113,7 +113,7 @@ impl Victim {
     fn kill<C, T>(
         self,
         client: C,
-        cluster: &mut Cluster,
+        cluster: &mut ProcessCluster,
         minio: &mut Minio,
         finish: impl FnOnce(Option<C>) -> T,
     ) -> T {
@@ -126,7 +126,7 @@ impl Victim {
         minio.gate.open();
         let result = finish(client);
         if let Some(index) = node {
-            cluster.restart(index);
+            cluster.restart(&[index]);
             cluster.settle();
         }
         result
@@ -148,7 +148,7 @@ fn assert_transfers_survive(victim: Victim) {
 
     let restore = || store.restore_copy(&urls, &[]);
     let held = Process::held_at(&minio.gate, restore);
-    cluster.assert_not_served("copy");
+    assert_not_served(&cluster, "copy");
     victim.kill(held, &mut cluster, &mut minio, |client| {
         client.unwrap_or_else(restore).succeeds()
     });

@@ -3,7 +3,6 @@
 mod archive;
 mod backups;
 mod capacity;
-mod cluster;
 mod commands;
 mod data;
 mod deletion;
@@ -24,10 +23,11 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use jiff::Timestamp;
+use pliantdb_testkit::http::request;
 use pliantdb_testkit::poll;
 use serde_json::Value;
 
-use crate::node::{agent, http_request};
+use crate::cluster::nodes::ProcessCluster;
 
 const TIMEOUT: Duration = Duration::from_secs(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -35,25 +35,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 #[track_caller]
 fn wait_for<T: Debug>(read: impl FnMut() -> T, condition: impl Fn(&T) -> bool) -> T {
     poll(TIMEOUT, POLL_INTERVAL, read, condition).expect("timed out")
-}
-
-/// Repeats `"METHOD PATH"` while the cluster is unavailable or busy with another change.
-#[track_caller]
-fn request(address: SocketAddr, line: &str, headers: &[(&str, &str)], body: &Value) -> Value {
-    let (method, path) = line.split_once(' ').unwrap();
-    let body = if body.is_null() {
-        String::new()
-    } else {
-        body.to_string()
-    };
-    let send = || http_request(&agent(), address, method, path, headers, &body);
-    let response = wait_for(send, |sent| {
-        sent.as_ref()
-            .is_ok_and(|response| !matches!(response.status, 409 | 500..))
-    })
-    .unwrap();
-    assert!(response.status < 300, "{line}: {}", response.body);
-    serde_json::from_str(&response.body).unwrap_or_default()
 }
 
 #[track_caller]
@@ -71,4 +52,21 @@ fn between_writes() -> Timestamp {
 
 fn urls(addresses: &[SocketAddr]) -> String {
     Vec::from_iter(addresses.iter().map(|address| format!("http://{address}"))).join(",")
+}
+
+/// No node reads or writes the database, at any consistency.
+#[track_caller]
+fn assert_not_served(cluster: &ProcessCluster, database: &str) {
+    let path = format!("/v1/{database}/things");
+    for node in &cluster.nodes {
+        for response in [
+            node.get(&path),
+            node.send("GET", &path, &[("Consistency", "local")], ""),
+            node.get(&format!("/v1/{database}/_kv/values")),
+            node.get(&format!("/v1/{database}/_changes")),
+            node.put(&format!("{path}/early"), "1"),
+        ] {
+            assert!(matches!(response.status, 404 | 503), "{response:?}");
+        }
+    }
 }

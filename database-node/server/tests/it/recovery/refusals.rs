@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use super::cluster::Cluster;
 use super::commands::{Store, parse_time};
 use super::data::{DOCUMENTS, body, contents, fill, shop};
-use super::{between_writes, request, urls};
-use crate::cluster::nodes::{TestCluster, is_settled, names, token, until};
+use super::{assert_not_served, between_writes, request, urls};
+use crate::cluster::nodes::{
+    ProcessCluster, TestCluster, is_settled, names, start_cluster, start_cluster_in, token, until,
+};
 use crate::node::Node;
 
 #[test]
@@ -46,7 +47,7 @@ fn restore_never_overwrites() {
 }
 
 /// Removes, truncates and corrupts an object in turn, and then repairs it.
-fn assert_damage_is_named(store: &Store, cluster: &Cluster, object: &Path) {
+fn assert_damage_is_named(store: &Store, cluster: &ProcessCluster, object: &Path) {
     let (name, original) = (
         object.file_name().unwrap().to_str().unwrap(),
         fs::read(object).unwrap(),
@@ -65,7 +66,7 @@ fn assert_damage_is_named(store: &Store, cluster: &Cluster, object: &Path) {
             .fails(name);
         assert!(!Path::new(&data).join("FORMAT").exists());
         store.restore_copy(&cluster.urls(), &[]).fails(name);
-        cluster.assert_not_served("copy");
+        assert_not_served(cluster, "copy");
     }
     fs::write(object, original).unwrap();
 }
@@ -80,7 +81,7 @@ fn missing_or_damaged_block_is_named() {
 
 #[test]
 fn missing_or_damaged_archived_writes_are_named() {
-    let (cluster, store) = (Cluster::start(1), Store::directory());
+    let (cluster, store) = (start_cluster(1), Store::directory());
     cluster.create("shop", 1);
     let archiver = store.archive(&cluster.urls(), &[]);
     let written = fill(cluster.http(), "shop", 0..DOCUMENTS);
@@ -134,7 +135,7 @@ fn master_key(store: &Store, byte: &str) -> String {
 }
 
 /// Backs up and archives a new cluster. Returns whether the store reveals a backed-up body, an archived body, an id and a role.
-fn revealed(store: &Store, cluster: &Cluster) -> [bool; 4] {
+fn revealed(store: &Store, cluster: &ProcessCluster) -> [bool; 4] {
     let [id, role] = [100, 101].map(|seed| load::text(seed, 40));
     cluster.create("shop", 1);
     fill(cluster.http(), "shop", 0..32);
@@ -171,8 +172,8 @@ fn encrypted_backup_restores_into_a_plain_cluster_only_if_allowed() {
     let store = Store::directory();
     let key = master_key(&store, "a1");
     let (source, plain) = (
-        Cluster::start_in(TestCluster::new(), 1, &[&key]),
-        Cluster::start(1),
+        start_cluster_in(tempfile::tempdir().unwrap(), 1, &[&key]),
+        start_cluster(1),
     );
     source.create("shop", 1);
     fill(source.http(), "shop", 0..4);
@@ -191,7 +192,7 @@ fn encrypted_backup_restores_into_a_plain_cluster_only_if_allowed() {
 fn encrypted_backup_is_refused_by_a_cluster_with_one_plain_node() {
     let store = Store::directory();
     let key = master_key(&store, "a1");
-    let source = Cluster::start_in(TestCluster::new(), 1, &[&key]);
+    let source = start_cluster_in(tempfile::tempdir().unwrap(), 1, &[&key]);
     source.create("shop", 1);
     store.backup(&source.urls(), &[]).succeeds();
     let mixed = TestCluster::new();
@@ -206,7 +207,7 @@ fn encrypted_backup_is_refused_by_a_cluster_with_one_plain_node() {
     assert_eq!(encrypted.get("/v1/copy").status, 404);
 }
 
-fn index_emails(cluster: &Cluster, plaintext: &str) {
+fn index_emails(cluster: &ProcessCluster, plaintext: &str) {
     let schema = format!(
         "version: 1\ncollections:\n  users:\n    fields: {{email: {{type: string}}}}\n    \
          indexes: [{{fields: [email]}}]\n    plaintext: [{plaintext}]"
@@ -220,8 +221,8 @@ fn plain_backup_brings_unlisted_keys_into_an_encrypted_store_only_if_allowed() {
     let store = Store::directory();
     let (key, data) = (master_key(&store, "a1"), store.scratch("restored"));
     let (source, encrypted) = (
-        Cluster::start(1),
-        Cluster::start_in(TestCluster::new(), 1, &[&key]),
+        start_cluster(1),
+        start_cluster_in(tempfile::tempdir().unwrap(), 1, &[&key]),
     );
     source.create("shop", 1);
     index_emails(&source, "");
@@ -250,7 +251,7 @@ fn plain_backup_brings_unlisted_keys_into_an_encrypted_store_only_if_allowed() {
 
 #[test]
 fn restore_into_an_encrypted_store_checks_the_schema_of_the_restored_time() {
-    let (store, source) = (Store::directory(), Cluster::start(1));
+    let (store, source) = (Store::directory(), start_cluster(1));
     let key = master_key(&store, "a1");
     source.create("shop", 1);
     let archiver = store.archive(&source.urls(), &[]);
@@ -285,10 +286,10 @@ fn plain_backup_of_format_1_is_refused_with_a_master_key() {
 
 #[test]
 fn encrypted_cluster_stores_no_plaintext_and_needs_its_key() {
-    assert_eq!(revealed(&Store::directory(), &Cluster::start(1)), [true; 4]);
+    assert_eq!(revealed(&Store::directory(), &start_cluster(1)), [true; 4]);
     let store = Store::directory();
     let (key, wrong_key) = (master_key(&store, "a1"), master_key(&store, "b2"));
-    let cluster = Cluster::start_in(TestCluster::new(), 1, &[&key]);
+    let cluster = start_cluster_in(tempfile::tempdir().unwrap(), 1, &[&key]);
     assert_eq!(revealed(&store, &cluster), [false; 4]);
 
     let verified = store.restore(&["--verify"]).succeeds();

@@ -2,19 +2,19 @@
 
 use std::path::Path;
 
+use pliantdb_testkit::cluster::node_name;
 use serde_json::json;
 
-use super::cluster::{Cluster, node_name};
 use super::commands::{Process, Store};
 use super::data::{DOCUMENTS, contents, fill, shop};
 use super::gate::Gate;
-use super::{get, request};
-use crate::cluster::nodes::TestCluster;
+use super::{assert_not_served, get, request};
+use crate::cluster::nodes::{ProcessCluster, start_cluster, start_cluster_in};
 use crate::node::Node;
 
 const ROLES: &str = "/v1/_roles";
 
-fn add_role(cluster: &Cluster) {
+fn add_role(cluster: &ProcessCluster) {
     request(
         cluster.http(),
         &format!("PUT {ROLES}/clerk"),
@@ -31,7 +31,7 @@ fn sharded_backup_restores_onto_one_node_and_into_a_directory() {
     store.backup(&source.urls(), &[]).succeeds();
     drop(source);
 
-    let target = Cluster::start(1);
+    let target = start_cluster(1);
     assert_eq!(store.restored(&target, &[]), written);
     assert_ne!(get(target.http(), ROLES), roles);
     store.restore_copy(&target.urls(), &["--accounts"]).succeeds();
@@ -86,8 +86,8 @@ fn seeded_cluster_restores_onto_more_nodes_and_obeys_the_filter() {
     );
     store.backup(&source.urls(), &[]).succeeds();
 
-    let directories = TestCluster::new();
-    let data = directories.path(&node_name(0));
+    let root = tempfile::tempdir().unwrap();
+    let data = root.path().join(node_name(0));
     let seed = || {
         store
             .restore(&["--seed", "--skip-existing", "--data", data.to_str().unwrap()])
@@ -104,10 +104,10 @@ fn seeded_cluster_restores_onto_more_nodes_and_obeys_the_filter() {
     drop(source);
     assert_eq!(seed()["resume"], report["resume"]);
 
-    let target = Cluster::start_in(directories, 5, &[]);
+    let target = start_cluster_in(root, 5, &[]);
     assert!(get(target.http(), ROLES).to_string().contains("clerk"));
-    target.assert_not_served("default");
-    target.assert_not_served("shop");
+    assert_not_served(&target, "default");
+    assert_not_served(&target, "shop");
     assert!(target.nodes[1].put("/v1/shop", "").status >= 400);
     let urls = target.urls();
     store.backup(&urls, &[]).fails("until its restore has finished");
@@ -139,7 +139,7 @@ fn partial_restore_is_never_served_and_resumes() {
     store.backup(&cluster.urls(), &[]).succeeds();
     let gate = Gate::new(&cluster.admin_addresses());
     let restore = Process::held_at(&gate, || store.restore_copy(&gate.urls(), &[]));
-    cluster.assert_not_served("copy");
+    assert_not_served(&cluster, "copy");
     let refused = cluster.nodes[0].get("/v1/copy/things");
     assert!(refused.body.contains("is being restored"), "{refused:?}");
     assert!(cluster.nodes[0].put("/v1/copy", "").status >= 400);
@@ -147,10 +147,10 @@ fn partial_restore_is_never_served_and_resumes() {
     drop(restore);
     for index in 0..cluster.nodes.len() {
         cluster.nodes[index].kill();
-        cluster.restart(index);
+        cluster.restart(&[index]);
         cluster.settle();
     }
-    cluster.assert_not_served("copy");
+    assert_not_served(&cluster, "copy");
     // A backup leaves it out.
     let other = Store::directory();
     other.backup(&cluster.urls(), &[]).succeeds();

@@ -1,6 +1,9 @@
-//! Configures the nodes of a cluster and interprets its status.
+//! Runs a [`Cluster`], configures its nodes and interprets its status.
 //!
 //! Responses are untyped JSON, because the nodes may run an older release.
+
+mod admin;
+mod lifecycle;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -9,6 +12,10 @@ use pliantdb_server::config::Inputs;
 use serde_json::Value;
 
 use crate::Failure;
+pub use lifecycle::{Cluster, ClusterNode, NodeConfig, node_name};
+
+/// The base path of the cluster admin API.
+pub const ADMIN: &str = "/admin/v1/cluster";
 
 /// The replication mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
