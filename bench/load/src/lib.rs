@@ -8,6 +8,7 @@
 //! - [`metric`]: results without a peer to compare with
 //! - [`http`]: a minimal HTTP/1.1 client
 //! - [`fixed_rate`]: writes on a fixed schedule, and their worst latency
+//! - [`rng`]: a seeded random number generator
 
 pub mod clients;
 pub mod comparison;
@@ -16,6 +17,7 @@ pub mod http;
 pub mod job;
 pub mod metric;
 pub mod process;
+pub mod rng;
 
 /// Any error.
 pub type Failure = Box<dyn std::error::Error + Send + Sync>;

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use crate::rng::Rng;
+use load::rng::Rng;
 
 /// The RNG stream for choosing binaries.
 const RNG_STREAM: u64 = 2;

@@ -5,6 +5,7 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 
 use load::Failure;
+pub use pliantdb_testkit::Outcome;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -20,7 +21,7 @@ pub const MESSAGES: &str = "messages.jsonl";
 pub const ENTRIES: &str = "ledger.jsonl";
 /// The file of [`IncarnationEvent`]s.
 pub const INCARNATIONS: &str = "lives.jsonl";
-/// The file of the shop's [`Call`](crate::shop::history::Call)s.
+/// The file of the shop's [`Call`](pliantdb_testkit::shop::history::Call)s.
 pub const SHOP: &str = "shop.jsonl";
 /// The file of failures detected during the run, one string each.
 pub const FAILURES: &str = "failures.jsonl";
@@ -61,22 +62,6 @@ impl Kind {
     pub fn is_write(self) -> bool {
         !matches!(self, Self::Get | Self::Read)
     }
-}
-
-/// The result of an operation.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Outcome {
-    /// It succeeded.
-    Ok,
-    /// Its precondition failed.
-    Conflict,
-    /// There was nothing to delete.
-    Missing,
-    /// It may have been applied, or may be applied later.
-    Unknown,
-    /// It was not applied and never will be.
-    Failed,
 }
 
 /// A client operation. Times are nanoseconds since the start of the run, on one monotonic clock.

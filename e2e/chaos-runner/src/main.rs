@@ -16,7 +16,7 @@ use chaos::history::{IncarnationEvent, PROTOCOLS};
 use chaos::nemesis::{Interrupted, Nemesis, progress};
 use chaos::plan::{Kind, PlanConfig, plan};
 use chaos::report::{Run, check_run};
-use chaos::shop::workload::Shop;
+use chaos::shop::Shop;
 use chaos::testbed::hosts::enter_namespace;
 use chaos::testbed::{PREFIX, cleanup};
 use chaos::verify::availability::Guarantees;
@@ -441,8 +441,9 @@ async fn start_sharded(
 /// Reads the final state from every node.
 async fn read_all(shared: &Arc<Shared>, sharded: Option<(Bank, Shop)>) -> Result<(), Failure> {
     if let Some((bank, shop)) = sharded {
-        tokio::spawn(bank.finish()).await??;
+        // The shop is first, because its clients run until it finishes.
         tokio::spawn(shop.finish()).await??;
+        tokio::spawn(bank.finish()).await??;
     }
     final_reads::objects(shared).await?;
     let reading = Arc::clone(shared);

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use load::Failure;
+use pliantdb_testkit::shop;
 use serde::{Deserialize, Serialize};
 
 use crate::history::{
     ENTRIES, Entry, FAILURES, FEEDS, FeedRead, INCARNATIONS, IncarnationEvent, MESSAGES, MessageEvent,
     OPERATIONS, Operation, Outcome, PERIODS, Period, SHOP, read,
 };
-use crate::shop;
 use crate::testbed::node::Endpoint;
 use crate::verify::availability::Guarantees;
 use crate::verify::incarnations::{Losses, windows};

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use load::Failure;
+use load::rng::Rng;
 use pliantdb_client::{AsyncRemoteDatabase, Collection, Connection, Error, Rejection, Stored, Transaction};
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinHandle;
@@ -14,7 +15,6 @@ use super::Shared;
 use super::remote::RemoteClient;
 use crate::history::Protocol;
 use crate::nemesis::progress;
-use crate::rng::Rng;
 
 /// Enough that most random pairs are in different shards, and few enough that transfers conflict.
 const ACCOUNTS: usize = 32;

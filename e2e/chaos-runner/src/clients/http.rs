@@ -30,8 +30,6 @@ pub struct Request {
     pub if_absent: bool,
     /// The value of Idempotency-Key.
     pub idempotency_key: Option<String>,
-    /// The media type of the body. Defaults to JSON.
-    pub content_type: Option<&'static str>,
     pub body: String,
 }
 
@@ -75,7 +73,7 @@ impl Response {
     }
 
     /// The last segment of the problem type, and the detail.
-    pub(crate) fn problem(&self) -> (String, String) {
+    fn problem(&self) -> (String, String) {
         let json = self.json();
         let text = |name: &str| {
             json.get(name)
@@ -170,9 +168,8 @@ impl Connection {
         }
         if !request.body.is_empty() {
             let length = request.body.len();
-            let content_type = request.content_type.unwrap_or("application/json");
             text.push_str(&format!(
-                "Content-Type: {content_type}\r\nContent-Length: {length}\r\n"
+                "Content-Type: application/json\r\nContent-Length: {length}\r\n"
             ));
         }
         text.push_str("\r\n");

@@ -5,7 +5,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::rng::Rng;
+use load::rng::Rng;
 
 /// The total number of operations after which short-lived objects are replaced.
 const SHORT_LIFETIME: u64 = 1000;

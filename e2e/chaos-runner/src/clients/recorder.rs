@@ -9,13 +9,13 @@ use std::time::Instant;
 
 use load::Failure;
 use pliantdb_core::sync::Mutex;
+use pliantdb_testkit::shop::history::Call;
 use serde::Serialize;
 
 use crate::history::{
     ENTRIES, Entry, FAILURES, FEEDS, FeedRead, INCARNATIONS, IncarnationEvent, MESSAGES, MessageEvent,
     OPERATIONS, Operation, PERIODS, Period, SHOP,
 };
-use crate::shop::history::Call;
 
 type Lines = Mutex<BufWriter<File>>;
 

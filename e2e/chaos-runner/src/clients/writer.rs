@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
+use load::rng::Rng;
+
 use super::Shared;
 use super::command::{Client, Command, CommandError, Condition, Reply};
 use super::http::HttpClient;
 use crate::history::{Kind, Operation, Outcome, Protocol};
-use crate::rng::Rng;
 
 /// The maximum delay between operations.
 const MAX_DELAY_MS: u64 = 40;

@@ -1,22 +1,21 @@
 //! The values that a client keeps between requests: cursors and idempotency keys.
 
+use pliantdb_testkit::Balancer;
 use serde_json::Value;
-
-use super::client::Client;
 
 /// Enough keys to fall on both sides of a split.
 const KEYS: usize = 12;
 
 pub(super) struct Bookmarks {
-    client: Client,
+    client: Balancer,
     /// Paths with a cursor, each with a field of its response and that field's value.
     pages: [(String, &'static str, Value); 3],
     inserted: Vec<Value>,
 }
 
 impl Bookmarks {
-    /// The shoppers must not be running.
-    pub(super) fn take(client: Client) -> Self {
+    /// The shop's clients must not be running.
+    pub(super) fn take(client: Balancer) -> Self {
         let feed = client.get("/v1/shop/_changes?from=now");
         let inserted = insert_once(&client);
         let next_page = |path: &str, previous: Value, field: &'static str, length: usize| {
@@ -25,7 +24,7 @@ impl Bookmarks {
             assert_eq!(page.as_array().unwrap().len(), length, "{path}");
             (path, field, page)
         };
-        let (listing, history) = ("/v1/shop/receipts?limit=5", "/api/shop/history?customer=former");
+        let (listing, history) = ("/v1/shop/receipts?limit=5", "/api/shop/history?customer=former0");
         let pages = [
             next_page(
                 &format!("/v1/shop/_changes?limit={KEYS}"),
@@ -57,7 +56,7 @@ impl Bookmarks {
 }
 
 /// Returns the revisions, which a second execution would change.
-fn insert_once(client: &Client) -> Vec<Value> {
+fn insert_once(client: &Balancer) -> Vec<Value> {
     let insert = |number: usize| {
         let (path, key) = (format!("/v1/shop/receipts/{number}"), format!("receipt-{number}"));
         let revision = client.send("PUT", &path, &[("Idempotency-Key", &key)], "{}")["revision"].take();

@@ -4,14 +4,17 @@ use std::io::Write;
 use std::thread::sleep;
 use std::time::Duration;
 
+use pliantdb_conformance::ports::reserved_address;
+use pliantdb_testkit::{Balancer, serve_command};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use serde_json::json;
 use tempfile::NamedTempFile;
 
-use super::client::Client;
-use super::cluster::assert_sound;
-use super::{Bookmarks, Build, Cluster, Shop};
+use super::cluster::{
+    Build, assert_sound, await_packed, crash, is_packed, start, upgrade, verify_replicas, wait_until,
+};
+use super::{Bookmarks, create_shop};
 use crate::declared::ok;
 use crate::node::Node;
 use crate::queue::eventually;
@@ -31,11 +34,11 @@ fn random_delay(rng: &mut StdRng) {
 
 fn crash_cluster(key: &[String]) {
     let mut rng = StdRng::seed_from_u64(key.len() as u64);
-    let mut cluster = Cluster::start(Build::Released, key);
-    let mut shop = Shop::create(cluster.client(), NOTES);
-    let bookmarks = Bookmarks::take(cluster.client());
-    cluster.upgrade();
-    shop.client.retries = true;
+    let (mut cluster, balancer) = start(Build::Released, key);
+    let mut shop = create_shop(&balancer, NOTES);
+    let bookmarks = Bookmarks::take(balancer);
+    upgrade(&mut cluster, key);
+    shop.retry_requests();
     let mut crashes = 0;
     // The first repack cuts the slots that the release wrote, and the later ones join packed segments.
     for count in [20, 10] {
@@ -45,44 +48,50 @@ fn crash_cluster(key: &[String]) {
                 "/databases/shop/shards",
                 &json!({"minimum": count, "maxShards": count}),
             );
-            cluster.configure(&json!({"approval": "Automatic"}));
+            cluster.set_approval("Automatic");
             for victims in [&[0][..], &[0, 1, 2], &[1], &[2], &[1, 2]] {
                 let mut is_repacking = false;
-                cluster.wait_until(|| {
+                wait_until(&cluster, || {
                     is_repacking = cluster
-                        .shards()
+                        .shards("shop")
                         .iter()
                         .any(|shard| shard["bytesRepacked"].is_u64());
-                    is_repacking || cluster.is_packed(count)
+                    is_repacking || is_packed(&cluster, count)
                 });
                 crashes += usize::from(is_repacking);
                 random_delay(&mut rng);
-                cluster.crash(victims);
+                crash(&mut cluster, victims);
             }
-            cluster.await_packed(count);
+            await_packed(&cluster, count);
         });
         shop.verify();
     }
     assert!(crashes > 0, "no node was killed during a repack: raise NOTES");
     bookmarks.assert_cursors_valid();
-    cluster.verify();
+    verify_replicas(&cluster, key);
 }
 
 fn crash_standalone_node(key: &[String]) {
     let mut rng = StdRng::seed_from_u64(key.len() as u64);
-    let (data, client) = (tempfile::tempdir().unwrap(), Client::default());
-    let start = |build: Build| {
-        let node = Node::spawn(build.serve(data.path(), key));
-        client.set_backend(0, Some(node.address));
+    let data = tempfile::tempdir().unwrap();
+    let spawn = |build: Build| {
+        let mut command = serve_command(build.command(), data.path(), &[], reserved_address);
+        command.args(key);
+        Node::spawn(command)
+    };
+    let mut node = spawn(Build::Released);
+    let balancer = Balancer::new([node.address]);
+    let restart = || {
+        let node = spawn(Build::Current);
+        balancer.set_backend(0, Some(node.address));
         node
     };
-    let mut node = start(Build::Released);
-    let mut shop = Shop::create(client.clone(), NOTES);
-    let bookmarks = Bookmarks::take(client.clone());
+    let mut shop = create_shop(&balancer, NOTES);
+    let bookmarks = Bookmarks::take(balancer.clone());
     node.stop();
-    node = start(Build::Current);
+    node = restart();
     shop.serve_during(|| {});
-    shop.client.retries = true;
+    shop.retry_requests();
     shop.serve_during(|| {
         let repack_until = |node: &Node, bytes: u64| {
             ok(node.admin_send("POST", "/admin/v1/repack?database=shop", &[], ""));
@@ -96,7 +105,7 @@ fn crash_standalone_node(key: &[String]) {
             random_delay(&mut rng);
             node.kill();
             assert_sound(data.path(), key);
-            node = start(Build::Current);
+            node = restart();
         }
         repack_until(&node, u64::MAX);
     });

@@ -40,6 +40,7 @@ pub fn check(read: &Call) -> Vec<String> {
                     violations.push(format!("{} lacks its product {}", order.id, order.product));
                 }
             }
+            Item::Review { .. } => {}
         }
     }
     let mut ids = BTreeSet::new();

@@ -1,25 +1,26 @@
 //! The checks must reject wrong histories, and accept what the guarantees allow.
 
+use load::rng::Rng;
 use serde_json::{Value, json};
 
 use super::INITIAL_STOCK;
 use super::generator::Generation;
 use super::history::{Action, Call};
-use super::verify::{check, check_progress, successes};
+use super::verify::{check, check_availability, check_progress, successes};
 use super::workload::schema;
-use crate::history::Outcome;
-use crate::rng::Rng;
+use crate::Outcome;
 
 /// A call that lasts from `begin` to `begin + 5`.
 fn call(begin: u64, action: &Value, outcome: Outcome) -> Call {
     Call {
         generation: 0,
-        node: "n1".to_owned(),
+        node: 0,
         begin,
         end: begin + 5,
         action: serde_json::from_value(action.clone()).unwrap(),
         outcome,
         reason: String::new(),
+        revision: None,
         items: None,
     }
 }
@@ -178,8 +179,51 @@ fn history_has_exactly_the_newest_orders() {
 }
 
 #[test]
+fn detects_lost_or_repeated_review() {
+    let review = json!({"customer": "ada", "name": "r1"});
+    let write = || call(20, &json!({"review": review}), Outcome::Ok);
+    let reviews = |count| {
+        read(
+            30,
+            &json!({"reviews": {"customer": "ada"}}),
+            &vec![review.clone(); count],
+        )
+    };
+    accepts(&[write(), reviews(1)]);
+    rejects(&[write(), reviews(0)], "r1 is missing");
+    rejects(&[write(), reviews(2)], "returned twice");
+}
+
+#[test]
+fn detects_changed_revision() {
+    let history = |listed: &str| {
+        let (mut put, mut item) = (call(20, &json!({"put_order": order(1)}), Outcome::Ok), order(1));
+        put.revision = Some("1".to_owned());
+        item["listed_revision"] = listed.into();
+        [put, read(30, &json!("list_orders"), &[item])]
+    };
+    accepts(&history("1"));
+    rejects(&history("2"), "its write returned 1");
+}
+
+#[test]
+fn availability_allows_only_refusals_that_the_data_explains() {
+    let is_allowed = |call: Call| {
+        let setup = [("ada", "a"), ("bob", "b")].map(|(id, email)| set_email(0, id, email, Outcome::Ok));
+        check_availability(&[&setup[..], &[call]].concat()).is_empty()
+    };
+    assert!(is_allowed(set_email(20, "bob", "a", Outcome::Conflict)));
+    assert!(is_allowed(set_email(20, "unknown", "c", Outcome::Conflict)));
+    assert!(!is_allowed(set_email(20, "bob", "c", Outcome::Conflict)));
+    for outcome in [Outcome::Conflict, Outcome::Failed, Outcome::Unknown] {
+        assert!(!is_allowed(buy(1, outcome)));
+    }
+}
+
+#[test]
 fn shard_by_applies_to_the_orders_and_their_ids() {
     assert!(schema(true).contains("  orders:\n    shardBy: customer\n"));
+    assert!(schema(true).contains("  reviews:\n    shardBy: customer\n"));
     let mut rng = Rng::new(1, 1);
     for action in (0..100).flat_map(|step| Generation(0).step(step, true, &mut rng)) {
         if let Action::Buy(order) | Action::PutOrder(order) = action {

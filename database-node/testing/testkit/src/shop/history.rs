@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::history::Outcome;
+use crate::Outcome;
 
 /// A request. Ids are unique across collections.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,6 +32,14 @@ pub enum Action {
     DeleteOrder {
         order: String,
     },
+    /// Inserts a document with a generated id. `name` is unique, and stands for the id in the checks.
+    Review {
+        customer: String,
+        name: String,
+    },
+    Reviews {
+        customer: String,
+    },
     ByEmail {
         email: String,
     },
@@ -58,6 +66,8 @@ impl Action {
             Self::Buy(_) => "buy",
             Self::PutOrder(_) => "put_order",
             Self::DeleteOrder { .. } => "delete_order",
+            Self::Review { .. } => "review",
+            Self::Reviews { .. } => "reviews",
             Self::ByEmail { .. } => "by_email",
             Self::History { .. } => "history",
             Self::Inventory { .. } => "inventory",
@@ -97,6 +107,12 @@ pub enum Item {
         gift: bool,
         buyer: Option<Box<Item>>,
         item: Option<Box<Item>>,
+        /// Only in a listing.
+        listed_revision: Option<String>,
+    },
+    Review {
+        customer: String,
+        name: String,
     },
 }
 
@@ -106,23 +122,29 @@ impl Item {
         match self {
             Self::Customer { id, .. } | Self::Product { id, .. } => id,
             Self::Order { order, .. } => &order.id,
+            Self::Review { name, .. } => name,
         }
     }
 }
 
-/// One attempt of an action. Times are nanoseconds since the start of the run.
+/// One request, with its retries if the client makes any. Times are nanoseconds since the start of the run.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Call {
     /// Calls of different generations share no document and no email.
     pub generation: u64,
-    pub node: String,
+    /// The index of the backend that got the request, unless that was removed.
+    pub node: usize,
     pub begin: u64,
     pub end: u64,
     pub action: Action,
     /// [`Outcome::Conflict`] stands for every refusal that depends on the data.
     pub outcome: Outcome,
+    /// Why it did not succeed, or why its response cannot be parsed.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
+    /// The revision that a successful write returned.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub revision: Option<String>,
     /// The response of a successful read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub items: Option<Vec<Item>>,
@@ -136,7 +158,7 @@ impl Call {
         let mut documents = Vec::new();
         while let Some(document) = pending.pop() {
             match document {
-                Item::Customer { .. } => {}
+                Item::Customer { .. } | Item::Review { .. } => {}
                 Item::Product { orders, .. } => pending.extend(orders),
                 Item::Order { buyer, item, .. } => pending.extend(buyer.iter().chain(item).map(Box::as_ref)),
             }

@@ -11,13 +11,13 @@ impl Rng {
     #[must_use]
     pub fn new(seed: u64, stream: u64) -> Self {
         let mut state = seed ^ stream.wrapping_mul(0x9E37_79B9_7F4A_7C15);
-        load::next_random(&mut state);
+        crate::next_random(&mut state);
         Self(state)
     }
 
     /// The next random number.
     pub fn next_u64(&mut self) -> u64 {
-        load::next_random(&mut self.0)
+        crate::next_random(&mut self.0)
     }
 
     /// A number in `0..end`, or 0 if `end` is 0.

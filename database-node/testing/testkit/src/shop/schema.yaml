@@ -1,4 +1,5 @@
 # Clients choose the ids, so that the checks can identify the effect of a call that got no response.
+# A review gets a generated id, and is identified by its name.
 version: 1
 collections:
   customers:
@@ -24,6 +25,13 @@ collections:
     relations:
       item: {collection: products, field: product}
       buyer: {collection: customers, field: customer}
+  reviews:
+    fields:
+      customer: {type: string}
+      name: {type: string}
+    indexes:
+    - fields: [customer, name]
+      unique: true
 endpoints:
   by_email:
     parameters:
@@ -44,6 +52,19 @@ endpoints:
     from: products
     where: doc.id == params.product
     include: [orders.buyer]
+  reviews:
+    parameters:
+      customer: {type: string, required: true}
+    from: reviews
+    where: doc.customer == params.customer
+    sort: [name]
+  review:
+    parameters:
+      customer: {type: string, required: true}
+      name: {type: string, required: true}
+    write:
+    - insert: reviews
+      set: {customer: params.customer, name: params.name}
   sign_up:
     parameters:
       customer: {type: string, required: true}

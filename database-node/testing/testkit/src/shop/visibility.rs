@@ -4,9 +4,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::HISTORY_LIMIT;
 use super::history::{Action, Call, Item, Order};
-use crate::history::Outcome;
+use super::{HISTORY_LIMIT, INITIAL_STOCK};
+use crate::Outcome;
 
 /// The state of a document. A product's stock follows from its orders, which `invariants` checks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -15,10 +15,12 @@ enum State<'h> {
     Product,
     Customer { email: &'h str },
     Order(&'h Order),
+    Review { customer: &'h str },
 }
 
 struct Write<'h> {
     state: State<'h>,
+    revision: Option<&'h str>,
     begin: u64,
     /// `u64::MAX` after an unknown outcome: the write may be applied at any later time, or never.
     acknowledged: u64,
@@ -42,6 +44,7 @@ impl<'h> Writes<'h> {
                 (customer, State::Customer { email })
             }
             Action::Buy(order) | Action::PutOrder(order) => (&order.id, State::Order(order)),
+            Action::Review { customer, name } => (name, State::Review { customer }),
             Action::DeleteCustomer { customer: id } | Action::DeleteOrder { order: id } => {
                 (id, State::Absent)
             }
@@ -49,6 +52,7 @@ impl<'h> Writes<'h> {
         };
         self.0.entry(id).or_default().push(Write {
             state,
+            revision: call.revision.as_deref(),
             begin: call.begin,
             acknowledged,
         });
@@ -64,6 +68,17 @@ impl<'h> Writes<'h> {
             if !allowed.contains(&state) {
                 violations.push(format!(
                     "{id} is {state:?}, not in {allowed:?}: a stale read or a refused write"
+                ));
+            }
+            if let Item::Order {
+                listed_revision: Some(listed),
+                ..
+            } = document
+                && let Some(written) = self.revision(id, state)
+                && written != listed.as_str()
+            {
+                violations.push(format!(
+                    "{id} has the revision {listed}, but its write returned {written}"
                 ));
             }
             returned.insert(id);
@@ -85,6 +100,60 @@ impl<'h> Writes<'h> {
         violations
     }
 
+    /// The revision of the write that gave an order this state.
+    fn revision(&self, id: &str, state: State<'_>) -> Option<&'h str> {
+        self.0
+            .get(id)?
+            .iter()
+            .find(|write| write.state == state)?
+            .revision
+    }
+
+    /// Whether the documents may have been in a state that makes the database refuse this call.
+    pub fn explain_refusal(&self, call: &Call) -> bool {
+        let may_be_absent = |id: &str| self.allowed(id, call).contains(&State::Absent);
+        let (mut emails, mut orders) = (Vec::new(), Vec::new());
+        for &id in self.0.keys() {
+            for state in self.allowed(id, call) {
+                match state {
+                    State::Customer { email } => emails.push((id, email)),
+                    State::Order(order) => orders.push(order),
+                    _ => {}
+                }
+            }
+        }
+        let may_be_taken = |email: &str, customer: &str| {
+            emails
+                .iter()
+                .any(|&(owner, owned)| owner != customer && owned == email)
+        };
+        match &call.action {
+            Action::SignUp { customer, email } => {
+                self.allowed(customer, call)
+                    .iter()
+                    .any(|state| *state != State::Absent)
+                    || may_be_taken(email, customer)
+            }
+            Action::ChangeEmail { customer, email } => {
+                may_be_absent(customer) || may_be_taken(email, customer)
+            }
+            Action::DeleteCustomer { customer } => {
+                may_be_absent(customer) || orders.iter().any(|order| order.customer == *customer)
+            }
+            Action::Buy(refused) => {
+                orders
+                    .iter()
+                    .filter(|order| order.product == refused.product)
+                    .count()
+                    >= INITIAL_STOCK as usize
+            }
+            Action::PutOrder(Order { customer: id, .. }) | Action::DeleteOrder { order: id } => {
+                may_be_absent(id)
+            }
+            _ => false,
+        }
+    }
+
     /// The states in which `read` may see a document. Never empty.
     fn allowed(&self, id: &str, read: &Call) -> Vec<State<'h>> {
         let writes = || self.0.get(id).into_iter().flatten();
@@ -104,6 +173,7 @@ fn state(item: &Item) -> State<'_> {
         Item::Customer { email, .. } => State::Customer { email },
         Item::Product { .. } => State::Product,
         Item::Order { order, .. } => State::Order(order),
+        Item::Review { customer, .. } => State::Review { customer },
     }
 }
 
@@ -112,6 +182,7 @@ fn selects(read: &Call, id: &str, state: State<'_>) -> bool {
     match (&read.action, state) {
         (Action::ListCustomers, State::Customer { .. }) | (Action::ListOrders, State::Order(_)) => true,
         (Action::ByEmail { email: wanted }, State::Customer { email }) => email == wanted,
+        (Action::Reviews { customer: wanted }, State::Review { customer }) => customer == wanted,
         (Action::Inventory { product }, State::Product) => id == product,
         (Action::Inventory { product }, State::Order(order)) => order.product == *product,
         (Action::History { customer }, State::Order(order)) => {

@@ -1,7 +1,8 @@
 //! Chooses actions on few documents, so that clients collide.
 
+use load::rng::Rng;
+
 use super::history::{Action, Order};
-use crate::rng::Rng;
 
 const STEPS_PER_GENERATION: u64 = 200;
 /// Product 0 is the hot one.
@@ -78,7 +79,7 @@ impl Generation {
         let guest_read = Action::History {
             customer: guest.clone(),
         };
-        match rng.below(100) {
+        match rng.below(110) {
             0..25 => [Action::Buy(purchase), Action::Inventory { product }],
             25..32 => [Action::Buy(purchase), Action::History { customer: regular }],
             32..52 => [
@@ -104,7 +105,14 @@ impl Generation {
             ],
             62..77 => [Action::PutOrder(order(gift, &guest)), guest_read],
             77..87 => [Action::DeleteOrder { order: gift }, guest_read],
-            _ => [Action::DeleteCustomer { customer: guest }, guest_read],
+            87..100 => [Action::DeleteCustomer { customer: guest }, guest_read],
+            _ => [
+                Action::Review {
+                    customer: regular.clone(),
+                    name: self.id("review", step),
+                },
+                Action::Reviews { customer: regular },
+            ],
         }
     }
 
@@ -116,6 +124,10 @@ impl Generation {
                 .map(|product| Action::Inventory { product }),
         );
         reads.extend(self.customers().map(|customer| Action::History { customer }));
+        reads.extend(
+            self.ids("regular", REGULARS)
+                .map(|customer| Action::Reviews { customer }),
+        );
         reads.extend(self.ids("email", EMAILS).map(|email| Action::ByEmail { email }));
         reads
     }
