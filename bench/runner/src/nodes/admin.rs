@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use load::Failure;
 use load::http::Connection;
-use pliantdb_core::admin::rebalance::{MoveKind, Plan, PlannerState, RebalanceStatus};
+use pliantdb_core::admin::shards::Shards;
+use pliantdb_core::admin::rebalance::{PlannerState, RebalanceStatus};
 use pliantdb_core::admin::shards::{ShardStatus, Shards};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-/// How long a request is retried, and how long the planner may take to propose a move.
+/// How long a request is retried, and how long the planner may take to merge shards.
 const TIMEOUT: Duration = Duration::from_secs(60);
 const BALANCE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 const BACKOFF: Duration = Duration::from_millis(200);
@@ -126,56 +127,9 @@ impl Admin {
         }
     }
 
-    /// Places a database on all nodes except one, and creates it if necessary.
-    pub async fn exclude(&self, database: &str, node: &str) -> Result<(), Failure> {
-        let path = format!("/databases/{database}/placement?create=true");
-        let placement = json!({"filter": format!("node.name != '{node}'")});
-        self.request("PUT", &path, Some(placement)).await.map(drop)
-    }
-
-    /// Excludes a node, and waits for a plan that copies only this database.
-    pub async fn propose_move(&self, database: &str, from: &str) -> Result<Plan, Failure> {
-        self.exclude(database, from).await?;
-        let is_wanted = |plan: &Plan| {
-            let copies = plan
-                .moves
-                .iter()
-                .filter(|step| step.kind != MoveKind::TransferLeader);
-            let copies = copies.map(|step| (step.database.as_str(), step.from.as_deref()));
-            copies.eq([(database, Some(from))])
-        };
-        let start = Instant::now();
-        loop {
-            let mut status = self.status().await?;
-            if let Some(plan) = status.plan.take_if(|plan| is_wanted(plan)) {
-                return Ok(plan);
-            }
-            if start.elapsed() > TIMEOUT {
-                let status = serde_json::to_string(&status)?;
-                return Err(format!("no plan moves only {database} from {from}: {status}").into());
-            }
-            sleep(BACKOFF).await;
-        }
-    }
-
     /// Permits a plan from now on.
-    pub async fn permit(&self, plan: u64, closes_in: Option<Duration>) -> Result<(), Failure> {
-        let permit = match closes_in {
-            Some(delay) => json!({"closes": (jiff::Timestamp::now() + delay).to_string()}),
-            None => json!({}),
-        };
+    pub async fn permit(&self, plan: u64) -> Result<(), Failure> {
         let path = format!("/rebalance/plans/{plan}/permit");
-        self.request("PUT", &path, Some(permit)).await.map(drop)
-    }
-
-    /// Finds a current or past plan.
-    pub async fn plan(&self, id: u64) -> Result<Plan, Failure> {
-        let status = self.status().await?;
-        let plan = status
-            .plan
-            .into_iter()
-            .chain(status.history)
-            .find(|plan| plan.id == id);
-        plan.ok_or_else(|| format!("plan {id} has disappeared from the status").into())
+        self.request("PUT", &path, Some(json!({}))).await.map(drop)
     }
 }

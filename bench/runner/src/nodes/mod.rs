@@ -40,8 +40,7 @@ const USAGE: &str = "usage: benchmarks nodes quorum PLIANT-NODE GO-PROGRAMS POST
      benchmarks nodes spread PLIANT-NODE [BASELINE-NODE], \
      benchmarks nodes regression PLIANT-NODE BASELINE-NODE, \
      benchmarks nodes windows PLIANT-NODE KUBECTL, \
-     benchmarks nodes load PLIANT-NODE GO-PROGRAMS MONGOD MONGO-TOOLS, \
-     or benchmarks nodes one-leader|failover|switch|rebalance|shards|stalls PLIANT-NODE";
+     or benchmarks nodes one-leader|failover|switch|stalls PLIANT-NODE";
 
 pub fn run(arguments: &[&str]) -> Result<(), Failure> {
     let (part, paths) = arguments.split_first().ok_or(USAGE)?;
@@ -55,15 +54,10 @@ pub fn run(arguments: &[&str]) -> Result<(), Failure> {
         ("one-leader", [node]) => throughput::one_leader(&runtime, node, directory),
         ("failover", [node]) => failover::run(&runtime, node, directory),
         ("switch", [node]) => switch::run(&runtime, node, directory),
-        ("rebalance", [node]) => rebalance::run(&runtime, node, directory),
         ("spread", [node]) => rebalance::spread::run(&runtime, node, None, directory),
         ("spread", &[node, baseline]) => rebalance::spread::run(&runtime, node, Some(baseline), directory),
         ("windows", [node, kubectl]) => runtime.block_on(rebalance::windows::run(node, kubectl, directory)),
-        ("load", [node, go, mongod, tools]) => {
-            rebalance::import::run(&runtime, node, go, mongod, tools, directory)
-        }
         ("regression", [node, baseline]) => return regression::run(&runtime, node, baseline, directory),
-        ("shards", [node]) => shards::run(&runtime, node, directory),
         ("application", [node, go]) => shards::application::run(&runtime, node, go, None, directory),
         ("application", &[node, go, mongod]) => {
             shards::application::run(&runtime, node, go, Some(mongod), directory)

@@ -1,23 +1,18 @@
-//! A bulk load into three nodes, beside `mongoimport` into three members. Both wait until a majority has synced.
+//! The bulk load that precedes a spread, and its costs.
 
 use std::path::Path;
 use std::process::Command;
 
 use load::Failure;
-use load::comparison::cost_line;
 use load::http::Connection;
 use load::process::Process;
 use serde_json::Value;
-use tokio::runtime::Runtime;
 use tokio::time::Instant;
 
 use super::dataset::{COLLECTION, Dataset};
-use super::{BENCH, MIB, host, positive};
-use crate::nodes::admin::Admin;
-use crate::nodes::cluster::{Cluster, Mode};
+use super::{MIB, host};
+use crate::nodes::cluster::Cluster;
 use crate::nodes::foreground::timed;
-use crate::nodes::mongodb::MongoDb;
-use crate::nodes::peer::LoadProgram;
 use crate::nodes::profile::{Profile, Role, Usage};
 
 pub struct Loaded {
@@ -25,45 +20,6 @@ pub struct Loaded {
     /// The bytes that the average node wrote to disk, per byte of the file.
     pub written_per_byte: f64,
     pub peak_rss_mib: f64,
-}
-
-pub fn run(
-    runtime: &Runtime,
-    node: &Path,
-    go_programs: &Path,
-    mongod: &Path,
-    mongo_tools: &Path,
-    directory: &Path,
-) -> Result<Vec<String>, Failure> {
-    let bytes = positive("REBALANCE_MIB", 2048)? * MIB;
-    // The file, and a collection and an oplog on each member.
-    host::check_free_space(directory, bytes, 7)?;
-    let (file, data) = (directory.join("orders.jsonl"), directory.join("data"));
-    let dataset = Dataset::new(bytes);
-    dataset.write(&file)?;
-
-    let cluster = Cluster::bootstrap(node, &data, Mode::Quorum)?;
-    runtime.block_on(Admin::new(cluster.admin()?).require_permits(None))?;
-    let ours = runtime.block_on(import(&cluster, node, &file))?.seconds;
-    runtime.block_on(check_count(&cluster, &dataset))?;
-    drop(cluster);
-    std::fs::remove_dir_all(&data)?;
-
-    eprintln!("rebalance: loading MongoDB");
-    let set = MongoDb::start(mongod, &data)?;
-    LoadProgram::new(go_programs.join("document-load"), &["-url", &set.url()]).run("initiate-empty", &[])?;
-    let mut command = Command::new(mongo_tools.join("mongoimport"));
-    command.args(["--uri", &set.url(), "--db", "bench", "--collection", COLLECTION]);
-    command.args(["--writeConcern", r#"{"w": "majority", "j": true}"#]);
-    let (_, theirs) = timed(|| host::output(command.args(["--stopOnError", "--file"]).arg(&file)))?;
-    let line = cost_line(
-        BENCH,
-        "load.duration_s",
-        "mongoimport",
-        &[(ours, theirs)],
-        Some(2.0),
-    );
-    Ok(line.into_iter().collect())
 }
 
 /// Imports through the leader. The costs include the followers' catch-up; the duration does not.

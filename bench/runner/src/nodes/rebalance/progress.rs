@@ -104,7 +104,7 @@ pub async fn balance(cluster: &Cluster, admin: &Admin, writers: &Writers) -> Res
         {
             let (id, mib, seconds) = (plan.id, plan.bytes_total / MIB, plan.expected_seconds);
             eprintln!("rebalance: permitting plan {id}: {mib} MiB in {seconds} s");
-            admin.permit(id, None).await?;
+            admin.permit(id).await?;
             bytes_by_plan.insert(id, 0);
         }
         for plan in status.plan.iter().chain(&status.history) {

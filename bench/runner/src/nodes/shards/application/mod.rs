@@ -10,13 +10,18 @@ pub mod setup;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 use load::{Failure, env_number};
 use tokio::runtime::Runtime;
 
-use super::{EIGHT_SHARDS, IDLE_TIMEOUT, ONE_SHARD, SHARDS};
 use crate::nodes::rounds::wait_until_idle;
 use contender::Contender;
+
+const SHARDS: usize = 8;
+const ONE_SHARD: &str = "1_shard";
+const EIGHT_SHARDS: &str = "8_shards";
+const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Schema {
