@@ -1,12 +1,11 @@
 //! `backup --pull`, `prune`, and the options of `restore` that the operator uses.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
 use std::process::Output;
 
 use serde_json::Value;
 
-use crate::node::{Node, command, run};
+use crate::node::{Node, command, key_file, run};
 
 const FIRST: &str = "20200101T020000Z-first";
 
@@ -72,8 +71,7 @@ fn pulls_prunes_and_restores() {
         "--check-master-key",
         "--skip-existing",
     ];
-    fs::write(&key, "a1".repeat(32)).unwrap();
-    fs::set_permissions(&key, fs::Permissions::from_mode(0o400)).unwrap();
+    key_file(&key, "a1");
     let with_key = command()
         .args(restore)
         .env("PLIANT_MASTER_KEY_FILE", &key)

@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Output;
 
-use crate::node::{Node, command, run};
+use crate::node::{Node, command, key_file, run};
 
 /// Runs a command that must succeed, and returns what it printed.
 fn run_ok(arguments: &[&str]) -> String {
@@ -29,12 +29,6 @@ fn one_line(output: &Output) -> String {
 
 fn text(bytes: &[u8]) -> String {
     String::from_utf8(bytes.to_vec()).unwrap()
-}
-
-fn key_file(path: &Path, byte: &str) -> String {
-    fs::write(path, byte.repeat(32)).unwrap();
-    fs::set_permissions(path, fs::Permissions::from_mode(0o400)).unwrap();
-    path.to_str().unwrap().to_owned()
 }
 
 fn stop(mut node: Node) {
@@ -63,8 +57,8 @@ fn encrypted_backup_restore_rotate_and_dump() {
     let path = |name: &str| root.path().join(name).to_str().unwrap().to_owned();
     let (data, backups, restored) = (path("data"), path("backups"), path("restored"));
     let (key, other) = (
-        key_file(&root.path().join("key"), "a1"),
-        key_file(&root.path().join("other"), "b2"),
+        key_file(root.path().join("key"), "a1"),
+        key_file(root.path().join("other"), "b2"),
     );
 
     let node = Node::start_with(Path::new(&data), &["--master-key-file", &key]);
@@ -195,7 +189,7 @@ fn encrypted_backup_restore_rotate_and_dump() {
 fn load_into_an_encrypted_directory_indexes_only_listed_fields() {
     let root = tempfile::tempdir().unwrap();
     let path = |name: &str| root.path().join(name).to_str().unwrap().to_owned();
-    let (plain, key) = (path("plain"), key_file(&root.path().join("key"), "ab"));
+    let (plain, key) = (path("plain"), key_file(root.path().join("key"), "ab"));
     let load_with = |name: &str, keys: &str| {
         let schema = format!(
             "version: 1\ncollections:\n  users:\n    fields: {{email: {{type: string}}}}\n    indexes: [{{fields: [email]}}]\n    {keys}"

@@ -1,8 +1,10 @@
 //! A `pliant-node` process, and a client for it.
 
+use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::ops::{Deref, DerefMut};
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
@@ -13,7 +15,7 @@ use nix::unistd::Pid;
 use pliantdb_conformance::ports::reserved_address;
 use pliantdb_testkit::cluster::ClusterNode;
 pub(crate) use pliantdb_testkit::http::{HttpResponse, agent, http_request};
-use pliantdb_testkit::{NodeProcess, TIMEOUT, serve_command};
+use pliantdb_testkit::{NodeProcess, TIMEOUT, poll, serve_command};
 
 /// A `pliant-node` command with an empty environment.
 pub(crate) fn command() -> Command {
@@ -31,6 +33,13 @@ pub(crate) fn serve(data: &Path, arguments: &[&str]) -> Command {
 /// Runs a command to completion.
 pub(crate) fn run(arguments: &[&str]) -> Output {
     command().args(arguments).output().unwrap()
+}
+
+/// Writes a private master key file that repeats one hexadecimal byte, and returns its path.
+pub(crate) fn key_file(path: impl AsRef<Path>, byte: &str) -> String {
+    fs::write(&path, byte.repeat(32)).unwrap();
+    fs::set_permissions(&path, fs::Permissions::from_mode(0o400)).unwrap();
+    path.as_ref().display().to_string()
 }
 
 /// A running node and an HTTP client for it.
@@ -108,10 +117,10 @@ impl Node {
 
     /// Calls `run` while the node's thread `name` is suspended. Its other threads keep running.
     pub(crate) fn with_thread_suspended<T>(&self, name: &str, run: impl FnOnce() -> T) -> T {
-        let threads = std::fs::read_dir(format!("/proc/{}/task", self.pid())).unwrap();
+        let threads = fs::read_dir(format!("/proc/{}/task", self.pid())).unwrap();
         let mut threads = threads.map(|thread| thread.unwrap().path());
         let thread = threads.find(|thread| {
-            let comm = std::fs::read_to_string(thread.join("comm"));
+            let comm = fs::read_to_string(thread.join("comm"));
             comm.is_ok_and(|comm| comm.trim() == name)
         });
         let id = thread.as_ref().unwrap().file_name().unwrap().to_str().unwrap();
@@ -155,15 +164,11 @@ impl Node {
 
     /// Waits until the metrics contain this exact line.
     pub(crate) fn wait_for_metric(&self, line: &str) {
-        let start = Instant::now();
-        loop {
-            let metrics = self.admin_get("/metrics", &[]).body;
-            if metrics.lines().any(|found| found == line) {
-                return;
-            }
-            assert!(start.elapsed() < TIMEOUT, "{line} is not among {metrics}");
-            std::thread::sleep(Duration::from_millis(100));
-        }
+        let metrics = || self.admin_get("/metrics", &[]).body;
+        poll(TIMEOUT, Duration::from_millis(100), metrics, |metrics| {
+            metrics.lines().any(|found| found == line)
+        })
+        .unwrap_or_else(|metrics| panic!("{line} is not among {metrics}"));
     }
 
     pub(crate) fn admin_get(&self, path: &str, headers: &[(&str, &str)]) -> HttpResponse {

@@ -1,14 +1,13 @@
 //! Nodes that would protect the cluster's data less than its members do.
 
-use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt;
+use std::fs;
 
 use pliantdb_conformance::ports::reserved_address;
 use pliantdb_testkit::cluster::{Join, MemberConfig};
 
 use super::cli::command_at;
 use super::nodes::{TestCluster, is_settled, names, status, token, until};
-use crate::node::{Node, serve};
+use crate::node::{Node, key_file, serve};
 use crate::queue::TOKEN;
 
 /// Starts `b` without further settings, and expects it to exit with this advice.
@@ -25,8 +24,7 @@ fn assert_refused(cluster: &TestCluster, seed: &Node, advice: &str) {
 fn node_without_a_master_key_joins_an_encrypted_cluster_only_if_allowed() {
     let cluster = TestCluster::new();
     let key = cluster.path("key");
-    fs::write(&key, "ab".repeat(32)).unwrap();
-    fs::set_permissions(&key, Permissions::from_mode(0o400)).unwrap();
+    key_file(&key, "ab");
     let a = cluster.start("a", &["--master-key-file", key.to_str().unwrap()]);
     assert_refused(&cluster, &a, "--allow-unencrypted");
     assert_eq!(names(&status(&a)), ["a"]);

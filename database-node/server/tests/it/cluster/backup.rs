@@ -1,7 +1,6 @@
 //! Backups of a cluster in which no node holds every database, and the admin routes of recovery.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Output;
 use std::sync::Arc;
@@ -18,7 +17,7 @@ use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::nodes::{EmbeddedCluster, TestCluster, embed_cluster, is_settled, names, send, token, until};
-use crate::node::{HttpResponse, Node, command, run};
+use crate::node::{HttpResponse, Node, command, key_file, run};
 
 const NAMES: [&str; 5] = ["node-0", "node-1", "node-2", "node-3", "node-4"];
 const DATABASES: usize = 7;
@@ -44,8 +43,7 @@ fn items(database: usize, round: usize) -> Vec<String> {
 async fn start() -> EmbeddedCluster {
     let root = tempfile::tempdir().unwrap();
     let (key, backups) = (root.path().join("key"), root.path().join("backups"));
-    fs::write(&key, "a1".repeat(32)).unwrap();
-    fs::set_permissions(&key, fs::Permissions::from_mode(0o400)).unwrap();
+    key_file(&key, "a1");
     // The test relies on where the replicas are.
     let cluster = embed_cluster(root, NAMES.len(), "Manual", move |mut inputs| {
         inputs.master_key_file = Some(key.clone());
@@ -192,8 +190,7 @@ fn nodes_with_different_master_keys_or_none_write_one_encrypted_backup() {
     let cluster = TestCluster::new();
     let path = |name: &str| cluster.path(name).display().to_string();
     let [first_key, second_key] = ["a1", "b2"].map(|byte| {
-        fs::write(path(byte), byte.repeat(32)).unwrap();
-        fs::set_permissions(path(byte), fs::Permissions::from_mode(0o400)).unwrap();
+        key_file(path(byte), byte);
         format!("--master-key-file={}", path(byte))
     });
     let (backups, data) = (path("backups"), path("restored"));

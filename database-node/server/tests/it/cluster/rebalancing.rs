@@ -1,13 +1,12 @@
 //! Rebalancing and placement on real nodes, through the admin API and the command line.
 
-use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
 use super::cli::{command_at, json, refused, text};
 use super::nodes::{TestCluster, is_settled, names, send, token, until};
-use crate::node::Node;
+use crate::node::{Node, key_file};
 
 fn until_rebalance(node: &Node, is_reached: impl Fn(&Value) -> bool) -> Value {
     let start = Instant::now();
@@ -298,8 +297,7 @@ fn a_balanced_cluster_warns_of_unequal_zones() {
 fn encrypted_shards_move_across_a_pause_under_writes_and_kills() {
     let cluster = TestCluster::new();
     let key = cluster.path("key");
-    std::fs::write(&key, "ab".repeat(32)).unwrap();
-    std::fs::set_permissions(&key, std::fs::Permissions::from_mode(0o400)).unwrap();
+    key_file(&key, "ab");
     let args = ["--master-key-file", key.to_str().unwrap()];
     let [a, _b, _c] = cluster.three_with(&args);
     text(&a, &["switch", "quorum"]);

@@ -1,35 +1,22 @@
 //! Clusters that got SIGKILL under load, while node 3 was behind. `e2e/write-killed-fixture` writes them.
 
 use std::collections::BTreeSet;
-use std::fmt::Debug;
-use std::time::Duration;
 
 use pliantdb_testkit::cluster::is_caught_up;
-use pliantdb_testkit::poll;
 use serde_json::{Value, json};
 
 use super::formats::Logs;
 use super::{BEARER, Fixture};
 use crate::node::Node;
+use crate::queue::eventually;
 
 /// The transactions that were acknowledged after node 3 had stopped, at least.
 const MISSED_WRITES: usize = 50;
 
-#[track_caller]
-fn wait_for<T: Debug>(read: impl FnMut() -> T, condition: impl Fn(&T) -> bool) -> T {
-    poll(
-        Duration::from_secs(120),
-        Duration::from_millis(100),
-        read,
-        condition,
-    )
-    .unwrap()
-}
-
 /// Reads the node's own replicas.
 fn read_locally(node: &Node, path: &str) -> Value {
     let read = || node.send("GET", path, &[BEARER, ("Consistency", "local")], "");
-    wait_for(read, |response| response.status == 200).json()
+    eventually(read, |response| response.status == 200).json()
 }
 
 /// The string bodies of a collection.
@@ -56,7 +43,7 @@ fn check_restart(name: &'static str) {
     assert!(acknowledged.len() > MISSED_WRITES);
     let (_addresses, mut nodes) = fixture.start_cluster();
     let status = || nodes[2].admin_get("/admin/v1/cluster", &[BEARER]).json();
-    wait_for(status, |status| is_caught_up(status, 0));
+    eventually(status, |status| is_caught_up(status, 0));
 
     // A transaction that was in flight may be present or not, but it is whole, and the same on every node.
     let read_bank = || {
@@ -64,7 +51,7 @@ fn check_restart(name: &'static str) {
             .each_ref()
             .map(|node| [bodies(node, "bank/debits"), bodies(node, "bank/credits")])
     };
-    let bank = wait_for(read_bank, |bank| {
+    let bank = eventually(read_bank, |bank| {
         bank.as_flattened().iter().all(|ids| *ids == bank[0][0])
     });
     assert_eq!(
@@ -75,7 +62,7 @@ fn check_restart(name: &'static str) {
         .map(|number| format!("page {number} ").repeat(1000))
         .collect();
     for node in &nodes {
-        wait_for(|| read_book(node) == pages, |is_whole| *is_whole);
+        eventually(|| read_book(node) == pages, |is_whole| *is_whole);
         assert!(bodies(node, "late/texts") == BTreeSet::from(["late ".repeat(60_000)]));
     }
 
@@ -88,7 +75,7 @@ fn check_restart(name: &'static str) {
     };
     let updates = Value::from_iter(bank[0][0].iter().flat_map(update)).to_string();
     let settle = || nodes[2].send("POST", "/v1/bank/_transaction", &[BEARER], &updates);
-    wait_for(settle, |response| response.status == 200);
+    eventually(settle, |response| response.status == 200);
 }
 
 /// In parts, because a listing has at most 4 MiB.

@@ -13,12 +13,12 @@ mod tenants;
 pub(crate) mod writes;
 
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
 use pliantdb_client::{Client, Connection, Options, StorageConnection};
 use serde_json::{Value, json};
 
 use crate::node::{HttpResponse, Node};
+use crate::queue::eventually;
 
 pub(crate) const SCHEMA: &str = include_str!("../../../../../examples/shop/schema.yaml");
 pub(crate) const NEXT_SCHEMA: &str = include_str!("../../../../../examples/shop/schema-v2.yaml");
@@ -42,15 +42,8 @@ pub(crate) fn apply(node: &Node, database: &str, source: &str) -> HttpResponse {
 }
 
 pub(crate) fn wait_for(node: &Node, database: &str, state: &str) {
-    let started = Instant::now();
-    loop {
-        let status = ok(node.get(&format!("/v1/{database}/_schema/status")));
-        if status["state"] == state {
-            return;
-        }
-        assert!(started.elapsed() < Duration::from_secs(120), "{status}");
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    let path = format!("/v1/{database}/_schema/status");
+    eventually(|| ok(node.get(&path)), |status| status["state"] == state);
 }
 
 /// Writes the sample data.

@@ -1,11 +1,8 @@
 //! Indexes in an encrypted store.
 
-use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt;
-
 use super::ok;
 use crate::cluster::nodes::TestCluster;
-use crate::node::{HttpResponse, Node};
+use crate::node::{HttpResponse, Node, key_file};
 
 fn apply(node: &Node, keys: &str) -> HttpResponse {
     let schema = format!(
@@ -27,8 +24,7 @@ collections:
 #[test]
 fn encrypted_store_puts_only_listed_fields_into_keys() {
     let cluster = TestCluster::new();
-    fs::write(cluster.path("key"), "ab".repeat(32)).unwrap();
-    fs::set_permissions(cluster.path("key"), Permissions::from_mode(0o400)).unwrap();
+    key_file(cluster.path("key"), "ab");
     let key = format!("--master-key-file={}", cluster.path("key").display());
     for node in [
         Node::start_with(&cluster.path("standalone"), &[&key]),

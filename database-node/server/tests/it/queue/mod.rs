@@ -7,8 +7,9 @@ pub(crate) mod schema_changes;
 mod tasks;
 
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use pliantdb_testkit::poll;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -100,16 +101,8 @@ pub(crate) fn submit(node: &Node, credentials: &str, path: &str, body: &str) -> 
 }
 
 #[track_caller]
-pub(crate) fn eventually<T: std::fmt::Debug>(read: impl Fn() -> T, holds: impl Fn(&T) -> bool) -> T {
-    let started = Instant::now();
-    loop {
-        let value = read();
-        if holds(&value) {
-            return value;
-        }
-        assert!(started.elapsed() < Duration::from_secs(120), "{value:?}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+pub(crate) fn eventually<T: std::fmt::Debug>(read: impl FnMut() -> T, holds: impl Fn(&T) -> bool) -> T {
+    poll(Duration::from_secs(120), Duration::from_millis(50), read, holds).expect("timed out")
 }
 
 #[track_caller]

@@ -1,7 +1,6 @@
 //! Existing data, damaged stores, wrong keys and unrecoverable times.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::Duration;
 
@@ -13,7 +12,7 @@ use super::{assert_not_served, between_writes, request, urls};
 use crate::cluster::nodes::{
     ProcessCluster, TestCluster, is_settled, names, start_cluster, start_cluster_in, token, until,
 };
-use crate::node::Node;
+use crate::node::{Node, key_file};
 
 #[test]
 fn restore_never_overwrites() {
@@ -129,8 +128,7 @@ fn standalone_node_refuses_a_restore() {
 
 fn master_key(store: &Store, byte: &str) -> String {
     let file = store.scratch(byte);
-    fs::write(&file, byte.repeat(32)).unwrap();
-    fs::set_permissions(&file, fs::Permissions::from_mode(0o400)).unwrap();
+    key_file(&file, byte);
     format!("--master-key-file={file}")
 }
 
