@@ -5,14 +5,13 @@ use std::time::Duration;
 
 use load::Failure;
 use load::http::Connection;
-use pliantdb_core::admin::shards::Shards;
 use pliantdb_core::admin::rebalance::{PlannerState, RebalanceStatus};
 use pliantdb_core::admin::shards::{ShardStatus, Shards};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-/// How long a request is retried, and how long the planner may take to merge shards.
+/// How long a request is retried.
 const TIMEOUT: Duration = Duration::from_secs(60);
 const BALANCE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 const BACKOFF: Duration = Duration::from_millis(200);
@@ -95,36 +94,6 @@ impl Admin {
         let path = format!("/shards?database={database}");
         let Shards { shards, .. } = serde_json::from_slice(&self.request("GET", &path, None).await?)?;
         Ok(shards)
-    }
-
-    /// The number of segments in all shards of a database; `None` until their leaders have reported them.
-    async fn segments(&self, database: &str) -> Result<Option<u16>, Failure> {
-        let path = format!("/shards?database={database}");
-        let Shards { shards, .. } = serde_json::from_slice(&self.request("GET", &path, None).await?)?;
-        Ok(shards.iter().map(|shard| shard.segments).sum())
-    }
-
-    /// Splits a database's widest shard. Returns when the shard map has changed.
-    pub async fn split(&self, database: &str) -> Result<(), Failure> {
-        let path = format!("/databases/{database}/shards/split");
-        self.request("POST", &path, Some(json!({}))).await.map(drop)
-    }
-
-    /// Lets the planner merge all shards of a database, and waits until it has also joined their segments.
-    pub async fn merge(&self, database: &str) -> Result<(), Failure> {
-        let path = format!("/databases/{database}/shards");
-        self.request("PUT", &path, Some(json!({"minimum": 1}))).await?;
-        let start = Instant::now();
-        loop {
-            let shards = self.shards(database).await?;
-            if shards.len() == 1 && self.segments(database).await? == Some(1) {
-                return Ok(());
-            }
-            if start.elapsed() > TIMEOUT {
-                return Err(format!("the shards of {database} were not merged: {shards:?}").into());
-            }
-            sleep(BACKOFF).await;
-        }
     }
 
     /// Permits a plan from now on.

@@ -40,7 +40,7 @@ const USAGE: &str = "usage: benchmarks nodes quorum PLIANT-NODE GO-PROGRAMS POST
      benchmarks nodes spread PLIANT-NODE [BASELINE-NODE], \
      benchmarks nodes regression PLIANT-NODE BASELINE-NODE, \
      benchmarks nodes windows PLIANT-NODE KUBECTL, \
-     or benchmarks nodes one-leader|failover|switch|stalls PLIANT-NODE";
+     or benchmarks nodes one-leader|failover|switch PLIANT-NODE";
 
 pub fn run(arguments: &[&str]) -> Result<(), Failure> {
     let (part, paths) = arguments.split_first().ok_or(USAGE)?;
@@ -62,7 +62,6 @@ pub fn run(arguments: &[&str]) -> Result<(), Failure> {
         ("application", &[node, go, mongod]) => {
             shards::application::run(&runtime, node, go, Some(mongod), directory)
         }
-        ("stalls", [node]) => shards::stalls::run(&runtime, node, directory),
         ("scale-out", [node, go, mongod]) => shards::scale_out::run(&runtime, node, go, mongod, directory),
         ("standalone-backup", [node, go, peer @ ..]) => {
             backup::run(&runtime, backup::Layout::Standalone, node, go, peer, directory)

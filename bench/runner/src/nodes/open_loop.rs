@@ -1,4 +1,4 @@
-//! Initial data, and foreground writes on a fixed schedule.
+//! Foreground writes on a fixed schedule.
 
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -7,49 +7,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use load::http::Connection;
-use load::{Failure, next_random, text};
+use load::{Failure, next_random};
 use pliantdb_core::sync::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use crate::nodes::clients::{KEYS, VALUE_BYTES};
-
-const TRANSACTION_BYTES: u64 = 256 << 10;
-/// The most documents in one transaction.
-const TRANSACTION_DOCUMENTS: u64 = 256;
 /// The most writes per second of one client.
 const CLIENT_RATE: u64 = 10;
 /// A write that takes longer has failed.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// Loads `bytes` of documents with random letters, through all nodes at once.
-pub async fn fill(
-    nodes: &[SocketAddr],
-    database: &str,
-    bytes: u64,
-    document_bytes: u64,
-) -> Result<(), Failure> {
-    let documents = bytes.div_ceil(document_bytes);
-    let batch = (TRANSACTION_BYTES / document_bytes).clamp(1, TRANSACTION_DOCUMENTS);
-    let stride = batch as usize * nodes.len();
-    let mut loaders = JoinSet::new();
-    for (loader, node) in (0..).zip(nodes.iter().copied()) {
-        let path = format!("/v1/{database}/_transaction");
-        loaders.spawn(async move {
-            let mut connection = Connection::open(node).await?;
-            for first in (loader * batch..documents).step_by(stride) {
-                let changes = (first..documents.min(first + batch)).map(|id| {
-                    let body = text(id, document_bytes as usize);
-                    format!(r#"{{"overwrite":{{"collection":"data","id":"{id:010}","body":"{body}"}}}}"#)
-                });
-                let body = format!("[{}]", changes.collect::<Vec<_>>().join(","));
-                connection.send("POST", &path, &body).await?;
-            }
-            Ok::<_, Failure>(())
-        });
-    }
-    loaders.join_all().await.into_iter().collect()
-}
 
 /// Makes the path and the body of a request from a random number.
 type Request = dyn Fn(u64) -> (String, String) + Send + Sync;
@@ -70,18 +36,6 @@ pub struct Writes {
 }
 
 impl Writers {
-    /// Overwrites random keys of the key-value store.
-    pub fn start(nodes: &[SocketAddr], database: &'static str, per_second: u64) -> Self {
-        Self::with_request(
-            nodes,
-            per_second,
-            Arc::new(move |random| {
-                let path = format!("/v1/{database}/_kv/bench/k{}", random % KEYS);
-                (path, format!("\"{}\"", text(random, VALUE_BYTES - 2)))
-            }),
-        )
-    }
-
     pub fn with_request(nodes: &[SocketAddr], per_second: u64, request: Arc<Request>) -> Self {
         Self::with_method(nodes, None, per_second, "PUT", request)
     }
@@ -137,12 +91,6 @@ impl Writers {
 }
 
 impl Writes {
-    /// The longest latency of the writes that were due in a period.
-    pub fn longest_ms(&self, period: &Range<Instant>) -> Option<f64> {
-        let within = self.latencies.iter().filter(|(due, _)| period.contains(due));
-        Some(within.map(|(_, latency)| *latency).max()?.as_secs_f64() * 1000.0)
-    }
-
     /// The 99th percentile of the writes that were due in a period.
     pub fn p99_ms(&self, period: &Range<Instant>) -> Option<f64> {
         self.p99_across_ms(std::slice::from_ref(period))

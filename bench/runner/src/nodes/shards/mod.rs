@@ -3,6 +3,5 @@
 pub mod application;
 pub mod database;
 pub mod scale_out;
-pub mod stalls;
 
 const BENCH: &str = "shards";
