@@ -7,7 +7,6 @@ use load::Failure;
 use load::http::Connection;
 use pliantdb_core::admin::rebalance::{PlannerState, RebalanceStatus};
 use pliantdb_core::admin::shards::{ShardStatus, Shards};
-use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
@@ -37,11 +36,7 @@ impl Admin {
         }
     }
 
-    async fn status(&self) -> Result<RebalanceStatus, Failure> {
-        self.status_as().await
-    }
-
-    pub async fn status_as<T: DeserializeOwned>(&self) -> Result<T, Failure> {
+    pub async fn status(&self) -> Result<RebalanceStatus, Failure> {
         Ok(serde_json::from_slice(
             &self.request("GET", "/rebalance", None).await?,
         )?)

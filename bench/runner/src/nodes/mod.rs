@@ -37,10 +37,9 @@ const USAGE: &str = "usage: benchmarks nodes quorum PLIANT-NODE GO-PROGRAMS POST
      benchmarks nodes documents|scale-out PLIANT-NODE GO-PROGRAMS MONGOD, \
      benchmarks nodes application PLIANT-NODE GO-PROGRAMS [MONGOD], \
      benchmarks nodes standalone-backup|sharded-backup PLIANT-NODE GO-PROGRAMS [MONGOD MONGO-TOOLS], \
-     benchmarks nodes spread PLIANT-NODE [BASELINE-NODE], \
      benchmarks nodes regression PLIANT-NODE BASELINE-NODE, \
      benchmarks nodes windows PLIANT-NODE KUBECTL, \
-     or benchmarks nodes one-leader|failover|switch PLIANT-NODE";
+     or benchmarks nodes one-leader|failover|switch|spread PLIANT-NODE";
 
 pub fn run(arguments: &[&str]) -> Result<(), Failure> {
     let (part, paths) = arguments.split_first().ok_or(USAGE)?;
@@ -54,8 +53,7 @@ pub fn run(arguments: &[&str]) -> Result<(), Failure> {
         ("one-leader", [node]) => throughput::one_leader(&runtime, node, directory),
         ("failover", [node]) => failover::run(&runtime, node, directory),
         ("switch", [node]) => switch::run(&runtime, node, directory),
-        ("spread", [node]) => rebalance::spread::run(&runtime, node, None, directory),
-        ("spread", &[node, baseline]) => rebalance::spread::run(&runtime, node, Some(baseline), directory),
+        ("spread", [node]) => rebalance::spread::run(&runtime, node, directory),
         ("windows", [node, kubectl]) => runtime.block_on(rebalance::windows::run(node, kubectl, directory)),
         ("regression", [node, baseline]) => return regression::run(&runtime, node, baseline, directory),
         ("application", [node, go]) => shards::application::run(&runtime, node, go, None, directory),

@@ -1,12 +1,9 @@
 //! The host's disk and loopback device.
 
-use std::io::{BufReader, Write};
-use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Instant;
 
-use load::{Failure, text};
+use load::Failure;
 
 use super::MIB;
 
@@ -44,22 +41,6 @@ pub fn disk_use(directories: &[PathBuf]) -> Result<Vec<u64>, Failure> {
     let table = String::from_utf8(Command::new("du").arg("-sm").args(directories).output()?.stdout)?;
     let rows = table.lines().filter_map(|line| line.split_once('\t'));
     rows.map(|(mib, _)| Ok(mib.parse()?)).collect()
-}
-
-/// The seconds to send `bytes` from memory over loopback TCP, write them to a file and sync it.
-pub fn plain_copy(directory: &Path, bytes: u64) -> Result<f64, Failure> {
-    let listener = TcpListener::bind("127.0.0.1:0")?;
-    let mut sender = TcpStream::connect(listener.local_addr()?)?;
-    let mut receiver = BufReader::with_capacity(MIB as usize, listener.accept()?.0);
-    let mut file = tempfile::tempfile_in(directory)?;
-    let (chunk, start) = (text(0, MIB as usize), Instant::now());
-    let sending = std::thread::spawn(move || {
-        (0..bytes.div_ceil(MIB)).try_for_each(|_| sender.write_all(chunk.as_bytes()))
-    });
-    std::io::copy(&mut receiver, &mut file)?;
-    file.sync_all()?;
-    sending.join().map_err(|_| "the sender panicked")??;
-    Ok(start.elapsed().as_secs_f64())
 }
 
 /// Sets the delay of the network emulator that `e2e/bench rebalance` starts.

@@ -5,9 +5,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use load::Failure;
-use pliantdb_core::admin::rebalance::Move;
-use serde::Deserialize;
-use serde_json::Value;
+use pliantdb_core::admin::rebalance::{Move, PlannerState, RebalanceStatus};
 use tokio::time::{Instant, sleep};
 
 use super::{MIB, POLL_INTERVAL, error_percent};
@@ -18,27 +16,6 @@ use crate::nodes::open_loop::Writers;
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 /// The longest wait for a plan, or for more bytes to move.
 const STALL_TIMEOUT: Duration = Duration::from_secs(300);
-
-/// A subset of the admin API's status, so that it parses for both the node and an older baseline.
-#[derive(Debug, Deserialize)]
-struct Status {
-    state: String,
-    message: String,
-    plan: Option<Plan>,
-    history: Vec<Plan>,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Plan {
-    id: u64,
-    bytes_total: u64,
-    bytes_moved: u64,
-    expected_seconds: u64,
-    remaining_seconds: u64,
-    nodes: Vec<Value>,
-    moves: Vec<Move>,
-}
 
 pub struct Progress {
     /// From the first permit until the state `Balanced`.
@@ -62,7 +39,7 @@ pub async fn announcement(cluster: &Cluster, admin: &Admin) -> Result<f64, Failu
     let start = Instant::now();
     loop {
         cluster.check_alive()?;
-        let status: Status = admin.status_as().await?;
+        let status = admin.status().await?;
         match &status.plan {
             Some(plan) if plan.nodes.len() == cluster.nodes().count() => {
                 return Ok(plan.expected_seconds as f64);
@@ -115,7 +92,7 @@ pub async fn balance(cluster: &Cluster, admin: &Admin, writers: &Writers) -> Res
                 (*bytes, last_progress) = (plan.bytes_moved, Instant::now());
             }
         }
-        if status.state == "Balanced" {
+        if status.state == PlannerState::Balanced {
             let plans = status.plan.iter().chain(&status.history);
             let permitted = plans.filter(|plan| bytes_by_plan.contains_key(&plan.id));
             break transferred_bytes(permitted.flat_map(|plan| &plan.moves));
@@ -158,10 +135,10 @@ impl<'p> Poller<'p> {
         }
     }
 
-    async fn poll(&mut self) -> Result<Status, Failure> {
+    async fn poll(&mut self) -> Result<RebalanceStatus, Failure> {
         sleep(POLL_INTERVAL).await;
         self.cluster.check_alive()?;
-        let status: Status = self.admin.status_as().await?;
+        let status = self.admin.status().await?;
         if self.reported.elapsed() >= REPORT_INTERVAL {
             let p99 = self.writers.recent_p99_ms(self.reported).unwrap_or(f64::NAN);
             let detail = status.plan.as_ref().map_or(status.message.clone(), |plan| {
@@ -169,7 +146,7 @@ impl<'p> Poller<'p> {
                 format!("{moved} of {total} MiB, {} s left", plan.remaining_seconds)
             });
             let seconds = self.start.elapsed().as_secs();
-            eprintln!("{seconds:>5} s  p99 {p99:>7.1} ms  {}: {detail}", status.state);
+            eprintln!("{seconds:>5} s  p99 {p99:>7.1} ms  {:?}: {detail}", status.state);
             self.reported = Instant::now();
         }
         Ok(status)

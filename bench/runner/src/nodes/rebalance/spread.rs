@@ -1,30 +1,24 @@
-//! Loads three nodes, then spreads the database to six under a steady write load. An optional baseline node runs the same
-//! job afterwards, as the peer.
+//! Loads three nodes, then spreads the database to six under a steady write load.
 
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use load::comparison::{cost_line, rate_line, round};
 use load::metric::Goal::{self, AtMost, Below};
 use load::metric::json_line;
 use load::{Failure, env_number};
-use serde_json::Value;
 use tokio::runtime::Runtime;
 use tokio::time::Instant;
 
-use self::Target::{Bound, Cost, Rate};
 use super::dataset::Dataset;
 use super::import::{check_count, import, peak_rss_mib};
-use super::progress::{self, Progress};
-use super::{BENCH, MIB, error_percent, host, positive};
+use super::{BENCH, MIB, error_percent, host, positive, progress};
 use crate::nodes::admin::Admin;
 use crate::nodes::cluster::{Cluster, Mode};
 use crate::nodes::open_loop::Writers;
 use crate::nodes::profile::{Profile, Role, Usage};
 
-const BASELINE: &str = "baseline node";
 const SOURCES: usize = 3;
 /// The writes alone may keep compaction busy.
 const MAX_WARM_UPS: usize = 12;
@@ -40,24 +34,9 @@ struct Config {
     delay_ms: Option<u64>,
 }
 
-#[derive(Clone, Copy)]
-enum Target {
-    /// A goal for the value itself.
-    Bound(Goal),
-    /// Less is better. The goal is for the baseline's value divided by the node's.
-    Cost(Option<f64>),
-    /// More is better.
-    Rate,
-}
+type Figure = (&'static str, f64, Goal);
 
-type Figure = (&'static str, f64, Target);
-
-pub fn run(
-    runtime: &Runtime,
-    node: &Path,
-    baseline: Option<&Path>,
-    directory: &Path,
-) -> Result<Vec<String>, Failure> {
+pub fn run(runtime: &Runtime, node: &Path, directory: &Path) -> Result<Vec<String>, Failure> {
     let optional = |variable, unit| env_number(variable, 0).map(|value| (value > 0).then_some(value * unit));
     let config = Config {
         bytes: positive("REBALANCE_MIB", 2048)? * MIB,
@@ -69,39 +48,25 @@ pub fn run(
     };
     // Up to four and a half compressed copies, and their compactions.
     host::check_free_space(directory, config.bytes, 4)?;
-    let measure = |program| runtime.block_on(contender(&config, program, directory));
-    let ours = measure(node)?;
-    // The baseline can fail under this load, which must not lose these figures.
-    for (name, value, _) in &ours {
-        eprintln!("{name}: {}", round(*value));
-    }
-    let theirs = baseline.map(measure).transpose()?.unwrap_or_default();
-    let lines = ours.into_iter().enumerate();
-    Ok(lines
-        .filter_map(|(index, figure)| line(figure, theirs.get(index).map(|peer| peer.1)))
-        .collect())
-}
-
-async fn contender(config: &Config, program: &Path, directory: &Path) -> Result<Vec<Figure>, Failure> {
-    eprintln!("rebalance: starting {}", program.display());
     if config.delay_ms.is_some() {
         host::set_round_trip(0)?;
     }
-    let data = tempfile::tempdir_in(directory)?;
-    let mut cluster = Cluster::with_memory_limit(program, data.path(), Mode::Quorum, config.memory_limit)?;
-    let outcome = load_and_spread(config, &mut cluster, program, &directory.join("orders.jsonl")).await;
+    let mut cluster = Cluster::with_memory_limit(
+        node,
+        &directory.join("pliantdb"),
+        Mode::Quorum,
+        config.memory_limit,
+    )?;
+    let outcome = runtime.block_on(load_and_spread(
+        &config,
+        &mut cluster,
+        node,
+        &directory.join("orders.jsonl"),
+    ));
     // A dead node explains any other error.
     cluster.check_alive()?;
-    let (mut figures, moved) = outcome?;
-    drop((cluster, data));
-    eprintln!("rebalance: copying as many bytes over loopback");
-    let copy = host::plain_copy(directory, moved.bytes)?;
-    figures.push((
-        "duration_over_plain_copy",
-        seconds(&moved.period) / copy,
-        Cost(None),
-    ));
-    Ok(figures)
+    let line = |(name, value, goal): Figure| json_line(BENCH, &format!("spread.{name}"), &[value], goal);
+    Ok(outcome?.into_iter().filter_map(line).collect())
 }
 
 async fn load_and_spread(
@@ -109,24 +74,19 @@ async fn load_and_spread(
     cluster: &mut Cluster,
     program: &Path,
     file: &Path,
-) -> Result<(Vec<Figure>, Progress), Failure> {
+) -> Result<Vec<Figure>, Failure> {
     let admin = Admin::new(cluster.admin()?);
     admin.require_permits(config.bandwidth).await?;
     let dataset = Arc::new(Dataset::new(config.bytes));
     dataset.write(file)?;
-    let loaded = import(cluster, program, file).await?;
+    import(cluster, program, file)?;
     std::fs::remove_file(file)?;
     config.delay_ms.map(host::set_round_trip).transpose()?;
 
-    let (mut figures, moved) = spread(config, cluster, &admin, Arc::clone(&dataset)).await?;
-    figures.extend([
-        ("load_s", loaded.seconds, Cost(Some(3.0))),
-        ("load_written_per_byte", loaded.written_per_byte, Cost(None)),
-        ("load_peak_rss_mib", loaded.peak_rss_mib, Cost(None)),
-        ("peak_rss_mib", peak_rss_mib(cluster)?, Cost(None)),
-        ("count_s", check_count(cluster, &dataset).await?, Cost(None)),
-    ]);
-    Ok((figures, moved))
+    let mut figures = spread(config, cluster, &admin, Arc::clone(&dataset)).await?;
+    figures.push(("peak_rss_mib", peak_rss_mib(cluster)?, Goal::None));
+    check_count(cluster, &dataset).await?;
+    Ok(figures)
 }
 
 async fn spread(
@@ -134,7 +94,7 @@ async fn spread(
     cluster: &mut Cluster,
     admin: &Admin,
     dataset: Arc<Dataset>,
-) -> Result<(Vec<Figure>, Progress), Failure> {
+) -> Result<Vec<Figure>, Failure> {
     let sources = cluster.data_directories();
     let addresses: Vec<_> = cluster.http().into_iter().map(|(_, address)| address).collect();
     let request = Arc::new(move |random| dataset.overwrite(random));
@@ -190,22 +150,21 @@ async fn spread(
     let by_targets = |nodes: &[Usage]| nodes[SOURCES..].iter().map(|node| node.disk_bytes).sum::<u64>();
     let written = (by_targets(&usage.end) - by_targets(&usage.start)) as f64 / moved.bytes as f64;
     let (error, midway_error) = (error_percent(duration, announced), moved.midway_error_percent);
-    let figures = vec![
-        ("moved_mib", mib, Bound(Goal::None)),
-        ("duration_s", duration, Cost(None)),
-        ("moved_mib_per_s", mib / duration, Rate),
-        ("announced_s", announced, Bound(Goal::None)),
-        ("announced_error_percent", error, Bound(AtMost(30.0))),
-        ("midway_error_percent", midway_error, Bound(AtMost(30.0))),
-        ("p99_at_rest_ms", at_rest, Cost(None)),
-        ("p99_during_move_ms", during_move, Cost(None)),
-        ("p99_factor", during_move / at_rest, Bound(Below(2.0))),
-        ("failed_writes", writes.failed as f64, Bound(AtMost(0.0))),
-        ("cpu_s_per_gib", cpu, Cost(Some(4.0))),
-        ("targets_written_per_byte", written, Bound(AtMost(1.5))),
-        ("sources_disk_after_over_before", disk_ratio, Cost(None)),
-    ];
-    Ok((figures, moved))
+    Ok(vec![
+        ("moved_mib", mib, Goal::None),
+        ("duration_s", duration, Goal::None),
+        ("moved_mib_per_s", mib / duration, Goal::None),
+        ("announced_s", announced, Goal::None),
+        ("announced_error_percent", error, AtMost(30.0)),
+        ("midway_error_percent", midway_error, AtMost(30.0)),
+        ("p99_at_rest_ms", at_rest, Goal::None),
+        ("p99_during_move_ms", during_move, Goal::None),
+        ("p99_factor", during_move / at_rest, Below(2.0)),
+        ("failed_writes", writes.failed as f64, AtMost(0.0)),
+        ("cpu_s_per_gib", cpu, Goal::None),
+        ("targets_written_per_byte", written, AtMost(1.5)),
+        ("sources_disk_after_over_before", disk_ratio, Goal::None),
+    ])
 }
 
 /// Prints and returns the CPU seconds beyond the rate at rest. The move took `rest_periods` times as long as the rest.
@@ -232,18 +191,4 @@ fn extra_cpu_per_gib(
 
 fn seconds(period: &Range<Instant>) -> f64 {
     (period.end - period.start).as_secs_f64()
-}
-
-fn line((name, value, target): Figure, peer: Option<f64>) -> Option<String> {
-    let metric = format!("spread.{name}");
-    let goal = match (target, peer) {
-        (Cost(goal), Some(peer)) => return cost_line(BENCH, &metric, BASELINE, &[(value, peer)], goal),
-        (Rate, Some(peer)) => return rate_line(BENCH, &metric, BASELINE, &[(value, peer)], None),
-        (Bound(goal), _) => goal,
-        (_, None) => Goal::None,
-    };
-    let mut line: Value = json_line(BENCH, &metric, &[value], goal)?.parse().ok()?;
-    line["peer"] = peer.map(round).into();
-    line["peer_name"] = peer.map(|_| BASELINE).into();
-    Some(line.to_string())
 }
