@@ -134,9 +134,7 @@ fn account_requests_require_administer_permission() {
         ("DELETE", "/v1/_users/x", Value::Null),
     ] {
         send(&node, "", method, path, &body).problem(401, "unauthorized");
-        let denied = send(&node, &non_admin, method, path, &body).problem(403, "denied");
-        let detail = denied["detail"].as_str().unwrap();
-        assert!(detail.contains("administer on server"), "{detail}");
+        send(&node, &non_admin, method, path, &body).explains(403, "denied", "administer on server");
         let allowed = ok(send(&node, &admin_only, method, path, &body));
         assert!(
             !allowed.body.contains("argon2"),
@@ -288,11 +286,10 @@ fn invalid_role_requests_are_rejected() {
     let folder = tempfile::tempdir().unwrap();
     let (node, root) = start(&folder.path().join("data"));
     let set = |name: &str, body: Value| send(&node, &root, "PUT", &format!("/v1/_roles/{name}"), &body);
-    let wrong =
-        set("clerk", json!({ "permissions": ["reed on database shop"] })).problem(400, "invalid-value");
-    assert!(
-        wrong["detail"].as_str().unwrap().contains("read, write"),
-        "{wrong}"
+    set("clerk", json!({ "permissions": ["reed on database shop"] })).explains(
+        400,
+        "invalid-value",
+        "read, write",
     );
     set("clerk", json!({ "permission": [] })).problem(400, "invalid-value");
     set("_x", json!({ "permissions": [] })).problem(400, "invalid-value");
@@ -323,10 +320,10 @@ fn invalid_role_requests_are_rejected() {
         "/v1/_users/ada",
         &json!({ "roles": ["clerk"] }),
     ));
-    let in_use = send(&node, &root, "DELETE", "/v1/_roles/clerk", &Value::Null).problem(409, "role-in-use");
-    assert!(
-        in_use["detail"].as_str().unwrap().contains("the user \"ada\""),
-        "{in_use}"
+    send(&node, &root, "DELETE", "/v1/_roles/clerk", &Value::Null).explains(
+        409,
+        "role-in-use",
+        "the user \"ada\"",
     );
     send(&node, &root, "DELETE", "/v1/_roles/none", &Value::Null).problem(404, "unknown-role");
     send(&node, &root, "DELETE", "/v1/_users/none", &Value::Null).problem(404, "unknown-user");
@@ -346,14 +343,8 @@ fn unauthenticated_requests_use_anonymous_role() {
         (&me["name"], &me["permissions"]),
         (&"anonymous".into(), &json!(["call on api shop/search"]))
     );
-    let denied = node.get("/v1/_users").problem(401, "unauthorized");
-    assert!(
-        denied["detail"]
-            .as_str()
-            .unwrap()
-            .contains("administer on server"),
-        "{denied}"
-    );
+    node.get("/v1/_users")
+        .explains(401, "unauthorized", "administer on server");
     ok(send(&node, &root, "DELETE", "/v1/_roles/anonymous", &Value::Null));
     node.get("/v1/_whoami").problem(401, "unauthorized");
 }

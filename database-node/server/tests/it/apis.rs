@@ -34,13 +34,9 @@ fn reports_api_errors_and_survives_panics() {
         ("a=1&b=2&note=36", "expected a string"),
         ("a=x&b=1", "expected i64"),
     ] {
-        let problem = server
+        server
             .get(&format!("/api/add?{query}"))
-            .problem(422, "unfit-request");
-        assert!(
-            problem["detail"].as_str().unwrap().contains(expected),
-            "{problem}"
-        );
+            .explains(422, "unfit-request", expected);
     }
     server.get("/api/add?a=1&a=2").invalid("query", "a");
     server.send("POST", "/api/add", "{").problem(400, "invalid-json");

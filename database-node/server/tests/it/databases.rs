@@ -63,8 +63,7 @@ fn invalid_create_requests_are_rejected() {
     with_view("{\"collection\": \"c\", \"name\": \"v\", \"version\": -1}").invalid("views[0].version", "-1");
     with_view("{\"collection\": \"c\", \"name\": \"v\", \"policy\": \"x\"}").invalid("views[0].policy", "x");
     let unknown = with_view("{\"collection\": \"c\", \"name\": \"v\"}");
-    let detail = unknown.problem(422, "unfit-request")["detail"].to_string();
-    assert!(detail.contains("does not have the code"), "{detail}");
+    unknown.explains(422, "unfit-request", "does not have the code");
     node.put("/v1/default/_schema", "").invalid("schema", "");
     assert_eq!(
         node.get("/v1").json()["databases"],

@@ -74,11 +74,7 @@ fn refusals_leave_the_document_unchanged() {
     let stale = patch(&node, &if_match, r#"{"b":2}"#).problem(412, "precondition-failed");
     assert_eq!(stale["currentRevision"], new.json()["revision"]);
 
-    let too_large = patch(&node, &[], &large("second")).problem(422, "unfit-request");
-    assert!(
-        too_large["detail"].to_string().contains("maxBodySize"),
-        "{too_large}"
-    );
+    patch(&node, &[], &large("second")).explains(422, "unfit-request", "maxBodySize");
     patch(&node, &[], "{").problem(400, "invalid-json");
     patch(&node, &[("If-None-Match", "*")], "{}").invalid("If-None-Match", "*");
     let operations = r#"[{"op": "remove", "path": "/b"}]"#;

@@ -112,6 +112,13 @@ impl HttpResponse {
         );
     }
 
+    /// Asserts a problem document of this status and type, whose detail contains `part`.
+    #[track_caller]
+    pub fn explains(&self, status: u16, name: &str, part: &str) {
+        let problem = self.problem(status, name);
+        assert!(problem["detail"].as_str().unwrap().contains(part), "{problem}");
+    }
+
     /// Asserts a problem document of this status and type, and returns it.
     pub fn problem(&self, status: u16, name: &str) -> Value {
         assert_eq!(self.status, status, "{}", self.body);

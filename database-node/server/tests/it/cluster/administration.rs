@@ -89,19 +89,8 @@ fn join_token_is_single_use() {
     let path = format!("{ADMIN}/join-tokens");
     let create_token = |body: &str| a.admin_send("POST", &path, &[], body);
     create_token(r#"{"lifetime": "soon"}"#).invalid("lifetime", "soon");
-    let long = create_token(r#"{"lifetime": "200h"}"#).problem(409, "refused");
-    assert!(
-        long["detail"]
-            .as_str()
-            .unwrap()
-            .contains("must be positive and at most"),
-        "{long}"
-    );
-    let unknown = create_token(r#"{"lifetimes": "1h"}"#).problem(400, "invalid-value");
-    assert!(
-        unknown["detail"].as_str().unwrap().contains("`lifetime`"),
-        "{unknown}"
-    );
+    create_token(r#"{"lifetime": "200h"}"#).explains(409, "refused", "must be positive and at most");
+    create_token(r#"{"lifetimes": "1h"}"#).explains(400, "invalid-value", "`lifetime`");
 }
 
 #[test]
@@ -119,42 +108,20 @@ fn switches_mode_then_drains_and_removes_node() {
     until(&c, is_quorum);
     let again = send(&c, "PUT", "/mode", &json!({"mode": "Quorum"}));
     assert_eq!((again.status, again.json()), (200, json!({"switch": null})));
-    let refused = send(&b, "POST", "/nodes/c/drain", &Value::Null).problem(409, "refused");
-    assert!(
-        refused["detail"]
-            .as_str()
-            .unwrap()
-            .contains("needs 3 active nodes"),
-        "{refused}"
-    );
-    let refused = send(&b, "POST", "/promote", &json!({"node": "c"})).problem(409, "refused");
-    assert!(
-        refused["detail"].as_str().unwrap().contains("quorum mode"),
-        "{refused}"
-    );
+    send(&b, "POST", "/nodes/c/drain", &Value::Null).explains(409, "refused", "needs 3 active nodes");
+    send(&b, "POST", "/promote", &json!({"node": "c"})).explains(409, "refused", "quorum mode");
 
     // Switch back, with a different leader.
     let back = send(&b, "PUT", "/mode", &json!({"mode": "OneLeader", "leader": "b"}));
     assert_eq!(back.status, 202, "{}", back.body);
     until(&a, |status| status["leader"] == "b" && is_settled(status));
-    let refused = send(&a, "DELETE", "/nodes/b", &Value::Null).problem(409, "refused");
-    assert!(
-        refused["detail"]
-            .as_str()
-            .unwrap()
-            .contains("n2 (b) is the leader"),
-        "{refused}"
-    );
+    send(&a, "DELETE", "/nodes/b", &Value::Null).explains(409, "refused", "n2 (b) is the leader");
     let promoted = send(&a, "POST", "/promote", &json!({"node": "a"}));
     assert_eq!(promoted.status, 202, "{}", promoted.body);
     until(&a, |status| status["leader"] == "a" && is_settled(status));
 
     // A node can be removed only after it has drained.
-    let refused = send(&a, "DELETE", "/nodes/c", &Value::Null).problem(409, "refused");
-    assert!(
-        refused["detail"].as_str().unwrap().contains("drain it first"),
-        "{refused}"
-    );
+    send(&a, "DELETE", "/nodes/c", &Value::Null).explains(409, "refused", "drain it first");
     for (path, state) in [
         ("drain", "Draining"),
         ("undrain", "Active"),
@@ -186,11 +153,10 @@ fn stuck_switch_can_be_aborted() {
         (&json!("Quorum"), &json!("OneLeader"))
     );
     // The switch is stuck waiting for the dead node.
-    let other =
-        send(&a, "PUT", "/mode", &json!({"mode": "OneLeader", "leader": "b"})).problem(409, "refused");
-    assert!(
-        other["detail"].as_str().unwrap().contains("is in progress"),
-        "{other}"
+    send(&a, "PUT", "/mode", &json!({"mode": "OneLeader", "leader": "b"})).explains(
+        409,
+        "refused",
+        "is in progress",
     );
     assert_eq!(
         send(&b, "PUT", "/mode", &json!({"mode": "OneLeader"})).status,
@@ -214,11 +180,7 @@ fn stuck_switch_can_be_aborted() {
     until(&b, |status| {
         node(status, "c")["silentSeconds"].as_f64() > Some(16.0)
     });
-    let refused = to_quorum().problem(409, "refused");
-    assert!(
-        refused["detail"].as_str().unwrap().contains("c is unreachable"),
-        "{refused}"
-    );
+    to_quorum().explains(409, "refused", "c is unreachable");
     assert_eq!(send(&b, "DELETE", "/nodes/c?lost=true", &Value::Null).status, 204);
     let status = until(&a, is_settled);
     assert_eq!(names(&status), ["a", "b"]);
@@ -255,14 +217,7 @@ fn forced_promotion_requires_explicit_confirmation() {
             }
             // Nothing was stored yet, so the survivors can get a leader without force.
             409 => {
-                let refused = forced.problem(409, "refused");
-                assert!(
-                    refused["detail"]
-                        .as_str()
-                        .unwrap()
-                        .contains("promote without force"),
-                    "{refused}"
-                );
+                forced.explains(409, "refused", "promote without force");
                 break;
             }
             // The request was forwarded to the dead leader.
@@ -283,11 +238,7 @@ fn unsafe_recovery_of_two_node_cluster() {
     let response = send(&b, "POST", "/promote", &without_recovery);
     // The request may have been forwarded to the dead leader.
     if response.status != 504 {
-        let undecided = response.problem(503, "undecided");
-        assert!(
-            undecided["detail"].as_str().unwrap().contains("unsafeRecovery"),
-            "{undecided}"
-        );
+        response.explains(503, "undecided", "unsafeRecovery");
     }
     let promotion = json!({"node": "b", "force": true, "oldLeaderIsGone": true, "unsafeRecovery": true});
     let start = std::time::Instant::now();
@@ -311,13 +262,10 @@ fn impossible_requests_are_rejected_with_reason() {
     let cluster = TestCluster::new();
     let a = cluster.start("a", &[]);
     until(&a, |status| status["supervised"] == true);
-    let too_few = send(&a, "PUT", "/mode", &json!({"mode": "Quorum"})).problem(409, "refused");
-    assert!(
-        too_few["detail"]
-            .as_str()
-            .unwrap()
-            .contains("quorum mode needs 3 active nodes, but would have 1"),
-        "{too_few}"
+    send(&a, "PUT", "/mode", &json!({"mode": "Quorum"})).explains(
+        409,
+        "refused",
+        "quorum mode needs 3 active nodes, but would have 1",
     );
     send(&a, "PUT", "/mode", &json!({"mode": "Quorum", "leader": "a"})).invalid("leader", "a");
     let unknown = send(&a, "POST", "/nodes/b/drain", &Value::Null).problem(404, "unknown-node");
@@ -362,11 +310,9 @@ fn impossible_requests_are_rejected_with_reason() {
 
     let standalone = tempfile::tempdir().unwrap();
     let standalone = Node::start(standalone.path());
-    let problem = standalone.admin_get(ADMIN, &[]).problem(409, "no-cluster");
-    assert!(
-        problem["detail"].as_str().unwrap().contains("--nodes-listen"),
-        "{problem}"
-    );
+    standalone
+        .admin_get(ADMIN, &[])
+        .explains(409, "no-cluster", "--nodes-listen");
     assert_eq!(
         standalone.get(ADMIN).status,
         404,

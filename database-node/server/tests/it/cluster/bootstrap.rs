@@ -95,18 +95,14 @@ fn address(member: &Node) -> String {
     node(&status, name)["address"].as_str().unwrap().to_owned()
 }
 
-fn detail(problem: &Value) -> &str {
-    problem["detail"].as_str().unwrap()
-}
-
 #[test]
 fn node_waits_for_bootstrap_request() {
     let hosts = Hosts::new();
     let mut a = hosts.start("a");
     assert!(!wait_until_pending(&a));
     assert_eq!(a.admin_get("/healthz", &[]).status, 200);
-    let ready = a.admin_get("/readyz", &[]).problem(503, "not-ready");
-    assert!(detail(&ready).contains("waiting for an instruction"), "{ready}");
+    a.admin_get("/readyz", &[])
+        .explains(503, "not-ready", "waiting for an instruction");
     a.admin_get("/metrics", &[]).problem(503, "starting");
     send(&a, "PUT", "/mode", &json!({"mode": "Quorum"})).problem(503, "starting");
 
@@ -124,12 +120,10 @@ fn node_waits_for_bootstrap_request() {
     assert!(!wait_until_pending(&a), "the node still waits");
 
     assert_eq!(request_bootstrap(&a, &[]).status, 202);
-    let again = request_bootstrap(&a, &[]).problem(409, "refused");
-    assert!(detail(&again).contains("this node"), "{again}");
+    request_bootstrap(&a, &[]).explains(409, "refused", "this node");
     a.wait_for_listeners();
     a.wait_until_ready();
-    let again = request_bootstrap(&a, &[]).problem(409, "refused");
-    assert!(detail(&again).contains("already part of a cluster"), "{again}");
+    request_bootstrap(&a, &[]).explains(409, "refused", "already part of a cluster");
     assert!(
         a.log().contains("bootstrap cluster"),
         "the bootstrap is in the audit log"
@@ -167,8 +161,8 @@ fn wiped_node_rejoins_after_removal() {
     assert!(!wait_until_pending(&b), "the node does not bootstrap by itself");
     assert_eq!(request_bootstrap(&b, &[&address(&a)]).status, 202);
     b.wait_for_log("cannot join the cluster");
-    let ready = b.admin_get("/readyz", &[]).problem(503, "not-ready");
-    assert!(detail(&ready).contains("is joining a cluster"), "{ready}");
+    b.admin_get("/readyz", &[])
+        .explains(503, "not-ready", "is joining a cluster");
     b.admin_get(ADMIN, &[]).problem(503, "starting");
     assert_eq!(send(&a, "DELETE", "/nodes/b?lost=true", &Value::Null).status, 204);
     b.wait_for_listeners();
@@ -185,8 +179,7 @@ fn standalone_data_blocks_join_and_survives_bootstrap() {
 
     let mut a = hosts.start("a");
     assert!(wait_until_pending(&a));
-    let refused = request_bootstrap(&a, &["127.0.0.1:1"]).problem(409, "refused");
-    assert!(detail(&refused).contains("would be lost"), "{refused}");
+    request_bootstrap(&a, &["127.0.0.1:1"]).explains(409, "refused", "would be lost");
     assert_eq!(request_bootstrap(&a, &[]).status, 202);
     a.wait_for_listeners();
     let bearer = format!("Bearer {TOKEN}");

@@ -23,9 +23,8 @@ fn not_ready_until_caught_up_with_leader() {
     assert_eq!(a.put("/v1/default/people/ada", "36").status, 201);
     a.signal(Signal::STOP);
     let b = cluster.start("b", &[]);
-    let ready = b.admin_get("/readyz", &[]).problem(503, "not-ready");
-    let detail = ready["detail"].as_str().unwrap();
-    assert!(detail.contains("still catching up"), "{ready}");
+    b.admin_get("/readyz", &[])
+        .explains(503, "not-ready", "still catching up");
     assert_eq!(
         status(&b)["node"],
         "b",

@@ -89,14 +89,7 @@ fn nodes_with_external_certificates_need_no_token() {
         names(status) == ["a", "b"] && is_settled(status)
     });
     assert!(!cluster.path("b").join("authority/authority.pem").exists());
-    let refused = send(&second, "POST", "/join-tokens", &json!({})).problem(409, "refused");
-    assert!(
-        refused["detail"]
-            .as_str()
-            .unwrap()
-            .contains("its own certificate"),
-        "{refused}"
-    );
+    send(&second, "POST", "/join-tokens", &json!({})).explains(409, "refused", "its own certificate");
     // A node with a certificate from another CA cannot join.
     let other = Authority::create(&folder.path().join("other"), "other", SystemTime::now()).unwrap();
     let foreign = certificate_flags(&other, &folder.path().join("foreign"));

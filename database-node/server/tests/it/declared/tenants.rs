@@ -170,11 +170,7 @@ fn idempotency_key_is_scoped_to_the_tenant_and_survives_a_new_token() {
             .node
             .send("POST", "/api/bank/pay", &headers, r#"{"amount": 1}"#)
     };
-    let problem = pay("order-1").problem(422, "unfit-request");
-    assert!(
-        problem["detail"].as_str().unwrap().contains("random UUID"),
-        "{problem}"
-    );
+    pay("order-1").explains(422, "unfit-request", "random UUID");
     ok(pay("7d444840-9dc0-41d1-b245-5ffdce74fad2"));
 }
 

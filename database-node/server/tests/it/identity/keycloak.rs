@@ -94,7 +94,6 @@ fn recipe_accepts_only_the_access_tokens_of_its_client() {
         ("app", "refresh_token", "kid"),
     ] {
         let token = sign_in(&issuer, client, "ada", kind);
-        let problem = send_as(&node, &token, "GET /mine", "").problem(401, "unauthorized");
-        assert!(problem["detail"].as_str().unwrap().contains(reason), "{problem}");
+        send_as(&node, &token, "GET /mine", "").explains(401, "unauthorized", reason);
     }
 }

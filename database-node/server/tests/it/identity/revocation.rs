@@ -261,8 +261,7 @@ fn cut_off_node_refuses_a_key_after_five_minutes() {
     await_status(&a, &key, 200);
     await_status(&a, &key, 503);
     let refused = send_as(&a, &format!("Bearer {key}"), "GET /v1/_whoami", "");
-    let detail = refused.problem(503, "unavailable")["detail"].to_string();
-    assert!(detail.contains("has not reached the meta leader"), "{detail}");
+    refused.explains(503, "unavailable", "has not reached the meta leader");
     assert_eq!(refused.header("retry-after"), "1");
     // The node still serves other credentials.
     assert_eq!(a.admin_get("/readyz", &[]).status, 200);

@@ -120,13 +120,12 @@ fn functions_are_transactional_and_confined() {
         ("short", "loop", "timeout of 1s"),
         ("short", "sleep", "timeout of 1s"),
     ] {
-        let problem = send(
+        send(
             &node,
             &format!("POST /{endpoint}"),
             &json!({"action": action}).to_string(),
         )
-        .problem(500, "task-dead");
-        assert!(problem["detail"].as_str().unwrap().contains(reason), "{problem}");
+        .explains(500, "task-dead", reason);
     }
     let dead = cli(&node, &["tasks", "list", "--state", "dead"]).unwrap();
     assert_eq!(
@@ -182,11 +181,7 @@ fn verbose_function_succeeds_and_keeps_its_panic_message() {
     deploy_probe(&node, &processes);
     let verbose = |panic: &str| send(&node, "POST /probe", &parameters("verbose", panic));
     assert_eq!(ok(verbose(""))["items"], json!([true]));
-    let problem = verbose("out of stock").problem(500, "task-dead");
-    assert!(
-        problem["detail"].as_str().unwrap().contains("out of stock"),
-        "{problem}"
-    );
+    verbose("out of stock").explains(500, "task-dead", "out of stock");
 }
 
 #[test]

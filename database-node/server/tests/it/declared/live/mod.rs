@@ -220,8 +220,7 @@ fn a_stream_follows_schema_changes_until_its_endpoint_is_gone() {
 #[test]
 fn errors_before_the_first_result_are_http_errors() {
     let (_processes, node) = start(&[]);
-    let problem = refusal(&node, ADMIN, "plain").problem(406, "not-live");
-    assert!(problem["detail"].as_str().unwrap().contains("live: true"));
+    refusal(&node, ADMIN, "plain").explains(406, "not-live", "live: true");
     let either = [("Authorization", ADMIN), ("Accept", "text/event-stream, */*")];
     assert_eq!(
         ok(node.send("GET", "/api/blog/plain", &either, ""))["items"][0]["id"],
@@ -241,8 +240,7 @@ fn errors_before_the_first_result_are_http_errors() {
 fn subscribers_have_their_own_connection_limit() {
     let (_processes, node) = start(&["--max-connections", "4"]);
     let mut subscribers = subscribe_to_posts(&node, 4);
-    let problem = refusal(&node, ADMIN, "posts").problem(503, "busy");
-    assert!(problem["detail"].as_str().unwrap().contains("4 live subscribers"));
+    refusal(&node, ADMIN, "posts").explains(503, "busy", "4 live subscribers");
     rename(&node, "Lovelace");
     assert_author(&mut subscribers, "Lovelace");
     subscribers.clear();
