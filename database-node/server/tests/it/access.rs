@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use crate::node::{Node, run};
+use crate::node::{Node, command, fail, run, serve};
 
 const TOKEN: &str = "correct-horse-battery-staple";
 
@@ -134,9 +134,7 @@ fn non_loopback_listener_requires_token() {
         (&["--listen", "[::]:0"], "listen is [::]:0"),
         (&["--admin-listen", "0.0.0.0:0"], "adminListen is 0.0.0.0:0"),
     ] {
-        let output = run(&[&["serve"], arguments].concat());
-        let error = String::from_utf8(output.stderr).unwrap();
-        assert_eq!(output.status.code(), Some(3), "{error}");
+        let error = fail(command().arg("serve").args(arguments), 3);
         for part in [setting, "tokenFile", "--token-file", "PLIANT_TOKEN_FILE"] {
             assert!(error.contains(part), "{part}: {error}");
         }
@@ -149,17 +147,10 @@ fn short_or_missing_token_file_is_rejected() {
     let folder = tempfile::tempdir().unwrap();
     for content in ["", "too-short"] {
         let file = token_file(folder.path(), content);
-        let output = run(&[
-            "serve",
-            "--listen",
-            "127.0.0.1:0",
-            "--admin-listen",
-            "127.0.0.1:0",
-            "--token-file",
-            &file,
-        ]);
-        let error = String::from_utf8(output.stderr).unwrap();
-        assert_eq!(output.status.code(), Some(1), "{error}");
+        let error = fail(
+            &mut serve(&folder.path().join("data"), &["--token-file", &file]),
+            1,
+        );
         assert!(
             error.contains("16 to 4096") && !error.contains("too-short"),
             "{error}"

@@ -5,15 +5,13 @@ use std::process::Output;
 
 use serde_json::Value;
 
-use crate::node::{Node, command, key_file, run};
+use crate::node::{Node, command, key_file, run, run_ok};
 
 const FIRST: &str = "20200101T020000Z-first";
 
 #[track_caller]
 fn json(arguments: &[&str]) -> Value {
-    let output = run(&[arguments, &["--output", "json"]].concat());
-    assert!(output.status.success(), "{output:?}");
-    serde_json::from_slice(&output.stdout).unwrap()
+    serde_json::from_str(&run_ok(&[arguments, &["--output", "json"]].concat())).unwrap()
 }
 
 #[track_caller]
@@ -99,8 +97,7 @@ fn download_needs_an_administrator_and_does_not_delay_shutdown() {
     );
     let send = |token: &str, method: &str, path: &str, body: &str| {
         let authorization = format!("Bearer {token}");
-        let headers = [("authorization", authorization.as_str())];
-        crate::node::http_request(&crate::node::agent(), node.admin, method, path, &headers, body).unwrap()
+        node.admin_send(method, path, &[("authorization", &authorization)], body)
     };
     let role = send(
         TOKEN,
@@ -181,16 +178,7 @@ fn restore_deletes_revoked_keys() {
     fs::write(&token, TOKEN).unwrap();
     let send = |node: &Node, token: &str, method: &str, body: &str| {
         let authorization = format!("Bearer {token}");
-        let headers = [("authorization", authorization.as_str())];
-        crate::node::http_request(
-            &crate::node::agent(),
-            node.admin,
-            method,
-            "/v1/_keys",
-            &headers,
-            body,
-        )
-        .unwrap()
+        node.admin_send(method, path, &[("authorization", &authorization)], body)
     };
     let mut node = Node::start_with(data.as_ref(), &["--token-file", &token]);
     let keys = ["leaked", "retried", "kept"].map(|name| {

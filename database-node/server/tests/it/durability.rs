@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use crate::node::{Node, command};
+use crate::node::{Node, serve};
 
 /// What the node acknowledged: the ETag of each document, or `None` when it was deleted.
 type Acknowledged = BTreeMap<String, Option<String>>;
@@ -100,23 +100,14 @@ fn survives_sigterm_under_load() {
 fn failed_write_exits_and_restart_recovers_acknowledged_writes() {
     let data = tempfile::tempdir().unwrap();
     drop(Node::start(data.path()));
-    let node = command();
+    let node = serve(data.path(), &[]);
     let mut limited = std::process::Command::new("sh");
     limited
         .env_clear()
         // The unit is 512 or 1024 bytes, depending on the shell. With SIGXFSZ ignored, the write returns an error.
         .args(["-c", "trap '' XFSZ; ulimit -f 1000; exec \"$0\" \"$@\""])
         .arg(node.get_program())
-        .args(["serve", "--log-format", "json", "--data"])
-        .arg(data.path())
-        .args([
-            "--listen",
-            "127.0.0.1:0",
-            "--quic-listen",
-            "127.0.0.1:0",
-            "--admin-listen",
-            "127.0.0.1:0",
-        ]);
+        .args(node.get_args());
     let mut node = Node::spawn(limited);
     let body = |n: usize| format!("\"{n} {}\"", "x".repeat(20_000));
     let mut acknowledged = 0;

@@ -1,9 +1,9 @@
 //! Runs the getting-started page's server examples verbatim.
 
-use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
+use std::path::Path;
+use std::process::Command;
 
-use crate::node::Node;
+use crate::node::{Node, search_path, succeed};
 
 const PAGE: &str = include_str!("../../../../docs/getting-started.md");
 const RUST: &str = include_str!("../../../client/examples/quickstart.rs");
@@ -15,35 +15,17 @@ fn commands(marker: &str) -> &'static str {
     rest.split_once("```").unwrap().0
 }
 
-fn program(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_BIN_EXE_pliant-node"))
-        .parent()
-        .unwrap()
-        .join(name)
-}
-
-fn text(output: &Output) -> String {
-    let text = String::from_utf8_lossy(&output.stdout);
-    assert!(
-        output.status.success(),
-        "{text}\n{}",
-        String::from_utf8_lossy(&output.stderr)
-    );
-    text.into_owned()
-}
-
 #[test]
 fn curl_shell_and_rust_examples_share_one_database() {
     let folder = tempfile::tempdir().unwrap();
     let node = Node::start(&folder.path().join("data"));
     let url = node.quic_url();
     let bash = |commands: &str| {
-        let path = format!("{}:{}", program("").display(), std::env::var("PATH").unwrap());
         let mut bash = Command::new("bash");
         bash.args(["-euc", commands])
-            .env("PATH", path)
+            .env("PATH", search_path())
             .env("PLIANT_SERVER", &url);
-        text(&bash.current_dir(folder.path()).output().unwrap())
+        succeed(bash.current_dir(folder.path()))
     };
     let address = format!("localhost:{}", node.address.port());
     let curl = commands("curl")
@@ -58,7 +40,7 @@ fn curl_shell_and_rust_examples_share_one_database() {
         PAGE.contains(source),
         "the getting-started page's program differs from client/examples/quickstart.rs"
     );
-    let quickstart = program("examples/quickstart");
+    let quickstart = Path::new(env!("CARGO_BIN_EXE_pliant-node")).with_file_name("examples/quickstart");
     if !quickstart.exists() {
         let mut cargo = Command::new(env!("CARGO"));
         cargo.args([
@@ -69,14 +51,9 @@ fn curl_shell_and_rust_examples_share_one_database() {
             "--example",
             "quickstart",
         ]);
-        text(&cargo.output().unwrap());
+        succeed(&mut cargo);
     }
-    let listed = text(
-        &Command::new(quickstart)
-            .env("PLIANT_SERVER", &url)
-            .output()
-            .unwrap(),
-    );
+    let listed = succeed(Command::new(quickstart).env("PLIANT_SERVER", &url));
     for name in ["Ada", "Alan", "Grace"] {
         assert!(listed.contains(name), "{listed}");
     }

@@ -35,6 +35,42 @@ pub(crate) fn run(arguments: &[&str]) -> Output {
     command().args(arguments).output().unwrap()
 }
 
+/// Runs `pliant-node`, which must succeed, and returns its standard output.
+#[track_caller]
+pub(crate) fn run_ok(arguments: &[&str]) -> String {
+    succeed(command().args(arguments))
+}
+
+/// Runs a command that must succeed, and returns its standard output.
+#[track_caller]
+pub(crate) fn succeed(command: &mut Command) -> String {
+    String::from_utf8_lossy(&expect_exit(command, 0).stdout).into_owned()
+}
+
+/// Runs a command that must exit with `code`, and returns its standard error.
+#[track_caller]
+pub(crate) fn fail(command: &mut Command, code: i32) -> String {
+    String::from_utf8(expect_exit(command, code).stderr).unwrap()
+}
+
+#[track_caller]
+fn expect_exit(command: &mut Command, code: i32) -> Output {
+    let output = command.output().unwrap();
+    let [stdout, stderr] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+    assert_eq!(
+        output.status.code(),
+        Some(code),
+        "{command:?}\n{stdout}\n{stderr}"
+    );
+    output
+}
+
+/// A value of `PATH` with which a shell finds `pliant-node`.
+pub(crate) fn search_path() -> String {
+    let programs = Path::new(env!("CARGO_BIN_EXE_pliant-node")).parent().unwrap();
+    format!("{}:{}", programs.display(), std::env::var("PATH").unwrap())
+}
+
 /// Writes a private master key file that repeats one hexadecimal byte, and returns its path.
 pub(crate) fn key_file(path: impl AsRef<Path>, byte: &str) -> String {
     fs::write(&path, byte.repeat(32)).unwrap();

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::node::{Node, command, run};
+use crate::node::{Node, command, fail, run};
 
 /// Runs `serve`, which must fail with a one-line error and exit code 1 (or 3 for invalid settings).
 fn startup_error(data: &Path, arguments: &[&str]) -> String {
@@ -204,9 +204,7 @@ fn checks_and_explains_settings() {
     ] {
         assert!(help.contains(part), "{part}: {help}");
     }
-    let bad_flag = run(&["serve", "--max-body-size", "16MB"]);
-    let error = String::from_utf8(bad_flag.stderr).unwrap();
-    assert_eq!(bad_flag.status.code(), Some(3), "{error}");
+    let error = fail(command().args(["serve", "--max-body-size", "16MB"]), 3);
     assert!(error.contains("16MB") && error.contains("16Mi"), "{error}");
 }
 

@@ -2,21 +2,11 @@
 
 use std::process::{Command, Output};
 
-use super::{failed, ok};
-use crate::node::{Node, command};
+use super::{command_at, failed, ok, run_on};
+use crate::node::Node;
 
 const PASSWORD: &str = "correct horse battery";
 const OTHER: &str = "a staple and a battery";
-
-fn command_at(node: &Node, arguments: &[&str]) -> Command {
-    let mut command = command();
-    command
-        .args(["--output", "json"])
-        .args(arguments)
-        .args(["--server", &format!("pliant://{}", node.quic)])
-        .args(["--fingerprint", &node.fingerprint]);
-    command
-}
 
 #[test]
 fn users_roles_and_keys() {
@@ -104,12 +94,7 @@ fn users_roles_and_keys() {
     ok(&run(&mut root(&["user", "delete", "ada"])));
     ok(&run(&mut root(&["role", "delete", "clerk"])));
     failed(&run(&mut ada(&write, OTHER)), 5);
-    let on_directory = command()
-        .args(["--output", "json", "user", "list", "--data"])
-        .arg(data.path())
-        .output()
-        .unwrap();
-    failed(&on_directory, 3);
+    failed(&run_on(data.path(), &["user", "list"]), 3);
 
     let printed = String::from_utf8(outputs).unwrap() + &node.log();
     for secret in [PASSWORD, OTHER, &key] {

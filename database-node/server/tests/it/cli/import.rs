@@ -9,7 +9,7 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use super::{failed, json as lines, ok};
-use crate::node::{Node, command};
+use crate::node::{Node, command, succeed};
 
 /// A working directory with an empty database in `data`.
 pub(super) fn directory() -> TempDir {
@@ -189,13 +189,11 @@ fn export_prints_the_shell_arguments_that_import_the_same_documents() {
         );
         let mut shell = std::process::Command::new("/bin/sh");
         shell.env_clear().env("HOME", directory).current_dir(directory);
-        let output = shell
-            .args(["-c", &format!("\"$0\" {line} {server}")])
-            .arg(&program)
-            .output()
-            .unwrap();
-        assert!(output.status.success(), "{line}: {output:?}");
-        String::from_utf8(output.stdout).unwrap()
+        succeed(
+            shell
+                .args(["-c", &format!("\"$0\" {line} {server}")])
+                .arg(&program),
+        )
     };
     for (index, (documents, flags, extension)) in cases.into_iter().enumerate() {
         fs::write(directory.join("t.jsonl"), documents).unwrap();

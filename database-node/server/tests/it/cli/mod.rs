@@ -11,7 +11,7 @@ mod shell;
 mod transfer;
 
 use std::path::Path;
-use std::process::Output;
+use std::process::{Command, Output};
 
 use serde_json::Value;
 
@@ -19,15 +19,19 @@ use crate::node::{Node, command};
 
 const TOKEN: &str = "0123456789abcdef0123";
 
-/// Runs a command against a running node, with JSON output.
-fn run_at(node: &Node, arguments: &[&str]) -> Output {
-    command()
+/// A command against a running node, with JSON output.
+fn command_at(node: &Node, arguments: &[&str]) -> Command {
+    let mut command = command();
+    command
         .args(["--output", "json"])
         .args(arguments)
         .args(["--server", &format!("pliant://{}", node.quic)])
-        .args(["--fingerprint", &node.fingerprint])
-        .output()
-        .unwrap()
+        .args(["--fingerprint", &node.fingerprint]);
+    command
+}
+
+fn run_at(node: &Node, arguments: &[&str]) -> Output {
+    command_at(node, arguments).output().unwrap()
 }
 
 /// Runs a command on a data directory, with JSON output.

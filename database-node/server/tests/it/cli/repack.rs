@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::{TOKEN, failed, ok, run_on};
-use crate::node::{Node, agent, command, http_request};
+use crate::node::{Node, command};
 
 #[test]
 fn repack_needs_the_permission_to_administer_and_an_existing_database() {
@@ -13,15 +13,7 @@ fn repack_needs_the_permission_to_administer_and_an_existing_database() {
     let node = Node::start_with(&data, &["--token-file", token.to_str().unwrap()]);
     let send = |token: &str, method: &str, path: &str, body: &str| {
         let authorization = format!("Bearer {token}");
-        http_request(
-            &agent(),
-            node.admin,
-            method,
-            path,
-            &[("authorization", authorization.as_str())],
-            body,
-        )
-        .unwrap()
+        node.admin_send(method, path, &[("authorization", &authorization)], body)
     };
     let repack = |token: &str, database: &str| {
         command()

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::{failed, json as lines, ok, run_at, run_on};
-use crate::node::{Node, command};
+use crate::node::{Node, run_ok};
 
 const VERSION_1: &str = "
 version: 1
@@ -66,14 +66,13 @@ impl Shop {
 
     /// The standard output of a successful command in text format.
     fn text(&self, arguments: &[&str]) -> String {
-        let output = command()
-            .args(arguments)
-            .args(["--database", "shop", "--fingerprint", &self.node.fingerprint])
-            .args(["--server", &format!("pliant://{}", self.node.quic)])
-            .output()
-            .unwrap();
-        assert!(output.status.success(), "{output:?}");
-        String::from_utf8(output.stdout).unwrap()
+        run_ok(
+            &[
+                arguments,
+                &["--database", "shop", "--server", &self.node.quic_url()],
+            ]
+            .concat(),
+        )
     }
 
     fn schema(&self, subcommand: &str, source: &str) -> Output {

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::{failed, json as lines, ok, run_at, run_on};
-use crate::node::{Node, command, run};
+use crate::node::{Node, command, run, succeed};
 
 /// Runs shell commands against a node.
 fn shell(node: &Node, commands: &[&str]) -> std::process::Output {
@@ -221,15 +221,7 @@ fn script_stops_at_first_error_without_keep_going() {
 fn text_output_and_help() {
     let data = tempfile::tempdir().unwrap();
     Node::start(data.path()).stop();
-    let run = |line: &str| {
-        let output = command()
-            .args(["shell", "-c", line, "--data"])
-            .arg(data.path())
-            .output()
-            .unwrap();
-        assert!(output.status.success(), "{output:?}");
-        String::from_utf8(output.stdout).unwrap()
-    };
+    let run = |line: &str| succeed(command().args(["shell", "-c", line, "--data"]).arg(data.path()));
     assert!(run("put users 1 {\"a\":\n 1}").starts_with("created 1 at revision "));
     let listed = run("list users");
     let cells: Vec<_> = listed.trim_end().split('\t').collect();

@@ -1,9 +1,12 @@
 //! The cluster admin API.
 
+use pliantdb_conformance::ports::reserved_address;
+use pliantdb_testkit::cluster::{Join, MemberConfig};
 use serde_json::{Value, json};
 
+use super::cli::{refused, text};
 use super::nodes::{ADMIN, TestCluster, is_settled, names, node, send, status, token, until};
-use crate::node::Node;
+use crate::node::{Node, command, fail, serve, succeed};
 
 #[test]
 fn every_node_reports_cluster_status() {
@@ -36,13 +39,11 @@ fn every_node_reports_cluster_status() {
 
     // A renewed certificate's fingerprint appears in the status.
     let before = first["fingerprint"].clone();
-    let renewed = crate::node::run(&[
-        "certificate",
-        "renew",
-        "--data",
-        cluster.path("a").to_str().unwrap(),
-    ]);
-    assert!(renewed.status.success());
+    succeed(
+        command()
+            .args(["certificate", "renew", "--data"])
+            .arg(cluster.path("a")),
+    );
     until(&b, |status| node(status, "a")["fingerprint"] != before);
 }
 
@@ -54,32 +55,9 @@ fn join_token_is_single_use() {
     let b = cluster.join("b", &join_token, &[]);
     until(&b, |status| names(status) == ["a", "b"]);
     // A second node with the same token is rejected.
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("token");
-    std::fs::write(&file, join_token["token"].as_str().unwrap()).unwrap();
-    let refused = crate::node::run(&[
-        "serve",
-        "--listen",
-        "127.0.0.1:0",
-        "--quic-listen",
-        "127.0.0.1:0",
-        "--admin-listen",
-        "127.0.0.1:0",
-        "--nodes-listen",
-        "127.0.0.1:0",
-        "--node-name",
-        "c",
-        "--log-level",
-        "error",
-        "--data",
-        folder.path().join("data").to_str().unwrap(),
-        "--join",
-        join_token["seeds"][0].as_str().unwrap(),
-        "--join-token-file",
-        file.to_str().unwrap(),
-    ]);
-    let error = String::from_utf8(refused.stderr).unwrap();
-    assert_eq!(refused.status.code(), Some(1), "{error}");
+    let join = Join::from_response(&join_token, cluster.path("c.token")).unwrap();
+    let member = MemberConfig::new("c", reserved_address(), Some(join));
+    let error = fail(serve(&cluster.path("c"), &[]).args(member.arguments()), 1);
     assert!(error.contains("was already used"), "{error}");
     assert!(
         !error.contains(join_token["token"].as_str().unwrap())
@@ -394,21 +372,8 @@ fn admin_api_requires_authentication() {
         std::thread::sleep(std::time::Duration::from_millis(50));
     }
     // The command line needs the token too.
-    let admin = format!("http://{}", a.admin);
-    let cli = |args: &[&str]| {
-        let arguments = ["cluster", "status", "--admin", &admin];
-        crate::node::command()
-            .args(arguments)
-            .args(args)
-            .output()
-            .unwrap()
-            .status
-            .code()
-    };
-    assert_eq!(
-        (cli(&[]), cli(&["--token-file", file.to_str().unwrap()])),
-        (Some(5), Some(0))
-    );
+    refused(&a, &["status"], 5);
+    text(&a, &["status", "--token-file", file.to_str().unwrap()]);
     // The audit log records the request but not the join token.
     a.wait_for_log("make join token");
     assert!(!a.log().contains("pliant-join-v1"));

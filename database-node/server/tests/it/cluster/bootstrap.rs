@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 use super::nodes::{ADMIN, is_settled, names, node, send, until};
 use super::startup::certificate_flags;
-use crate::node::{HttpResponse, Node, command};
+use crate::node::{HttpResponse, Node, serve};
 
 const TOKEN: &str = "0123456789abcdef";
 
@@ -36,18 +36,12 @@ impl Hosts {
     /// Starts a node without waiting for its client listeners.
     fn start(&self, name: &str) -> Node {
         let host = self.folder.path().join(name);
-        let mut command = command();
+        let mut command = serve(&host.join("data"), &["--await-bootstrap"]);
         command
-            .args(["serve", "--log-format", "json", "--await-bootstrap"])
             .args(["--nodes-listen", "127.0.0.1:0", "--node-name", name])
             .args(certificate_flags(&self.authority, &host.join("certificate")))
             .arg("--token-file")
-            .arg(self.folder.path().join("token"))
-            .arg("--data")
-            .arg(host.join("data"));
-        for listener in ["--listen", "--quic-listen", "--admin-listen"] {
-            command.args([listener, "127.0.0.1:0"]);
-        }
+            .arg(self.folder.path().join("token"));
         let mut node = Node::launch(command);
         node.token = Some(TOKEN);
         node

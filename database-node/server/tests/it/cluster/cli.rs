@@ -1,14 +1,14 @@
 //! The `pliant-node cluster` commands.
 
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use super::nodes::{TestCluster, is_settled, names, send, until};
-use crate::node::{Node, command};
+use crate::node::{Node, command, fail, search_path, succeed};
 
 pub(super) fn command_at(node: &Node, arguments: &[&str]) -> Command {
     let mut command = command();
@@ -18,10 +18,7 @@ pub(super) fn command_at(node: &Node, arguments: &[&str]) -> Command {
 }
 
 pub(super) fn text(node: &Node, arguments: &[&str]) -> String {
-    let output = command_at(node, arguments).output().unwrap();
-    let error = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(0), "{arguments:?}: {error}");
-    String::from_utf8(output.stdout).unwrap()
+    succeed(&mut command_at(node, arguments))
 }
 
 pub(super) fn json(node: &Node, arguments: &[&str]) -> Value {
@@ -31,23 +28,16 @@ pub(super) fn json(node: &Node, arguments: &[&str]) -> Value {
 }
 
 pub(super) fn refused(node: &Node, arguments: &[&str], code: i32) -> String {
-    let output: Output = command_at(node, arguments).output().unwrap();
-    let error = String::from_utf8(output.stderr).unwrap();
-    assert_eq!(output.status.code(), Some(code), "{arguments:?}: {error}");
-    error
+    fail(&mut command_at(node, arguments), code)
 }
 
 /// Runs a printed join command in a shell.
 fn join(root: &Path, name: &str, printed: &str) -> Node {
-    let program = Path::new(env!("CARGO_BIN_EXE_pliant-node"));
     let mut shell = Command::new("sh");
     shell
         .env_clear()
         .args(["-c", &format!("exec env {printed}")])
-        .env(
-            "PATH",
-            format!("{}:/usr/bin:/bin", program.parent().unwrap().display()),
-        )
+        .env("PATH", search_path())
         .env("PLIANT_DATA", root.join(name))
         .env("PLIANT_LOG_FORMAT", "json");
     for listener in ["PLIANT_LISTEN", "PLIANT_QUIC_LISTEN", "PLIANT_ADMIN_LISTEN"] {
@@ -143,11 +133,10 @@ fn errors_name_what_is_missing() {
     assert!(text(&b, &["switch", "one-leader"]).contains("the mode is OneLeader, leader a"));
     text(&b, &["remove", "c", "--lost"]);
 
-    let error = command()
-        .args(["cluster", "status", "--admin", "http://127.0.0.1:1"])
-        .output()
-        .unwrap();
-    assert_eq!(error.status.code(), Some(4));
+    fail(
+        command().args(["cluster", "status", "--admin", "http://127.0.0.1:1"]),
+        4,
+    );
 }
 
 #[test]

@@ -7,7 +7,7 @@ use pliantdb_client::{Client, Connection, Error, FeedStart, Options, StorageConn
 use super::cli::{command_at, text};
 use super::nodes::{TestCluster, is_settled, until};
 use crate::declared::ok;
-use crate::node::{HttpResponse, Node, run};
+use crate::node::{HttpResponse, Node, run_ok};
 use crate::queue::eventually;
 
 fn read(node: &Node, query: &str) -> HttpResponse {
@@ -38,11 +38,6 @@ fn write_in(node: &Node, database: &str, id: &str) -> String {
 
 fn assert_continues_with(node: &Node, cursor: &str, id: &str) {
     assert_eq!(ok(read(node, cursor))["transactions"][0]["changes"][0]["id"], id);
-}
-
-fn succeed(arguments: &[&str]) {
-    let output = run(arguments);
-    assert!(output.status.success(), "{output:?}");
 }
 
 #[test]
@@ -136,14 +131,14 @@ fn cursor_survives_a_restart_and_a_conversion_but_not_a_restore() {
     let mut node = Node::start(&cluster.path("a"));
     let early = write(&node, "first");
     node.stop();
-    succeed(&["backup", "--data", &path("a"), "--to", &path("standalone")]);
+    run_ok(&["backup", "--data", &path("a"), "--to", &path("standalone")]);
     let mut node = Node::start(&cluster.path("a"));
     let cursor = write(&node, "second");
     assert_continues_with(&node, &early, "second");
     node.stop();
 
     let node = cluster.start("a", &[]);
-    succeed(&[
+    run_ok(&[
         "backup",
         "--pull",
         &format!("http://{}", node.admin),
@@ -156,13 +151,13 @@ fn cursor_survives_a_restart_and_a_conversion_but_not_a_restore() {
     let earlier = format!("after=1-00000001-{}", cursor.rsplit('-').next().unwrap());
     assert_continues_with(&node, &earlier, "third");
 
-    succeed(&["restore", "--from", &path("standalone"), "--data", &path("b")]);
+    run_ok(&["restore", "--from", &path("standalone"), "--data", &path("b")]);
     read(&Node::start(&cluster.path("b")), &cursor).problem(410, "cursor-expired");
-    succeed(&["restore", "--from", &path("clustered"), "--data", &path("c")]);
+    run_ok(&["restore", "--from", &path("clustered"), "--data", &path("c")]);
     read(&cluster.start("c", &[]), &cursor).problem(410, "cursor-expired");
     assert!(node.send("DELETE", "/v1/default", &[], "").status < 300);
     let into = format!("http://{}", node.admin);
-    succeed(&["restore", "--from", &path("clustered"), "--into", &into]);
+    run_ok(&["restore", "--from", &path("clustered"), "--into", &into]);
     read(&node, &cursor).problem(410, "cursor-expired");
 }
 

@@ -1,15 +1,16 @@
 //! Runs the commands of the guide's cluster chapter verbatim.
 
-use std::path::Path;
 use std::process::Command;
 
 use pliantdb_conformance::ports::reserved_address;
 
+use crate::node::search_path;
+
 const GUIDE: &str = include_str!("../../../../../docs/self-hosted/cluster.md");
 
-/// The guide's runnable commands, in order.
-fn commands() -> String {
-    let marked = GUIDE.split("<!-- run: ").skip(1).map(|part| {
+/// A guide's runnable commands, in order.
+pub(crate) fn commands(guide: &str) -> String {
+    let marked = guide.split("<!-- run: ").skip(1).map(|part| {
         let (_, commands) = part.split_once("```sh\n").unwrap();
         commands.split_once("```").unwrap().0
     });
@@ -19,7 +20,7 @@ fn commands() -> String {
 #[test]
 fn works_as_written() {
     let folder = tempfile::tempdir().unwrap();
-    let (mut script, mut replaced) = (commands(), Vec::new());
+    let (mut script, mut replaced) = (commands(GUIDE), Vec::new());
     let documented = (64..67).flat_map(|node| (80..84).map(move |port| format!("{node}{port}")));
     for documented in documented {
         let free = reserved_address().port();
@@ -37,14 +38,10 @@ fn works_as_written() {
     let script = script.replace("curl --fail ", "CURL --fail ");
     let script = script.replace("curl ", "curl --silent --show-error --fail-with-body ");
     let script = script.replace("CURL ", "curl ");
-    let program = Path::new(env!("CARGO_BIN_EXE_pliant-node")).parent().unwrap();
     let cleanup = "trap 'kill -9 $(jobs -p) 2>/dev/null; wait' EXIT";
     let output = Command::new("bash")
         .args(["-euxc", &format!("{cleanup}\n{script}")])
-        .env(
-            "PATH",
-            format!("{}:{}", program.display(), std::env::var("PATH").unwrap()),
-        )
+        .env("PATH", search_path())
         .env("PLIANT_ADMIN", &admin)
         .env("PLIANT_LOG_LEVEL", "error")
         .current_dir(folder.path())

@@ -14,7 +14,7 @@ mod embedded;
 mod feed_cursors;
 mod forwarding;
 mod full_disk;
-mod guide;
+pub(crate) mod guide;
 mod leader_transfer;
 pub(crate) mod nodes;
 mod queue;

@@ -21,7 +21,7 @@ use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 use super::nodes::{EmbeddedCluster, embed_cluster, is_settled};
-use crate::node::command;
+use crate::node::{command, succeed};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 const ACCOUNTS: u64 = 40;
@@ -175,15 +175,10 @@ async fn backed_up_total(cluster: &EmbeddedCluster, name: &str) -> i64 {
         node.fingerprint()
     );
     let total = move || {
-        let output = command()
-            .args(["backup", "--server", &server, "--to"])
-            .arg(&backups)
-            .output()
-            .unwrap();
-        assert!(
-            output.status.success(),
-            "{}",
-            String::from_utf8_lossy(&output.stderr)
+        succeed(
+            command()
+                .args(["backup", "--server", &server, "--to"])
+                .arg(&backups),
         );
         restore(
             &BackupTarget::open(backups.to_str().unwrap(), []).unwrap(),

@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::cli::{json, refused, text};
 use super::nodes::{TestCluster, is_settled, names, token, until};
-use crate::node::{Node, run};
+use crate::node::{Node, run_ok};
 
 const IN_EUROPE: &str = "node.labels.region == 'eu'";
 const EUROPE: [&str; 2] = ["--node-attributes", "region=eu"];
@@ -16,14 +16,9 @@ fn restore_from(cluster: &TestCluster, source: &Node) -> Node {
     assert_eq!(source.put(DOCUMENT, "1").status, 201);
     let (backups, data) = (cluster.path("backups"), cluster.path("us-1"));
     let (backups, data) = (backups.to_str().unwrap(), data.to_str().unwrap());
-    for arguments in [
-        &["backup", "--to", backups, "--server", &source.quic_url()][..],
-        &["restore", "--from", backups, "--data", data],
-        &["check", "--data", data],
-    ] {
-        let output = run(arguments);
-        assert!(output.status.success(), "{output:?}");
-    }
+    run_ok(&["backup", "--to", backups, "--server", &source.quic_url()]);
+    run_ok(&["restore", "--from", backups, "--data", data]);
+    run_ok(&["check", "--data", data]);
     let first = cluster.start("us-1", &AMERICA);
     until(&first, is_settled);
     text(&first, &["rebalance", "configure", "--approval", "manual"]);

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::cli::{refused, text};
 use super::nodes::{TestCluster, is_settled, until};
 use crate::declared::{apply, ok, wait_for};
-use crate::node::{HttpResponse, Node, run};
+use crate::node::{HttpResponse, Node, run_ok};
 use crate::queue::eventually;
 
 const SCHEMA: &str = r"
@@ -476,14 +476,9 @@ fn shard_by_survives_a_restore_and_max_shards_a_restart() {
     );
     let review = r#"{"customer": "ada", "number": 1}"#;
     ok(shop.node(0).put("/v1/shop/reviews/ada:1", review));
-    for arguments in [
-        &["backup", "--to", backups, "--server", &shop.node(0).quic_url()][..],
-        &["restore", "--from", backups, "--data", data],
-        &["check", "--data", data],
-    ] {
-        let output = run(arguments);
-        assert!(output.status.success(), "{output:?}");
-    }
+    run_ok(&["backup", "--to", backups, "--server", &shop.node(0).quic_url()]);
+    run_ok(&["restore", "--from", backups, "--data", data]);
+    run_ok(&["check", "--data", data]);
 
     let restored = shop.cluster.start("restored", &[]);
     until(&restored, is_settled);

@@ -8,7 +8,7 @@ use pliantdb_cluster_transport::{Authority, CertificateFiles};
 use serde_json::json;
 
 use super::nodes::{TestCluster, is_settled, names, node, send, until};
-use crate::node::{Node, command, run};
+use crate::node::{Node, fail, serve};
 
 const CLUSTER_FLAGS: [&str; 4] = ["--nodes-listen", "127.0.0.1:0", "--node-name", "first"];
 
@@ -34,12 +34,8 @@ fn join_requires_valid_token() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
     let join = |args: &[&str]| {
-        let base = ["serve", "--listen", "127.0.0.1:0", "--quic-listen", "127.0.0.1:0"];
-        let join = ["--admin-listen", "127.0.0.1:0", "--join", "127.0.0.1:1"];
-        let data = ["--data", data.to_str().unwrap(), "--log-level", "error"];
-        let output = run(&[&base[..], &join, &data, &CLUSTER_FLAGS, args].concat());
-        assert_eq!(output.status.code(), Some(1));
-        String::from_utf8(output.stderr).unwrap()
+        let mut command = serve(&data, &CLUSTER_FLAGS);
+        fail(command.args(["--join", "127.0.0.1:1"]).args(args), 1)
     };
     let error = join(&[]);
     assert!(error.contains("needs a token"), "{error}");
@@ -93,33 +89,16 @@ fn nodes_with_external_certificates_need_no_token() {
     // A node with a certificate from another CA cannot join.
     let other = Authority::create(&folder.path().join("other"), "other", SystemTime::now()).unwrap();
     let foreign = certificate_flags(&other, &folder.path().join("foreign"));
-    let log = folder.path().join("log");
-    let mut third = command();
-    third
-        .args([
-            "serve",
-            "--data",
-            cluster.path("c").to_str().unwrap(),
-            "--node-name",
-            "c",
-        ])
-        .args(["--nodes-listen", "127.0.0.1:0", "--join", &seed])
-        .args(as_strs(&foreign))
-        .stderr(std::fs::File::create(&log).unwrap());
-    for listener in ["--listen", "--quic-listen", "--admin-listen"] {
-        third.args([listener, "127.0.0.1:0"]);
-    }
-    let mut third = third.spawn().unwrap();
-    let began = Instant::now();
-    while !std::fs::read_to_string(&log)
-        .unwrap()
-        .contains("no cluster member found at this seed yet")
-    {
-        assert!(began.elapsed() < Duration::from_secs(20));
-        std::thread::sleep(Duration::from_millis(20));
-    }
-    third.kill().unwrap();
-    third.wait().unwrap();
+    let mut third = serve(&cluster.path("c"), &as_strs(&foreign));
+    third.args([
+        "--node-name",
+        "c",
+        "--nodes-listen",
+        "127.0.0.1:0",
+        "--join",
+        &seed,
+    ]);
+    Node::launch(third).wait_for_log("no cluster member found at this seed yet");
     let third = cluster.start("c", &[&as_strs(&c)[..], &["--join", &seed]].concat());
     until(&third, |status| names(status) == ["a", "b", "c"]);
 }
@@ -127,24 +106,9 @@ fn nodes_with_external_certificates_need_no_token() {
 #[test]
 fn node_waiting_for_certificate_stops_on_sigterm() {
     let folder = tempfile::tempdir().unwrap();
-    let mut command = command();
+    let mut command = serve(&folder.path().join("data"), &CLUSTER_FLAGS);
     command
-        .args([
-            "serve",
-            "--listen",
-            "127.0.0.1:0",
-            "--quic-listen",
-            "127.0.0.1:0",
-            "--admin-listen",
-            "127.0.0.1:0",
-        ])
-        .args([
-            "--join",
-            "127.0.0.1:1",
-            "--data",
-            folder.path().join("data").to_str().unwrap(),
-        ])
-        .args(CLUSTER_FLAGS)
+        .args(["--join", "127.0.0.1:1"])
         .env("PLIANT_JOIN_TOKEN", format!("pliant-join-v1.{}", "A".repeat(86)));
     let mut child = command
         .stderr(Stdio::null())

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::node::{Node, command};
+use crate::node::{Node, command, succeed};
 
 const BEARER: (&str, &str) = ("Authorization", "Bearer the-token-of-the-compatibility-fixture");
 
@@ -69,8 +69,7 @@ impl Fixture {
     }
 
     fn run(&self, arguments: &[&str]) {
-        let output = command().current_dir(&self.0).args(arguments).output().unwrap();
-        assert!(output.status.success(), "{arguments:?}: {output:?}");
+        succeed(command().current_dir(&self.0).args(arguments));
     }
 
     fn serve(&self, directory: &str, arguments: &[&str]) -> Node {

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use super::clients::LARGE_INTEGERS;
 use super::root;
-use crate::node::Node;
+use crate::node::{Node, search_path, succeed};
 
 const GUIDE: &str = include_str!("../../../../../docs/develop/queries.md");
 
@@ -41,25 +41,12 @@ pub(crate) fn run(guide: &str, directory: &Path, [before, after]: [&str; 2]) -> 
         .filter(|pair| !pair[0].ends_with("<!-- run: kubernetes -->\n"));
     let commands: String = blocks.filter_map(|pair| pair[1].split("```").next()).collect();
     let commands = commands.replace("localhost:6480", &format!("localhost:{}", node.address.port()));
-    let programs = Path::new(env!("CARGO_BIN_EXE_pliant-node")).parent().unwrap();
-    let output = Command::new("bash")
-        .args(["-euc", &format!("{before}\n{commands}{after}")])
-        .env(
-            "PATH",
-            format!("{}:{}", programs.display(), std::env::var("PATH").unwrap()),
-        )
+    let mut bash = Command::new("bash");
+    bash.args(["-euc", &format!("{before}\n{commands}{after}")])
+        .env("PATH", search_path())
         .env("PLIANT_SERVER", node.quic_url())
-        .env("TMPDIR", folder.path())
-        .current_dir(directory)
-        .output()
-        .unwrap();
-    let text = String::from_utf8_lossy(&output.stdout).into_owned();
-    assert!(
-        output.status.success(),
-        "{text}\n{}",
-        String::from_utf8_lossy(&output.stderr)
-    );
-    text
+        .env("TMPDIR", folder.path());
+    succeed(bash.current_dir(directory))
 }
 
 #[test]

@@ -5,7 +5,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use serde_json::json;
 
-use crate::node::run;
+use crate::node::{command, fail};
 use crate::queue::{Processes, send_as};
 
 #[test]
@@ -17,12 +17,8 @@ fn incomplete_jwt_settings_are_refused() {
             "jwtIssuer is not",
         ),
     ] {
-        let output = run(&[&["check"], settings].concat());
-        let error = String::from_utf8_lossy(&output.stderr);
-        assert!(
-            output.status.code() == Some(3) && error.contains(missing),
-            "{output:?}"
-        );
+        let error = fail(command().arg("check").args(settings), 3);
+        assert!(error.contains(missing), "{error}");
     }
 }
 

@@ -5,6 +5,7 @@ use std::process::Command;
 
 use super::*;
 use crate::declared::{guide, root};
+use crate::node::succeed;
 
 const GUIDE: &str = include_str!("../../../../../docs/develop/workers.md");
 
@@ -29,12 +30,7 @@ pub(crate) fn build(package: &str, name: &str) -> String {
         .args(["build", "--release", "--locked", "--target", "wasm32-wasip2"])
         .env("CARGO_TARGET_DIR", target_directory())
         .env_remove("RUSTFLAGS");
-    let output = cargo.current_dir(root().join(package)).output().unwrap();
-    assert!(
-        output.status.success(),
-        "{}",
-        String::from_utf8_lossy(&output.stderr)
-    );
+    succeed(cargo.current_dir(root().join(package)));
     format!(
         "{}/wasm32-wasip2/release/{name}.wasm",
         target_directory().display()

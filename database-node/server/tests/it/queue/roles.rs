@@ -1,7 +1,7 @@
 //! Stateless servers. The conformance suite covers their documents, views and messages.
 
 use super::*;
-use crate::node::run;
+use crate::node::{command, fail};
 
 #[test]
 fn servers_share_accounts_sessions_and_invalidations() {
@@ -147,11 +147,7 @@ fn incomplete_roles_are_refused_before_anything_starts() {
         ),
         (&["--storage", "http://127.0.0.1:1"], "--role server"),
     ] {
-        let output = run(&[&["check"], arguments].concat());
-        let error = String::from_utf8_lossy(&output.stderr);
-        assert!(
-            output.status.code() == Some(3) && error.contains(message),
-            "{error}"
-        );
+        let error = fail(command().arg("check").args(arguments), 3);
+        assert!(error.contains(message), "{error}");
     }
 }

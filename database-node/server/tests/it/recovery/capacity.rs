@@ -10,6 +10,7 @@ use super::commands::Store;
 use super::data::fill;
 use super::{assert_not_served, get, request, wait_for};
 use crate::cluster::nodes::{ProcessCluster, start_cluster_in};
+use crate::node::succeed;
 
 /// With three replicas, each node holds a quarter of the data. That leaves space for its log and its reserve.
 const NODES: usize = 12;
@@ -42,8 +43,7 @@ impl Disk {
         std::fs::create_dir(&path).unwrap();
         let mut mount = Command::new("mount");
         mount.args(["-t", "tmpfs", "-o", &format!("size={DISK_BYTES}"), "tmpfs"]);
-        let output = mount.arg(&path).output().unwrap();
-        assert!(output.status.success(), "{output:?}");
+        succeed(mount.arg(&path));
         Self(path)
     }
 }

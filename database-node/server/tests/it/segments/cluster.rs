@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::cluster::nodes::{ProcessCluster, until};
 use crate::declared::ok;
-use crate::node::{Node, command};
+use crate::node::{Node, command, succeed};
 use crate::queue::eventually;
 
 const TIMEOUT: Duration = Duration::from_secs(600);
@@ -49,13 +49,7 @@ impl Build {
 
 /// Runs `check-data` on a closed directory.
 pub(super) fn assert_sound(data: &Path, key: &[String]) {
-    let output = command()
-        .args(["check-data", "--data"])
-        .arg(data)
-        .args(key)
-        .output()
-        .unwrap();
-    assert!(output.status.success(), "{output:?}");
+    succeed(command().args(["check-data", "--data"]).arg(data).args(key));
 }
 
 /// Starts three nodes whose plans need a permit, and a load balancer in front of them.
@@ -139,13 +133,7 @@ pub(super) fn verify_replicas(cluster: &ProcessCluster, key: &[String]) {
         }
     }
     let run = |arguments: &[&str], key: &[String]| {
-        let output = command()
-            .current_dir(cluster.path(""))
-            .args(arguments)
-            .args(key)
-            .output()
-            .unwrap();
-        assert!(output.status.success(), "{arguments:?}: {output:?}");
+        succeed(command().current_dir(cluster.path("")).args(arguments).args(key));
     };
     let source = format!("http://{}", cluster.nodes[0].admin);
     run(&["backup", "--pull", &source, "--to", "backup"], &[]);

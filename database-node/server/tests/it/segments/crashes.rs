@@ -1,6 +1,5 @@
 //! Nodes are killed while they repack data that release 0.1.1 wrote.
 
-use std::io::Write;
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -9,23 +8,22 @@ use pliantdb_testkit::{Balancer, serve_command};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use serde_json::json;
-use tempfile::NamedTempFile;
 
 use super::cluster::{
     Build, assert_sound, await_packed, crash, is_packed, start, upgrade, verify_replicas, wait_until,
 };
 use super::{Bookmarks, create_shop};
 use crate::declared::ok;
-use crate::node::Node;
+use crate::node::{Node, key_file};
 use crate::queue::eventually;
 
 /// 64 MiB, so that a paced repack takes seconds.
 const NOTES: usize = 16_384;
 
 fn with_master_key(test: fn(&[String])) {
-    let mut file = NamedTempFile::new().unwrap();
-    write!(file, "{:064}", 7).unwrap();
-    test(&[format!("--master-key-file={}", file.path().display())]);
+    let folder = tempfile::tempdir().unwrap();
+    let key = key_file(folder.path().join("key"), "07");
+    test(&[format!("--master-key-file={key}")]);
 }
 
 fn random_delay(rng: &mut StdRng) {
