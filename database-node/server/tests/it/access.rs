@@ -1,9 +1,9 @@
 //! Authentication with a static token, and origin checks without one.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 use crate::node::{Node, command, fail, run, serve};
+use crate::queue::eventually;
 
 const TOKEN: &str = "correct-horse-battery-staple";
 
@@ -99,30 +99,16 @@ fn token_reloads_without_restart() {
         node.send("GET", "/v1/default/c", &[("Authorization", &authorization)], "")
             .status
     };
-    let wait_until = |what: &str, condition: &dyn Fn() -> bool| {
-        let start = Instant::now();
-        while !condition() {
-            assert!(
-                start.elapsed() < Duration::from_secs(15),
-                "{what}: {}",
-                node.log()
-            );
-            std::thread::sleep(Duration::from_millis(50));
-        }
-    };
+
     // An invalid token file is ignored.
     std::fs::write(&file, "short").unwrap();
-    wait_until("the invalid file is logged", &|| {
-        node.log().contains("keeping the previous token")
-    });
+    node.wait_for_log("keeping the previous token");
     assert_eq!(status(TOKEN), 200);
     // Replace the file by rename, as Kubernetes does.
     let new = folder.path().join("new");
     std::fs::write(&new, "another-token-entirely").unwrap();
     std::fs::rename(&new, &file).unwrap();
-    wait_until("the new token is accepted", &|| {
-        status("another-token-entirely") == 200
-    });
+    eventually(|| status("another-token-entirely"), |status| *status == 200);
     assert_eq!(status(TOKEN), 401);
     assert!(!node.log().contains("another-token"), "no secret in the log");
 }

@@ -7,7 +7,7 @@ use std::ops::{Deref, DerefMut};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nix::sys::ptrace;
 use nix::sys::wait::{WaitPidFlag, waitpid};
@@ -76,6 +76,13 @@ pub(crate) fn key_file(path: impl AsRef<Path>, byte: &str) -> String {
     fs::write(&path, byte.repeat(32)).unwrap();
     fs::set_permissions(&path, fs::Permissions::from_mode(0o400)).unwrap();
     path.as_ref().display().to_string()
+}
+
+/// The value of a series, which is a metric's name with its labels.
+pub(crate) fn metric_value(metrics: &str, series: &str) -> f64 {
+    let mut lines = metrics.lines();
+    let value = lines.find_map(|line| line.strip_prefix(series)?.strip_prefix(' ')?.parse().ok());
+    value.unwrap_or_else(|| panic!("no {series} in {metrics}"))
 }
 
 /// A running node and an HTTP client for it.
@@ -198,9 +205,17 @@ impl Node {
         self.send("PUT", path, &[], body)
     }
 
+    pub(crate) fn metrics(&self) -> String {
+        self.admin_get("/metrics", &[]).body
+    }
+
+    pub(crate) fn metric(&self, series: &str) -> f64 {
+        metric_value(&self.metrics(), series)
+    }
+
     /// Waits until the metrics contain this exact line.
     pub(crate) fn wait_for_metric(&self, line: &str) {
-        let metrics = || self.admin_get("/metrics", &[]).body;
+        let metrics = || self.metrics();
         poll(TIMEOUT, Duration::from_millis(100), metrics, |metrics| {
             metrics.lines().any(|found| found == line)
         })
@@ -212,11 +227,11 @@ impl Node {
     }
 
     pub(crate) fn wait_until_ready(&self) {
-        let start = Instant::now();
-        while self.admin_get("/readyz", &[]).status != 200 {
-            assert!(start.elapsed() < TIMEOUT, "the node is not ready: {}", self.log());
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        let status = || self.admin_get("/readyz", &[]).status;
+        let result = poll(TIMEOUT, Duration::from_millis(20), status, |status| {
+            *status == 200
+        });
+        assert!(result.is_ok(), "the node is not ready: {}", self.log());
     }
 
     pub(crate) fn admin_send(

@@ -6,15 +6,7 @@ use std::time::Duration;
 use pliantdb_client::blocking::Client;
 use pliantdb_client::{Options, StorageConnection};
 
-use crate::node::Node;
-
-fn value(metrics: &str, series: &str) -> f64 {
-    let line = metrics
-        .lines()
-        .find(|line| line.split(' ').next() == Some(series));
-    let line = line.unwrap_or_else(|| panic!("no {series} in {metrics}"));
-    line.rsplit(' ').next().unwrap().parse().unwrap()
-}
+use crate::node::{Node, metric_value};
 
 #[test]
 fn metrics_count_what_happened() {
@@ -41,7 +33,7 @@ fn metrics_count_what_happened() {
     let metrics = response.body;
     assert!(metrics.ends_with("# EOF\n"));
     let document = "route=\"/v1/{db}/{collection}/{id}\"";
-    let of = |series: &str| value(&metrics, series);
+    let of = |series: &str| metric_value(&metrics, series);
     assert_eq!(
         of(&format!(
             "pliantdb_http_requests_total{{{document},method=\"PUT\",status=\"201\"}}"
@@ -100,7 +92,7 @@ fn operations_and_connections_are_counted_by_protocol() {
     client.databases().unwrap();
     assert!(Client::connect(&node.quic_url(), options()).is_err());
 
-    let metrics = node.admin_get("/metrics", &[]).body;
+    let metrics = node.metrics();
     for (series, count) in [
         (
             "pliantdb_operation_duration_seconds_count{door=\"Http\",operation=\"transact\"}",
@@ -126,7 +118,7 @@ fn operations_and_connections_are_counted_by_protocol() {
         ("pliantdb_writes_waiting", 0.0),
         ("pliantdb_store_stalled", 0.0),
     ] {
-        assert_eq!(value(&metrics, series), count, "{series}");
+        assert_eq!(metric_value(&metrics, series), count, "{series}");
     }
 }
 
@@ -141,8 +133,7 @@ fn refused_logins_are_counted() {
     assert_eq!(status("Bearer another-token-of-some-length"), 401);
     assert_eq!(status("Basic YWRhOm5vcGU="), 401);
     assert_eq!(status("Bearer a-token-of-sufficient-length"), 200);
-    let metrics = node.admin_get("/metrics", &[]).body;
-    assert_eq!(value(&metrics, "pliantdb_logins_refused_total"), 2.0);
+    assert_eq!(node.metric("pliantdb_logins_refused_total"), 2.0);
 }
 
 #[test]

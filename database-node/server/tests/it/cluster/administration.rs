@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use super::cli::{refused, text};
 use super::nodes::{ADMIN, TestCluster, is_settled, names, node, send, status, token, until};
 use crate::node::{Node, command, fail, serve, succeed};
+use crate::queue::eventually;
 
 #[test]
 fn every_node_reports_cluster_status() {
@@ -219,17 +220,15 @@ fn unsafe_recovery_of_two_node_cluster() {
         response.explains(503, "undecided", "unsafeRecovery");
     }
     let promotion = json!({"node": "b", "force": true, "oldLeaderIsGone": true, "unsafeRecovery": true});
-    let start = std::time::Instant::now();
-    loop {
-        // Rejected until the leader has been unreachable for long enough.
+    let promote = || {
         let response = send(&b, "POST", "/promote", &promotion);
-        if response.status == 200 {
-            break;
+        // Rejected until the leader has been unreachable for long enough.
+        if response.status != 200 {
+            response.problem(409, "refused");
         }
-        response.problem(409, "refused");
-        assert!(start.elapsed() < std::time::Duration::from_secs(20));
-        std::thread::sleep(std::time::Duration::from_millis(200));
-    }
+        response
+    };
+    eventually(promote, |response| response.status == 200);
     until(&b, |status| {
         status["leader"] == "b" && status["supervised"] == true
     });
@@ -366,11 +365,10 @@ fn admin_api_requires_authentication() {
     let bearer = [("Authorization", "Bearer 0123456789abcdef")];
     let path = format!("{ADMIN}/join-tokens");
     assert_eq!(a.admin_send("POST", &path, &[], "{}").status, 401);
-    let start = std::time::Instant::now();
-    while a.admin_send("POST", &path, &bearer, "{}").status != 201 {
-        assert!(start.elapsed() < std::time::Duration::from_secs(20));
-        std::thread::sleep(std::time::Duration::from_millis(50));
-    }
+    eventually(
+        || a.admin_send("POST", &path, &bearer, "{}").status,
+        |status| *status == 201,
+    );
     // The command line needs the token too.
     refused(&a, &["status"], 5);
     text(&a, &["status", "--token-file", file.to_str().unwrap()]);
@@ -388,14 +386,7 @@ fn admin_api_requires_authentication() {
 fn exports_cluster_metrics() {
     let cluster = TestCluster::new();
     let [a, b, c] = cluster.three();
-    let metric = |node: &Node, name: &str| {
-        let metrics = node.admin_get("/metrics", &[]).body;
-        let line = metrics
-            .lines()
-            .find(|line| line.starts_with(&format!("pliantdb_cluster_{name} ")));
-        let value = line.and_then(|line| line.rsplit(' ').next()?.parse::<f64>().ok());
-        value.unwrap_or_else(|| panic!("{name}: {metrics}"))
-    };
+    let metric = |node: &Node, name: &str| node.metric(&format!("pliantdb_cluster_{name}"));
     // After a stall another node may lead the meta group for a moment, until it transfers the leadership back.
     until(&a, |_| {
         [&a, &b, &c].map(|node| metric(node, "is_meta_leader")) == [1.0, 0.0, 0.0]
@@ -416,34 +407,20 @@ fn exports_cluster_metrics() {
     ] {
         assert!(metric(&b, name) > 0.0, "{name}");
     }
-    let metrics = a.admin_get("/metrics", &[]).body;
     // Store and disk metrics are exported as on a standalone node.
-    let value = |name: &str| {
-        let line = metrics.lines().find_map(|line| line.strip_prefix(name));
-        line.map(|value| value.trim().parse::<f64>().unwrap())
-    };
-    assert_eq!(value("pliantdb_store_writable "), Some(1.0), "{metrics}");
+    assert_eq!(a.metric("pliantdb_store_writable"), 1.0);
     for name in [
-        "store_wal_syncs_total ",
-        "store_memtables_bytes ",
-        "disk_free_bytes ",
-        "uptime_seconds ",
+        "store_wal_syncs_total",
+        "store_memtables_bytes",
+        "disk_free_bytes",
+        "uptime_seconds",
     ] {
-        assert!(
-            value(&format!("pliantdb_{name}")) > Some(0.0),
-            "{name}: {metrics}"
-        );
+        assert!(a.metric(&format!("pliantdb_{name}")) > 0.0, "{name}");
     }
-    let lag = r#"pliantdb_cluster_replica_lag_entries{node="b",database="default"} "#;
-    assert!(value(lag).is_some_and(|lag| lag < 10.0), "{metrics}");
+    assert!(metric(&a, r#"replica_lag_entries{node="b",database="default"}"#) < 10.0);
     for node in ["a", "b", "c"] {
-        let name = format!("pliantdb_cluster_node_last_contact_seconds{{node=\"{node}\"}} ");
-        let line = metrics.lines().find_map(|line| line.strip_prefix(&name)).unwrap();
-        assert!(line.parse::<f64>().unwrap() < 3.0, "{line}");
+        let series = format!("node_last_contact_seconds{{node=\"{node}\"}}");
+        assert!(metric(&a, &series) < 3.0, "{series}");
     }
-    assert!(
-        !b.admin_get("/metrics", &[])
-            .body
-            .contains("cluster_node_last_contact")
-    );
+    assert!(!b.metrics().contains("cluster_node_last_contact"));
 }

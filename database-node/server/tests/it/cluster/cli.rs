@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use super::nodes::{TestCluster, is_settled, names, send, until};
 use crate::node::{Node, command, fail, search_path, succeed};
+use crate::queue::eventually;
 
 pub(super) fn command_at(node: &Node, arguments: &[&str]) -> Command {
     let mut command = command();
@@ -146,10 +147,8 @@ fn old_leader_keeps_lost_writes_after_forced_failover() {
     assert_eq!(a.put("/v1/default/people/ada", r#"{"name": "Ada"}"#).status, 201);
     let local = [("consistency", "local")];
     for node in [&b, &c] {
-        let start = Instant::now();
-        while node.send("GET", "/v1/default/people/ada", &local, "").status != 200 {
-            assert!(start.elapsed().as_secs() < 20, "{}", node.log());
-        }
+        let read = || node.send("GET", "/v1/default/people/ada", &local, "");
+        eventually(read, |response| response.status == 200);
         node.signal(Signal::STOP);
     }
     // Wait until the leader gives up on them. Entries sent earlier would arrive when they resume.
@@ -179,13 +178,7 @@ fn old_leader_keeps_lost_writes_after_forced_failover() {
             .map(|line| serde_json::from_str::<Value>(line).unwrap());
         lines.collect::<Vec<_>>()
     };
-    let start = Instant::now();
-    let writes = loop {
-        match lost(&[]) {
-            writes if writes.len() == 3 => break writes,
-            writes => assert!(start.elapsed().as_secs() < 20, "{writes:#?}\n{}", a.log()),
-        }
-    };
+    let writes = eventually(|| lost(&[]), |writes| writes.len() == 3);
     let changes: Vec<_> = writes.iter().map(|write| write["change"].clone()).collect();
     let ada = json!({"collection": "people", "id": "ada", "contents": {"name": "Ada L."}});
     let grace = json!({"collection": "people", "id": "grace", "contents": {"name": "Grace"}});

@@ -19,6 +19,7 @@ use tokio::time::sleep;
 
 use super::nodes::embed_cluster;
 use crate::node::{agent, http_request};
+use crate::queue::eventually;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -48,16 +49,10 @@ fn embedded_node_serves_admin_api() {
     let admin = node.admin_address().unwrap();
     let response = http_request(&agent(), admin, "GET", "/admin/v1/cluster", &[], "").unwrap();
     assert_eq!(response.json()["leader"], "a", "{}", response.body);
-    let began = Instant::now();
-    while http_request(&agent(), admin, "GET", "/readyz", &[], "")
-        .unwrap()
-        .status
-        != 200
-    {
-        assert!(began.elapsed() < TIMEOUT);
-    }
+    let ready = || http_request(&agent(), admin, "GET", "/readyz", &[], "");
+    eventually(|| ready().unwrap().status, |status| *status == 200);
     runtime.block_on(node.stop());
-    assert!(http_request(&agent(), admin, "GET", "/readyz", &[], "").is_err());
+    assert!(ready().is_err());
 }
 
 /// Version 0 of the view: people by name.

@@ -109,14 +109,8 @@ fn the_leader_counts_local_and_forwarded_writes_in_its_metrics() {
         "commit_batch_size_sum",
         "commit_duration_seconds_count",
     ] {
-        let prefix = format!("pliantdb_{name} ");
-        let [leader, b, c] = nodes.each_ref().map(|node| {
-            let metrics = node.admin_get("/metrics", &[]).body;
-            metrics
-                .lines()
-                .find_map(|line| line.strip_prefix(&prefix)?.parse::<f64>().ok())
-                .unwrap()
-        });
+        let series = format!("pliantdb_{name}");
+        let [leader, b, c] = nodes.each_ref().map(|node| node.metric(&series));
         assert!(leader >= 3.0 && b + c == 0.0, "{name}: {leader}, {b}, {c}");
     }
 }

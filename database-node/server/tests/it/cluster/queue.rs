@@ -6,6 +6,7 @@ use serde_json::json;
 
 use super::nodes::{self, TestCluster, is_settled, until};
 use crate::declared::ok;
+use crate::node::Node;
 use crate::queue::schema_changes::confirm_under_load;
 use crate::queue::{
     ADMIN, Processes, SCHEMA, TOKEN, await_state, counter, eventually, prepare, send, submit,
@@ -47,17 +48,8 @@ fn tasks_take_effect_once_on_shards_while_nodes_and_workers_are_killed() {
         });
         await_progress();
         doomed.kill();
-        let broker = eventually(
-            || {
-                storage.iter().position(|node| {
-                    !node
-                        .admin_get("/metrics", &[])
-                        .body
-                        .contains("pliantdb_task_workers 0")
-                })
-            },
-            Option::is_some,
-        );
+        let has_workers = |node: &Node| !node.metrics().contains("pliantdb_task_workers 0");
+        let broker = eventually(|| storage.iter().position(has_workers), Option::is_some);
         storage[broker.unwrap()].kill();
         await_progress();
         is_running.store(false, Ordering::Relaxed);

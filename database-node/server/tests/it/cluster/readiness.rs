@@ -1,11 +1,10 @@
 //! A restarted node becomes ready once it has caught up.
 
-use std::time::{Duration, Instant};
-
 use rustix::process::Signal;
 
 use super::nodes::{TestCluster, is_settled, names, status, token, until};
 use crate::node::Node;
+use crate::queue::eventually;
 
 /// Starts two nodes: the leader `a`, and `b`.
 fn two(cluster: &TestCluster) -> [Node; 2] {
@@ -43,10 +42,6 @@ fn becomes_ready_eventually_without_leader() {
     b.stop();
     a.kill();
     let b = cluster.start("b", &[]);
-    let began = Instant::now();
-    while b.admin_get("/readyz", &[]).status != 200 {
-        assert!(began.elapsed() < Duration::from_secs(60), "{}", b.log());
-        std::thread::sleep(Duration::from_millis(200));
-    }
+    eventually(|| b.admin_get("/readyz", &[]).status, |status| *status == 200);
     assert!(b.log().contains("reporting ready anyway"), "{}", b.log());
 }

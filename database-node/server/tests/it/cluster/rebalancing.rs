@@ -1,7 +1,8 @@
 //! Rebalancing and placement on real nodes, through the admin API and the command line.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use pliantdb_testkit::poll;
 use serde_json::{Value, json};
 
 use super::cli::{command_at, json, refused, text};
@@ -9,19 +10,14 @@ use super::nodes::{TestCluster, is_settled, names, send, token, until};
 use crate::node::{Node, key_file};
 
 fn until_rebalance(node: &Node, is_reached: impl Fn(&Value) -> bool) -> Value {
-    let start = Instant::now();
-    loop {
-        let status = send(node, "GET", "/rebalance", &Value::Null).json();
-        if is_reached(&status) {
-            return status;
-        }
-        assert!(
-            start.elapsed() < Duration::from_secs(120),
-            "{status:#}\n{}",
-            node.log()
-        );
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    let status = || send(node, "GET", "/rebalance", &Value::Null).json();
+    poll(
+        Duration::from_secs(120),
+        Duration::from_millis(100),
+        status,
+        is_reached,
+    )
+    .unwrap_or_else(|status| panic!("{status:#}\n{}", node.log()))
 }
 
 fn replica_counts(status: &Value) -> Vec<u64> {

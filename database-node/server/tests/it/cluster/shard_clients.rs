@@ -43,7 +43,7 @@ fn shard_map(node: &Node, database: &str) -> Option<ShardLeaders> {
 /// How often a node has received an operation from a client. Forwarded requests do not count.
 fn count(node: &Node, operation: &str) -> u64 {
     let label = format!("operation=\"{operation}\"");
-    let metrics = node.admin_get("/metrics", &[]).body;
+    let metrics = node.metrics();
     let lines = metrics.lines().filter(|line| {
         line.starts_with("pliantdb_operation_duration_seconds_count") && line.contains(&label)
     });

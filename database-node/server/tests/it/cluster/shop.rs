@@ -103,14 +103,7 @@ impl Shop {
 
     /// How much `work` adds to a counter on each node.
     fn cost(&self, counter: &str, work: impl FnOnce()) -> usize {
-        let prefix = format!("pliantdb_{counter}_total ");
-        let value = |node: &Node| {
-            let metrics = node.admin_get("/metrics", &[]).body;
-            metrics
-                .lines()
-                .find_map(|line| line.strip_prefix(&prefix)?.parse::<usize>().ok())
-                .unwrap()
-        };
+        let value = |node: &Node| node.metric(&format!("pliantdb_{counter}_total")) as usize;
         let before: usize = self.nodes.iter().map(value).sum();
         work();
         self.nodes.iter().map(value).sum::<usize>() - before

@@ -9,7 +9,7 @@ use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use pliantdb_storage::{
     Collection, Connection, DocumentId, Emit, Map, Reduce, Schema, Storage, StorageConnection, View,
@@ -19,6 +19,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::node::{Node, command, succeed};
+use crate::queue::eventually;
 
 const BEARER: (&str, &str) = ("Authorization", "Bearer the-token-of-the-compatibility-fixture");
 
@@ -294,20 +295,10 @@ fn assert_splits(fixture: &Fixture, node: &Node) {
     };
     increment_once();
     for at in [4.0, 12.5] {
-        let (path, body) = (
-            "/admin/v1/cluster/databases/shop/shards/split",
-            json!({"at": at}).to_string(),
-        );
-        let started = Instant::now();
+        let path = "/admin/v1/cluster/databases/shop/shards/split";
+        let split = || node.admin_send("POST", path, &[BEARER], &json!({"at": at}).to_string());
         // A split is refused until the shard has settled.
-        loop {
-            let response = node.admin_send("POST", path, &[BEARER], &body);
-            if response.status == 200 {
-                break;
-            }
-            assert!(started.elapsed() < Duration::from_secs(60), "{}", response.body);
-            sleep(Duration::from_millis(100));
-        }
+        eventually(split, |response| response.status == 200);
     }
     increment_once();
     for (path, recorded) in fixture
@@ -325,15 +316,7 @@ fn assert_rebalancing_state(fixture: &Fixture, node: &Node) {
         node.admin_get(&format!("/admin/v1/cluster{path}"), &[BEARER])
             .json()
     };
-    let started = Instant::now();
-    while get("/rebalance")["state"] != "Balanced" {
-        assert!(
-            started.elapsed() < Duration::from_secs(60),
-            "{}",
-            get("/rebalance")
-        );
-        sleep(Duration::from_millis(100));
-    }
+    eventually(|| get("/rebalance"), |status| status["state"] == "Balanced");
     let (bandwidth, filter) = match fixture.1 {
         "d71e3fe" => (32 << 20, Value::Null),
         _ => (7 << 20, json!("node.name != 'other'")),

@@ -1,6 +1,6 @@
 //! The response cache.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use pliantdb_client::{Client, Connection, Options, StorageConnection};
 use serde_json::{Value, json};
@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use super::{apply, ok};
 use crate::accounts::{api_key_with, start};
 use crate::node::{HttpResponse, Node};
+use crate::queue::eventually;
 
 const HIT: &str = "PliantDB; hit";
 const MISS: &str = "PliantDB; fwd=miss";
@@ -51,19 +52,7 @@ fn status(node: &Node, endpoint: &str) -> String {
 }
 
 fn call_until(node: &Node, endpoint: &str, holds: impl Fn(&HttpResponse) -> bool) -> HttpResponse {
-    let started = Instant::now();
-    loop {
-        let response = call(node, endpoint, &[]);
-        if holds(&response) {
-            return response;
-        }
-        assert!(
-            started.elapsed() < Duration::from_secs(120),
-            "{endpoint}: {}",
-            response.body
-        );
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    eventually(|| call(node, endpoint, &[]), holds)
 }
 
 fn cached(node: &Node, endpoint: &str) -> HttpResponse {

@@ -60,7 +60,7 @@ fn servers_share_accounts_sessions_and_invalidations() {
         |status| *status == 401,
     );
 
-    let metrics = storage.admin_get("/metrics", &[]).body;
+    let metrics = storage.metrics();
     assert!(
         metrics.contains(r#"door="WebSocket",operation="internal""#),
         "{metrics}"

@@ -122,7 +122,7 @@ fn tasks_survive_a_crash_and_a_full_queue_refuses_calls() {
     refused.problem(503, "queue-full");
     assert_eq!(refused.header("retry-after"), "1");
     eventually(
-        || node.admin_get("/metrics", &[]).body,
+        || node.metrics(),
         |metrics| metrics.contains("pliantdb_tasks_queued 3"),
     );
     let page = ok(send(&node, "GET /v1/default/_tasks?limit=2", ""));
@@ -247,17 +247,7 @@ fn expired_results_are_deleted() {
     let processes = Processes::new();
     let node = processes.start("all", &[]);
     prepare(&node, "default", &format!("{SCHEMA}queue: {{keepResults: 1s}}"));
-    let written = || {
-        let metrics = node.admin_get("/metrics", &[]).body;
-        metrics
-            .lines()
-            .find_map(|line| {
-                line.strip_prefix("pliantdb_documents_written_total ")?
-                    .parse::<u64>()
-                    .ok()
-            })
-            .unwrap()
-    };
+    let written = || node.metric("pliantdb_documents_written_total") as u64;
     let (before, task) = (written(), submit(&node, ADMIN, "/increment", "{}"));
     eventually(
         || send(&node, &format!("GET {task}"), "").status,

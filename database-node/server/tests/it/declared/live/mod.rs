@@ -60,11 +60,7 @@ pub(crate) fn assert_author(subscribers: &mut [Subscriber], name: &str) {
 }
 
 fn evaluations(node: &Node) -> u64 {
-    let metrics = node.admin_get("/metrics", &[]).body;
-    let value = metrics
-        .lines()
-        .find_map(|line| line.strip_prefix("pliantdb_live_evaluations_total "));
-    value.unwrap().parse().unwrap()
+    node.metric("pliantdb_live_evaluations_total") as u64
 }
 
 /// Writes through the first node. A restart of the feed costs evaluations too, so a disturbed round is repeated.
