@@ -7,10 +7,10 @@ use serde_json::{Value, json};
 
 use crate::node::{HttpResponse, Node};
 
-const PASSWORD: &str = "correct horse battery";
+pub(crate) const PASSWORD: &str = "correct horse battery";
 
 /// Sends a JSON request. Empty `credentials` omit the `Authorization` header.
-fn send(node: &Node, credentials: &str, method: &str, path: &str, body: &Value) -> HttpResponse {
+pub(crate) fn send(node: &Node, credentials: &str, method: &str, path: &str, body: &Value) -> HttpResponse {
     let body = match body {
         Value::Null => String::new(),
         body => body.to_string(),
@@ -30,7 +30,7 @@ fn login(node: &Node, user: &str, password: &str) -> HttpResponse {
 }
 
 /// Logs in and returns the session's `Authorization` header.
-fn session(node: &Node, user: &str) -> String {
+pub(crate) fn session(node: &Node, user: &str) -> String {
     let response = login(node, user, PASSWORD);
     assert_eq!(response.status, 200, "{}", response.body);
     format!("Bearer {}", response.json()["token"].as_str().unwrap())

@@ -209,9 +209,7 @@ fn forced_promotion_requires_explicit_confirmation() {
 #[test]
 fn unsafe_recovery_of_two_node_cluster() {
     let cluster = TestCluster::new();
-    let mut a = cluster.start("a", &[]);
-    let b = cluster.join("b", &token(&a), &[]);
-    until(&a, |status| names(status) == ["a", "b"] && is_settled(status));
+    let [mut a, b] = cluster.two();
     a.kill();
     let without_recovery = json!({"node": "b", "force": true, "oldLeaderIsGone": true});
     let response = send(&b, "POST", "/promote", &without_recovery);

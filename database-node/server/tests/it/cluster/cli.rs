@@ -202,9 +202,7 @@ fn old_leader_keeps_lost_writes_after_forced_failover() {
 #[test]
 fn unsafe_recovery_of_two_node_cluster() {
     let cluster = TestCluster::new();
-    let mut a = cluster.start("a", &[]);
-    let b = cluster.join("b", &super::nodes::token(&a), &[]);
-    until(&a, |status| names(status) == ["a", "b"] && is_settled(status));
+    let [mut a, b] = cluster.two();
     a.kill();
     let force = ["promote", "b", "--force", "--old-leader-is-gone"];
     let start = Instant::now();

@@ -1,8 +1,5 @@
 //! Changes made through one node are visible through all: sessions, users, keys, databases, positions and messages.
 
-use std::io::{BufRead, BufReader, Write};
-use std::net::TcpStream;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use pliantdb_client::blocking::{Client, RemoteSnapshot};
@@ -10,39 +7,15 @@ use pliantdb_client::{Collection, Connection, Options, StorageConnection, TakeSn
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use super::nodes::{TestCluster, is_settled, names, send as administer, token, until};
-use crate::node::{HttpResponse, Node, command};
+use super::nodes::{TestCluster, is_settled, names, send as administer, switch_to_quorum, token, until};
+use crate::accounts::{PASSWORD, send, session};
+use crate::messages::EventStream;
+use crate::node::{HttpResponse, Node, command, run_ok, succeed};
+use crate::queue::eventually;
 
 #[derive(serde::Serialize, serde::Deserialize, Collection)]
 #[collection(name = "items", id = String)]
 struct Item(u32);
-
-const PASSWORD: &str = "correct horse battery";
-
-fn send(node: &Node, bearer: &str, method: &str, path: &str, body: &Value) -> HttpResponse {
-    send_with(node, bearer, method, path, body, &[])
-}
-
-fn send_with(
-    node: &Node,
-    bearer: &str,
-    method: &str,
-    path: &str,
-    body: &Value,
-    extra_headers: &[(&str, &str)],
-) -> HttpResponse {
-    let body = if body.is_null() {
-        String::new()
-    } else {
-        body.to_string()
-    };
-    let authorization = format!("Bearer {bearer}");
-    let mut headers = extra_headers.to_vec();
-    if !bearer.is_empty() {
-        headers.push(("Authorization", authorization.as_str()));
-    }
-    node.send(method, path, &headers, &body)
-}
 
 fn expect(response: &HttpResponse, status: u16) {
     assert_eq!(response.status, status, "{}", response.body);
@@ -50,12 +23,8 @@ fn expect(response: &HttpResponse, status: u16) {
 
 /// Waits until the node's local replica has the document. Replicas can lag behind an acknowledged write.
 fn await_replica(node: &Node, path: &str, document: &Value) {
-    let start = Instant::now();
-    let local = [("Consistency", "local")];
-    while send_with(node, "", "GET", path, &Value::Null, &local).json() != *document {
-        assert!(start.elapsed().as_secs() < 30, "{}", node.log());
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    let read = || node.send("GET", path, &[("Consistency", "local")], "").json();
+    eventually(read, |found| found == document);
 }
 
 #[test]
@@ -66,19 +35,16 @@ fn accounts_and_sessions_apply_on_every_node() {
     expect(&send(&b, "", "PUT", "/v1/_users/root", &root), 204);
     // Every node requires authentication immediately.
     for node in [&a, &b, &c] {
-        expect(&send(node, "", "GET", "/v1", &Value::Null), 401);
+        expect(&node.get("/v1"), 401);
     }
-    let login = json!({ "user": "root", "password": PASSWORD });
-    let session = send(&c, "", "POST", "/v1/_login", &login);
-    expect(&session, 200);
-    let session = session.json()["token"].as_str().unwrap().to_owned();
+    let session = session(&c, "root");
     for node in [&a, &b, &c] {
         expect(&send(node, &session, "GET", "/v1/_whoami", &Value::Null), 200);
     }
     let new_key = json!({ "name": "ci", "roles": ["administrator"] });
     let key = send(&a, &session, "POST", "/v1/_keys", &new_key);
     expect(&key, 201);
-    let key = key.json()["key"].as_str().unwrap().to_owned();
+    let key = format!("Bearer {}", key.json()["key"].as_str().unwrap());
     for node in [&b, &c, &a] {
         expect(&send(node, &key, "GET", "/v1", &Value::Null), 200);
     }
@@ -103,79 +69,53 @@ fn accounts_and_sessions_apply_on_every_node() {
 fn writes_are_readable_through_every_node() {
     let cluster = TestCluster::new();
     let [a, b, c] = cluster.three();
-    expect(&send(&c, "", "PUT", "/v1/shop", &json!({})), 201);
+    expect(&c.put("/v1/shop", "{}"), 201);
     for (number, node) in [&a, &b, &c].into_iter().enumerate() {
         expect(
             &send(node, "", "PUT", "/v1/shop/items/x", &json!({ "number": number })),
             200 + u16::from(number == 0),
         );
         for other in [&a, &b, &c] {
-            let read = send(other, "", "GET", "/v1/shop/items/x", &Value::Null);
+            let read = other.get("/v1/shop/items/x");
             expect(&read, 200);
             assert_eq!(read.json()["number"], number);
         }
     }
     // The response's position gives read-your-writes on any replica.
-    let written = send(&b, "", "PUT", "/v1/shop/items/y", &json!(1));
+    let written = b.put("/v1/shop/items/y", "1");
     expect(&written, 201);
     let position = written.header("position").to_owned();
-    let read = send_with(
-        &c,
-        "",
-        "GET",
-        "/v1/shop/items/y",
-        &Value::Null,
-        &[("At-Least", &position)],
-    );
+    let read = c.send("GET", "/v1/shop/items/y", &[("At-Least", &position)], "");
     expect(&read, 200);
     assert!(!read.header("position").is_empty());
     let local = [("Consistency", "local"), ("Max-Staleness", "30")];
     // A local read sees the write only after it has replicated.
     await_replica(&b, "/v1/shop/items/y", &json!(1));
-    expect(
-        &send_with(&b, "", "GET", "/v1/shop/items/y", &Value::Null, &local),
-        200,
-    );
+    expect(&b.send("GET", "/v1/shop/items/y", &local, ""), 200);
     for (name, value) in [
         ("Consistency", "eventual"),
         ("At-Least", "1.2.3"),
         ("Max-Staleness", "3"),
     ] {
-        let refused = send_with(&b, "", "GET", "/v1/shop/items/y", &Value::Null, &[(name, value)]);
+        let refused = b.send("GET", "/v1/shop/items/y", &[(name, value)], "");
         refused.invalid(name, value);
     }
     let other = position.replacen(|first: char| first.is_ascii_digit(), "9", 1);
-    let refused = send_with(
-        &b,
-        "",
-        "GET",
-        "/v1/shop/items/y",
-        &Value::Null,
-        &[("At-Least", &other)],
-    );
+    let refused = b.send("GET", "/v1/shop/items/y", &[("At-Least", &other)], "");
     assert!(
         refused.status == 422 && refused.body.contains("another database"),
         "{}",
         refused.body
     );
 
-    let switched = administer(&b, "PUT", "/mode", &json!({"mode": "Quorum"}));
-    expect(&switched, 202);
-    until(&a, |status| status["mode"] == "Quorum" && is_settled(status));
+    switch_to_quorum(&b);
     for node in [&c, &b, &a] {
-        let read = send_with(
-            node,
-            "",
-            "GET",
-            "/v1/shop/items/y",
-            &Value::Null,
-            &[("At-Least", &position)],
-        );
+        let read = node.send("GET", "/v1/shop/items/y", &[("At-Least", &position)], "");
         expect(&read, 200);
     }
     expect(&send(&a, "", "DELETE", "/v1/shop", &Value::Null), 204);
     for node in [&a, &b, &c] {
-        expect(&send(node, "", "GET", "/v1/shop/items/y", &Value::Null), 404);
+        expect(&node.get("/v1/shop/items/y"), 404);
     }
 }
 
@@ -183,10 +123,10 @@ fn writes_are_readable_through_every_node() {
 fn leaderless_replica_honours_max_staleness() {
     let cluster = TestCluster::new();
     let [a, b, _c] = cluster.three();
-    expect(&send(&a, "", "PUT", "/v1/default/items/x", &json!(1)), 201);
+    expect(&a.put("/v1/default/items/x", "1"), 201);
     let read = |staleness| {
         let local = [("Consistency", "local"), ("Max-Staleness", staleness)];
-        send_with(&b, "", "GET", "/v1/default/items/x", &Value::Null, &local).status
+        b.send("GET", "/v1/default/items/x", &local, "").status
     };
     await_replica(&b, "/v1/default/items/x", &json!(1));
     assert_eq!(read("5"), 200);
@@ -207,11 +147,11 @@ fn lagging_replica_does_not_block_reads() {
     let cluster = TestCluster::new();
     let [a, _b, c] = cluster.three();
     let read = |headers: &[(&str, &str)]| {
-        let read = send_with(&c, "", "GET", "/v1/default/items/x", &Value::Null, headers);
+        let read = c.send("GET", "/v1/default/items/x", headers, "");
         expect(&read, 200);
         read.json()
     };
-    expect(&send(&a, "", "PUT", "/v1/default/items/x", &json!(0)), 201);
+    expect(&a.put("/v1/default/items/x", "0"), 201);
     assert_eq!(read(&[]), 0);
     c.with_thread_suspended("node-applier", || {
         let start = Instant::now();
@@ -221,7 +161,7 @@ fn lagging_replica_does_not_block_reads() {
             assert_eq!(read(&[]), number);
             assert_eq!(read(&[("At-Least", written.header("position"))]), number);
             assert!(read(&[("Consistency", "local")]).is_number());
-            let listed = send(&c, "", "GET", "/v1/default/items", &Value::Null);
+            let listed = c.get("/v1/default/items");
             assert!(listed.body.contains(&number.to_string()), "{}", listed.body);
         }
         assert!(start.elapsed().as_secs() < 10, "{:?}", start.elapsed());
@@ -238,28 +178,14 @@ fn at_least_position_gives_monotonic_reads() {
     let [a, b, c] = cluster.three();
     let path = "/v1/default/items/x";
     let read = |node: &Node, after: &HttpResponse| {
-        send_with(
-            node,
-            "",
-            "GET",
-            path,
-            &Value::Null,
-            &[("At-Least", after.header("position"))],
-        )
+        node.send("GET", path, &[("At-Least", after.header("position"))], "")
     };
-    let first = send(&a, "", "PUT", path, &json!(1));
+    let first = a.put(path, "1");
     await_replica(&b, path, &json!(1));
     b.with_thread_suspended("node-applier", || {
-        expect(&send(&a, "", "PUT", path, &json!(2)), 200);
-        let start = Instant::now();
+        expect(&a.put(path, "2"), 200);
         // Wait until c returns newer data than the requested position.
-        let later = loop {
-            let response = read(&c, &first);
-            if response.json() == 2 {
-                break response;
-            }
-            assert!(start.elapsed().as_secs() < 30, "{}", c.log());
-        };
+        let later = eventually(|| read(&c, &first), |response| response.json() == 2);
         assert_eq!(read(&b, &later).json(), 2);
     });
 }
@@ -287,10 +213,7 @@ fn forwarded_read_enforces_response_size_limit() {
 #[test]
 fn switch_to_quorum_is_rejected_with_full_disk() {
     let cluster = TestCluster::new();
-    let a = cluster.start("a", &[]);
-    let _b = cluster.join("b", &token(&a), &[]);
-    let c = cluster.join("c", &token(&a), &[]);
-    until(&a, |status| names(status).len() == 3 && is_settled(status));
+    let [a, _b, c] = cluster.three();
     drop(c);
     let c = cluster.start("c", &["--min-free-space", "1000000Gi"]);
     // The restarted node has a new port, which the others must learn first.
@@ -319,9 +242,9 @@ fn paused_node_catches_up_on_accounts() {
         start.elapsed().as_secs() < 10,
         "the paused node delays the write too long"
     );
-    expect(&send(&a, "", "GET", "/v1", &Value::Null), 401);
+    expect(&a.get("/v1"), 401);
     c.signal(Signal::CONT);
-    while send(&c, "", "GET", "/v1", &Value::Null).status != 401 {
+    while c.get("/v1").status != 401 {
         assert!(start.elapsed().as_secs() < 40, "{}", c.log());
     }
 }
@@ -330,20 +253,10 @@ fn paused_node_catches_up_on_accounts() {
 fn paused_subscriber_learns_dropped_message_count() {
     let cluster = TestCluster::new();
     let [a, b, _c] = cluster.three();
-    let mut subscribing = TcpStream::connect(b.address).unwrap();
-    subscribing
-        .set_read_timeout(Some(Duration::from_secs(30)))
-        .unwrap();
-    subscribing
-        .write_all(b"GET /v1/default/_subscribe?topic=news HTTP/1.1\r\nHost: localhost\r\n\r\n")
-        .unwrap();
-    let mut events = BufReader::new(subscribing).lines().map(Result::unwrap);
+    let mut events = EventStream::open(b.address, "/v1/default/_subscribe?topic=news", "");
     let publish = || send(&a, "", "POST", "/v1/default/_topics/news", &json!(1)).json()["receivers"].clone();
-    let start = Instant::now();
-    while publish() != 1 {
-        assert!(start.elapsed().as_secs() < 20, "{}", b.log());
-    }
-    assert!(events.any(|line| line == "event: message"));
+    eventually(publish, |receivers| *receivers == 1);
+    events.event("message");
     b.signal(Signal::STOP);
     std::thread::sleep(Duration::from_secs(4));
     for _ in 0..3 {
@@ -353,21 +266,11 @@ fn paused_subscriber_learns_dropped_message_count() {
     // The dropped messages may be reported over several events.
     let mut dropped = 0;
     while dropped < 3 {
-        assert!(events.any(|line| line == "event: lagged"));
-        let data = events.next().unwrap();
+        let data = events.event("lagged");
         let data: Value = serde_json::from_str(data.strip_prefix("data: ").unwrap()).unwrap();
         dropped += data["dropped"].as_u64().unwrap();
     }
     assert_eq!(dropped, 3);
-}
-
-fn succeeds(command: &mut Command) {
-    let output = command.output().unwrap();
-    assert!(
-        output.status.success(),
-        "{}",
-        String::from_utf8_lossy(&output.stderr)
-    );
 }
 
 #[test]
@@ -376,57 +279,47 @@ fn backup_from_any_node_restores_standalone() {
     let backups = cluster.path("backups");
     let allowed = ["--backup-destinations", backups.to_str().unwrap()];
     let [a, b, c] = cluster.three_with(&allowed);
-    expect(&administer(&a, "PUT", "/mode", &json!({"mode": "Quorum"})), 202);
-    until(&a, |status| status["mode"] == "Quorum" && is_settled(status));
+    switch_to_quorum(&a);
     let root = json!({ "password": PASSWORD, "roles": ["administrator"] });
     expect(&send(&b, "", "PUT", "/v1/_users/root", &root), 204);
-    let login = json!({ "user": "root", "password": PASSWORD });
-    let session = send(&c, "", "POST", "/v1/_login", &login).json()["token"].clone();
-    let session = session.as_str().unwrap();
-    expect(&send(&c, session, "PUT", "/v1/shop", &json!({})), 201);
+    let admin = session(&c, "root");
+    expect(&send(&c, &admin, "PUT", "/v1/shop", &json!({})), 201);
     // Each backup includes all earlier writes, whichever node took them.
     for (number, (writer, backup_node)) in [(&a, &b), (&b, &c), (&c, &a)].into_iter().enumerate() {
         let item = format!("/v1/shop/items/{number}");
         expect(
-            &send(writer, session, "PUT", &item, &json!({ "number": number })),
+            &send(writer, &admin, "PUT", &item, &json!({ "number": number })),
             201,
         );
         let mut backing_up = command();
         backing_up.args(["backup", "--to", allowed[1], "--server", &backup_node.quic_url()]);
-        succeeds(
-            backing_up
-                .args(["--user", "root"])
-                .env("PLIANT_PASSWORD", PASSWORD),
-        );
+        backing_up.args(["--user", "root"]);
+        succeed(backing_up.env("PLIANT_PASSWORD", PASSWORD));
         let restored = cluster.path(&format!("restored-{number}"));
-        let mut restoring = command();
-        succeeds(
-            restoring
-                .args(["restore", "--from", allowed[1], "--data"])
-                .arg(&restored),
-        );
+        run_ok(&[
+            "restore",
+            "--from",
+            allowed[1],
+            "--data",
+            restored.to_str().unwrap(),
+        ]);
         let standalone = Node::start(&restored);
-        expect(&send(&standalone, "", "GET", &item, &Value::Null), 401);
-        let login = send(&standalone, "", "POST", "/v1/_login", &login).json()["token"].clone();
-        let session = login.as_str().unwrap();
+        expect(&standalone.get(&item), 401);
+        let admin = session(&standalone, "root");
         for number in 0..=number {
             let item = format!("/v1/shop/items/{number}");
-            let read = send(&standalone, session, "GET", &item, &Value::Null);
+            let read = send(&standalone, &admin, "GET", &item, &Value::Null);
             expect(&read, 200);
             assert_eq!(read.json()["number"], number);
         }
     }
     // A restored backup can bootstrap a cluster.
     let again = cluster.start("restored-2", &[]);
-    let login = send(&again, "", "POST", "/v1/_login", &login).json()["token"].clone();
-    let read = send(
-        &again,
-        login.as_str().unwrap(),
-        "GET",
-        "/v1/shop/items/2",
-        &Value::Null,
+    let admin = session(&again, "root");
+    expect(
+        &send(&again, &admin, "GET", "/v1/shop/items/2", &Value::Null),
+        200,
     );
-    expect(&read, 200);
 }
 
 #[test]
@@ -438,7 +331,7 @@ fn snapshot_is_consistent_on_node_without_replica() {
         names(status) == ["a", "b", "c", "d"] && is_settled(status)
     });
     expect(&administer(&a, "PUT", "/mode", &json!({"mode": "Quorum"})), 202);
-    expect(&send(&a, "", "PUT", "/v1/shop", &json!({})), 201);
+    expect(&a.put("/v1/shop", "{}"), 201);
     let status = until(&a, |status| status["mode"] == "Quorum" && is_settled(status));
     let databases = status["databases"].as_array().unwrap();
     let shop = databases
@@ -455,10 +348,7 @@ fn snapshot_is_consistent_on_node_without_replica() {
         let client = Client::connect(&node.quic_url(), options).unwrap();
         let shop = client.database::<()>("shop").unwrap();
         let put = |id: &str| {
-            expect(
-                &send(&c, "", "PUT", &format!("/v1/shop/items/{number}-{id}"), &json!(1)),
-                201,
-            );
+            expect(&c.put(&format!("/v1/shop/items/{number}-{id}"), "1"), 201);
         };
         put("before");
         let snapshot = shop.snapshot().unwrap();
@@ -487,7 +377,7 @@ fn backup_is_rejected_without_meta_leader() {
     c.kill();
     until(&a, |status| status["supervised"] == false);
     // a still leads its databases, but without the meta group it cannot rule out newer user or database changes.
-    expect(&send(&a, "", "PUT", "/v1/default/items/x", &json!(1)), 201);
+    expect(&a.put("/v1/default/items/x", "1"), 201);
     let refused = back_up();
     let reason = String::from_utf8_lossy(&refused.stderr);
     assert!(

@@ -2,8 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::cli::text;
-use super::nodes::{TestCluster, is_settled, until};
+use super::nodes::TestCluster;
 use crate::declared::{apply, ok, wait_for};
 use crate::node::Node;
 
@@ -47,9 +46,7 @@ fn migration_enforces_its_reference(nodes: &[Node; 3]) {
 #[test]
 fn added_reference_holds_across_shards_until_the_rollback() {
     let cluster = TestCluster::new();
-    let nodes = cluster.three();
-    text(&nodes[0], &["switch", "quorum"]);
-    until(&nodes[0], is_settled);
+    let nodes = cluster.quorum();
     ok(nodes[0].put("/v1/shop", r#"{"shards": 4}"#));
     ok(apply(&nodes[0], "shop", OLD));
     migration_enforces_its_reference(&nodes);
@@ -58,9 +55,7 @@ fn added_reference_holds_across_shards_until_the_rollback() {
 #[test]
 fn failed_unique_index_holds_across_shards() {
     let cluster = TestCluster::new();
-    let nodes = cluster.three();
-    text(&nodes[0], &["switch", "quorum"]);
-    until(&nodes[0], is_settled);
+    let nodes = cluster.quorum();
     ok(nodes[0].put("/v1/shop", r#"{"shards": 4}"#));
     // An apply checks only the first 64 MiB, so it misses the duplicates after these.
     let large = json!({"text": "x".repeat(3 << 20)}).to_string();

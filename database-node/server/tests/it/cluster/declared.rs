@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use serde_json::{Value, json};
 
 use super::cli::text;
-use super::nodes::{TestCluster, is_settled, send, until};
+use super::nodes::{TestCluster, is_settled, send, switch_to_quorum, until};
 use crate::declared::{NEXT_SCHEMA, SCHEMA, apply, cache, cursors, fill, find, live, ok, wait_for, writes};
 use crate::node::Node;
 use crate::queue::eventually;
@@ -137,9 +137,7 @@ fn one_leader_mode_serves_declared_schemas() {
 #[test]
 fn shards_serve_declared_schemas() {
     let cluster = TestCluster::new();
-    let nodes = cluster.three();
-    text(&nodes[0], &["switch", "quorum"]);
-    until(&nodes[0], is_settled);
+    let nodes = cluster.quorum();
     behaves_like_a_standalone_node(&nodes, r#"{"shards": 4}"#);
     cache::other_nodes_invalidate(&nodes[1], &nodes[2], r#"{"shards": 4}"#);
     cursors::work_on_every_node(&nodes, r#"{"shards": 4}"#);
@@ -157,8 +155,7 @@ fn live_results_continue_across_a_split_a_leader_loss_and_a_schema_change() {
     let cluster = TestCluster::new();
     let mut nodes = Vec::from(cluster.three());
     text(&nodes[0], &["rebalance", "configure", "--approval", "manual"]);
-    text(&nodes[0], &["switch", "quorum"]);
-    until(&nodes[0], is_settled);
+    switch_to_quorum(&nodes[0]);
     live::prepare(&nodes[0], r#"{"shards": 2}"#);
     until(&nodes[0], is_settled);
     let mut subscribers: Vec<_> = nodes
@@ -203,18 +200,14 @@ fn live_results_continue_across_a_split_a_leader_loss_and_a_schema_change() {
 #[test]
 fn find_merges_all_shards() {
     let cluster = TestCluster::new();
-    let nodes = cluster.three();
-    text(&nodes[0], &["switch", "quorum"]);
-    until(&nodes[0], is_settled);
+    let nodes = cluster.quorum();
     find::works_on_every_node(&nodes, 4);
 }
 
 #[test]
 fn keyed_calls_take_effect_once_across_shards_and_a_failover() {
     let cluster = TestCluster::new();
-    let nodes = cluster.three();
-    text(&nodes[0], &["switch", "quorum"]);
-    until(&nodes[0], is_settled);
+    let nodes = cluster.quorum();
     writes::take_effect_once(&nodes, r#"{"shards": 4}"#);
 
     let [lost, survivor, _other] = nodes;

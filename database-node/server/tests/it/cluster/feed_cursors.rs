@@ -83,9 +83,7 @@ fn cursor_survives_a_planned_promotion_but_not_a_forced_one() {
 #[test]
 fn cursor_of_a_sharded_database_expires_when_a_forced_failover_loses_writes() {
     let cluster = TestCluster::new();
-    let [mut a, mut b, mut c] = cluster.three();
-    text(&a, &["switch", "quorum"]);
-    until(&a, |status| status["mode"] == "Quorum" && is_settled(status));
+    let [mut a, mut b, mut c] = cluster.quorum();
     let created = a.put("/v1/shop", r#"{"shards": 4}"#);
     assert_eq!(created.status, 201, "{}", created.body);
     let kept = write_in(&c, "shop", "kept");

@@ -88,21 +88,14 @@ fn stopping_the_leader_fails_no_write_with_either_failover_policy() {
 #[test]
 fn stopping_a_quorum_leader_fails_no_write() {
     let cluster = test_cluster();
-    let mut nodes = cluster.three();
-    assert_eq!(
-        send(&nodes[0], "PUT", "/mode", &json!({"mode": "Quorum"})).status,
-        202
-    );
-    until(&nodes[0], |status| status["mode"] == "Quorum");
+    let mut nodes = cluster.quorum();
     stop_leader_under_load(&mut nodes, 0);
 }
 
 #[test]
 fn a_leader_without_a_live_follower_stays_the_leader() {
     let cluster = test_cluster();
-    let mut a = cluster.start("a", &[]);
-    let mut b = cluster.join("b", &token(&a), &[]);
-    until(&a, is_settled);
+    let [mut a, mut b] = cluster.two();
     b.kill();
     assert_eq!(a.put("/v1/default/things/x", "1").status, 201);
     a.stop();

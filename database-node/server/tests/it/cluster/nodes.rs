@@ -107,6 +107,21 @@ impl TestCluster {
         self.spawn(name, reserved_address(), Some(join.unwrap()), args)
     }
 
+    /// Starts two nodes: the leader `a`, and `b`.
+    pub(crate) fn two(&self) -> [Node; 2] {
+        let a = self.start("a", &[]);
+        let b = self.join("b", &token(&a), &[]);
+        until(&a, |status| names(status) == ["a", "b"] && is_settled(status));
+        [a, b]
+    }
+
+    /// Starts three nodes in quorum mode.
+    pub(crate) fn quorum(&self) -> [Node; 3] {
+        let nodes = self.three();
+        switch_to_quorum(&nodes[0]);
+        nodes
+    }
+
     /// Starts three nodes: the leader `a`, `b` and `c`.
     pub(crate) fn three(&self) -> [Node; 3] {
         self.three_with(&[])
@@ -120,6 +135,13 @@ impl TestCluster {
         });
         [a, b, c]
     }
+}
+
+/// Switches a settled cluster to quorum mode, and waits until it has settled again.
+pub(crate) fn switch_to_quorum(node: &Node) {
+    let started = send(node, "PUT", "/mode", &json!({"mode": "Quorum"}));
+    assert_eq!(started.status, 202, "{}", started.body);
+    until(node, |status| status["mode"] == "Quorum" && is_settled(status));
 }
 
 /// Creates a join token. The response includes the seed addresses. A new cluster is kept in one-leader mode.

@@ -2,9 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use serde_json::json;
-
-use super::nodes::{self, TestCluster, is_settled, until};
+use super::nodes::{self, TestCluster, is_settled, switch_to_quorum, until};
 use crate::declared::ok;
 use crate::node::Node;
 use crate::queue::schema_changes::confirm_under_load;
@@ -23,8 +21,7 @@ fn tasks_take_effect_once_on_shards_while_nodes_and_workers_are_killed() {
     until(&first, |status| {
         nodes::names(status).len() == 3 && is_settled(status)
     });
-    ok(nodes::send(&first, "PUT", "/mode", &json!({"mode": "Quorum"})));
-    until(&first, |status| status["mode"] == "Quorum" && is_settled(status));
+    switch_to_quorum(&first);
     let mut storage = [first, b, c];
     let stateless = |role| processes.stateless(role, &storage.each_ref());
     let (server, mut doomed, _worker) = (stateless("server"), stateless("worker"), stateless("worker"));

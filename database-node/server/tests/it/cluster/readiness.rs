@@ -2,22 +2,13 @@
 
 use rustix::process::Signal;
 
-use super::nodes::{TestCluster, is_settled, names, status, token, until};
-use crate::node::Node;
+use super::nodes::{TestCluster, status};
 use crate::queue::eventually;
-
-/// Starts two nodes: the leader `a`, and `b`.
-fn two(cluster: &TestCluster) -> [Node; 2] {
-    let a = cluster.start("a", &[]);
-    let b = cluster.join("b", &token(&a), &[]);
-    until(&a, |status| names(status) == ["a", "b"] && is_settled(status));
-    [a, b]
-}
 
 #[test]
 fn not_ready_until_caught_up_with_leader() {
     let cluster = TestCluster::new();
-    let [a, mut b] = two(&cluster);
+    let [a, mut b] = cluster.two();
     b.stop();
     assert_eq!(a.put("/v1/default/people/ada", "36").status, 201);
     a.signal(Signal::STOP);
@@ -38,7 +29,7 @@ fn not_ready_until_caught_up_with_leader() {
 #[test]
 fn becomes_ready_eventually_without_leader() {
     let cluster = TestCluster::new();
-    let [mut a, mut b] = two(&cluster);
+    let [mut a, mut b] = cluster.two();
     b.stop();
     a.kill();
     let b = cluster.start("b", &[]);

@@ -10,7 +10,7 @@ use pliantdb_testkit::cluster::MemberConfig;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use super::nodes::{TestCluster, is_settled, names, send, token, until};
+use super::nodes::{TestCluster, is_settled, names, send, switch_to_quorum, token, until};
 use super::startup::certificate_flags;
 use crate::node::{Node, serve};
 
@@ -40,8 +40,7 @@ fn first_node_with_a_new_disk_stops_and_can_rejoin() {
     let mut a = cluster.start_at("a", address, &[]);
     let [b, _c] = ["b", "c"].map(|name| cluster.join(name, &token(&a), &[]));
     until(&a, |status| names(status).len() == 3 && is_settled(status));
-    send(&a, "PUT", "/mode", &serde_json::json!({"mode": "Quorum"}));
-    until(&a, |status| status["mode"] == "Quorum" && is_settled(status));
+    switch_to_quorum(&a);
     assert_eq!(a.put("/v1/default/people/ada", "36").status, 201);
     a.kill();
     fs::remove_dir_all(cluster.path("a")).unwrap();

@@ -7,9 +7,7 @@ use crate::declared::serializability::{check, create, number_invoices};
 #[test]
 fn random_calls_on_four_shards_have_a_serial_order() {
     let cluster = TestCluster::new();
-    let nodes = cluster.three();
-    text(&nodes[0], &["switch", "quorum"]);
-    until(&nodes[0], is_settled);
+    let nodes = cluster.quorum();
     for (seed, database, placement) in [(3, "spread", "strict: true"), (4, "colocated", "shardBy: room")] {
         create(&nodes[0], database, r#"{"shards": 4}"#, placement);
         until(&nodes[0], is_settled);

@@ -6,8 +6,7 @@ use pliantdb_client::protocol::{SHARDS_API, ShardLeaders};
 use pliantdb_client::{Client, Collection, Connection, Options, RemoteDatabase, StorageConnection};
 use serde::{Deserialize, Serialize};
 
-use super::cli::text;
-use super::nodes::{TestCluster, is_settled, node, status, until};
+use super::nodes::{TestCluster, is_settled, node, status};
 use crate::node::Node;
 
 /// Long enough for the client's cached leaders to expire several times.
@@ -22,12 +21,8 @@ struct Item {
 
 /// Starts three nodes with the database `shop` of eight shards, and connects to the first.
 fn start(cluster: &TestCluster) -> ([Node; 3], RemoteDatabase) {
-    let nodes = cluster.three();
+    let nodes = cluster.quorum();
     let first = &nodes[0];
-    text(first, &["switch", "quorum"]);
-    until(first, |status| {
-        status["applyVersion"].as_u64() >= Some(3) && is_settled(status)
-    });
     let created = first.put("/v1/shop", r#"{"shards":8}"#);
     assert_eq!(created.status, 201, "{}", created.body);
     let client = Client::connect(&first.quic_url(), Options::default()).unwrap();

@@ -6,7 +6,7 @@ use pliantdb_core::SlotCount;
 use serde_json::{Value, json};
 
 use super::cli::{refused, text};
-use super::nodes::{TestCluster, is_settled, until};
+use super::nodes::{TestCluster, is_settled, switch_to_quorum, until};
 use crate::declared::{apply, ok, wait_for};
 use crate::node::{HttpResponse, Node, run_ok};
 use crate::queue::eventually;
@@ -82,8 +82,7 @@ impl Shop {
     }
 
     fn on(nodes: [Node; 3], cluster: TestCluster, shards: u16, schema: &str) -> Self {
-        text(&nodes[0], &["switch", "quorum"]);
-        until(&nodes[0], is_settled);
+        switch_to_quorum(&nodes[0]);
         ok(nodes[0].put("/v1/shop", &json!({"shards": shards}).to_string()));
         ok(apply(&nodes[0], "shop", schema));
         wait_for(&nodes[0], "shop", "Ready");

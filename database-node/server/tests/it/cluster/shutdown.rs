@@ -79,14 +79,7 @@ fn assert_transferred_leadership(node: &Node, kept: usize) {
 #[test]
 fn leader_shutdown_avoids_election_delay() {
     let cluster = TestCluster::new();
-    let mut nodes = cluster.three();
-    assert_eq!(
-        send(&nodes[0], "PUT", "/mode", &json!({"mode": "Quorum"})).status,
-        202
-    );
-    until(&nodes[0], |status| {
-        status["mode"] == "Quorum" && is_settled(status)
-    });
+    let mut nodes = cluster.quorum();
     let mut gaps = Vec::new();
     for round in 0..ROUNDS {
         let leader = leader(&nodes[0]);
