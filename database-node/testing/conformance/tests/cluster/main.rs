@@ -285,12 +285,14 @@ mod sharded {
         http_client(nodes, SHARDS)
             .create_database::<Shop>("http")
             .unwrap();
-        let meta = nodes.meta();
+        nodes.cluster.settle();
         for name in ["quic", "http"] {
-            let shards = meta
-                .shards()
-                .filter(|(_, _, shard)| shard.database.as_str() == name);
-            let replicas: Vec<_> = shards.map(|(_, group, _)| group.voters.len()).collect();
+            let shards = nodes.cluster.shards(name);
+            let replicas = Vec::from_iter(
+                shards
+                    .iter()
+                    .map(|shard| shard["voters"].as_array().unwrap().len()),
+            );
             assert_eq!(replicas, [3; 8], "{name}");
         }
     }

@@ -1,30 +1,19 @@
 //! A cluster of in-process servers.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
 
-use pliantdb_cluster::meta::MetaCommand;
-use pliantdb_cluster::{Meta, Mode};
-use pliantdb_cluster_member::{DatabaseStatus, Member, Status};
 use pliantdb_conformance::ports::reserved_address;
 use pliantdb_core::StorageConnection;
-use pliantdb_server::{Addresses, Local};
-use pliantdb_testkit::cluster::{Join, MemberConfig};
-use pliantdb_testkit::{InProcessServer, poll};
-use tempfile::TempDir;
+use pliantdb_server::Local;
+use pliantdb_testkit::InProcessServer;
+use pliantdb_testkit::cluster::{Cluster, ClusterNode, NodeConfig};
 use tokio::runtime::Runtime;
 
-use crate::serving::{builder, inputs, runtime};
+use crate::serving::{builder, runtime};
 
 /// The usual number of nodes, and the replication factor.
 pub const NODES: usize = 3;
-
-/// How long a cluster may take to settle.
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The mode and size of a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,130 +24,77 @@ pub enum Kind {
     FiveNodes,
 }
 
-impl Kind {
-    fn nodes(self) -> usize {
-        if self == Self::FiveNodes { 5 } else { NODES }
-    }
-
-    fn is_quorum(self) -> bool {
-        self != Self::OneLeader
-    }
-}
-
 /// A running node.
-struct Running {
+pub struct Running {
     server: InProcessServer,
-    nodes_address: SocketAddr,
     databases: Local,
-    member: Arc<Member>,
 }
 
-/// The nodes, with their data.
+impl ClusterNode for Running {}
+
+/// The nodes, and the runtimes of the servers and the clients.
 pub struct Nodes {
-    directory: TempDir,
+    pub cluster: Cluster<Running>,
     runtime: Runtime,
     /// A separate runtime, so that client work cannot delay heartbeats.
     client_runtime: Runtime,
-    running: Vec<Running>,
 }
 
 impl Nodes {
-    /// Starts a new cluster. The first node bootstraps it and the others join.
     pub fn start(kind: Kind) -> Self {
-        let mut nodes = Self {
-            directory: tempfile::tempdir().unwrap(),
-            runtime: runtime(),
-            client_runtime: runtime(),
-            running: Vec::new(),
-        };
-        for number in 0..kind.nodes() {
-            let running = nodes.run(number, None);
-            if number == 0 {
-                let change = running.member.change(MetaCommand::OverrideDefaultMode);
-                nodes.runtime.block_on(change).unwrap();
+        let (runtime, client_runtime) = (runtime(), runtime());
+        let handle = runtime.handle().clone();
+        let launch = move |config: NodeConfig| {
+            // Many servers share this process.
+            let builder = builder(config.inputs())
+                .memory_limit(256 << 20)
+                .skip_bootstrap_wait();
+            let server = handle.block_on(builder.start()).unwrap();
+            Running {
+                databases: server.databases(),
+                server: InProcessServer::spawn(server, &handle),
             }
-            nodes.running.push(running);
-        }
-        if kind.is_quorum() {
-            let first = Arc::clone(&nodes.running[0].member);
-            let change = first.change(MetaCommand::Switch { to: Mode::Quorum });
-            nodes.runtime.block_on(change).unwrap();
-        }
-        nodes.wait_until_settled(kind);
-        nodes
-    }
-
-    fn data(&self, number: usize) -> PathBuf {
-        self.directory.path().join(format!("node-{number}"))
-    }
-
-    fn run(&self, number: usize, previous: Option<(Addresses, SocketAddr)>) -> Running {
-        let (http, quic, nodes_address) = match &previous {
-            Some((addresses, nodes)) => (addresses.http, addresses.quic, *nodes),
-            None => (reserved_address(), reserved_address(), reserved_address()),
         };
-        let mut config = MemberConfig::new(&format!("node-{number}"), nodes_address, None);
-        if let (Some(first), None) = (self.running.first(), previous) {
-            let token = first.member.create_join_token(SETTLE_TIMEOUT);
-            let (token, _) = self.runtime.block_on(token).unwrap();
-            let file = self.directory.path().join(format!("token-{number}"));
-            let seeds = vec![first.nodes_address.to_string()];
-            config.join = Some(Join::new(token.reveal(), seeds, file).unwrap());
+        // Nodes that are added after the start do not change the mode.
+        let (initial, added) = match kind {
+            Kind::OneLeader => (1, NODES - 1),
+            Kind::Quorum => (NODES, 0),
+            Kind::FiveNodes => (5, 0),
+        };
+        let root = tempfile::tempdir().unwrap();
+        let mut cluster = Cluster::start(root, initial, "Automatic", reserved_address, launch);
+        for _ in 0..added {
+            cluster.add_node();
         }
-        let inputs = config.apply(inputs(&self.data(number), http, quic));
-        // Many servers share this process.
-        let builder = builder(inputs).memory_limit(256 << 20).skip_bootstrap_wait();
-        let server = self.runtime.block_on(builder.start()).unwrap();
-        let member = server.member().unwrap();
-        Running {
-            nodes_address: member.network().local_address(),
-            databases: server.databases(),
-            member,
-            server: InProcessServer::spawn(server, self.runtime.handle()),
+        cluster.settle();
+        Self {
+            cluster,
+            runtime,
+            client_runtime,
         }
-    }
-
-    fn wait_until_settled(&self, kind: Kind) {
-        let read = || self.runtime.block_on(self.running[0].member.status());
-        let result = poll(SETTLE_TIMEOUT, POLL_INTERVAL, read, |status| {
-            status.as_ref().is_ok_and(|status| is_settled(status, kind))
-        });
-        assert!(result.is_ok(), "the cluster did not settle: {result:?}");
-    }
-
-    /// The first node's copy of the meta state.
-    pub fn meta(&self) -> Arc<Meta> {
-        self.running[0].member.meta().unwrap()
     }
 
     /// Stops all nodes and restarts them at the same addresses.
     pub fn restart(&mut self) {
-        let ended = self.stop_all();
-        self.running = Vec::new();
-        for (number, at) in ended.into_iter().enumerate() {
-            let running = self.run(number, Some(at));
-            self.running.push(running);
-        }
+        self.stop_all();
+        self.cluster.restart_all();
     }
 
-    fn stop_all(&mut self) -> Vec<(Addresses, SocketAddr)> {
-        let mut ended = Vec::new();
-        for running in self.running.drain(..) {
-            ended.push((running.server.addresses, running.nodes_address));
-            self.runtime.block_on(running.server.stop()).unwrap();
+    fn stop_all(&mut self) {
+        while !self.cluster.nodes.is_empty() {
+            self.stop(0);
         }
-        ended
     }
 
     /// Stops one node. The later nodes are renumbered, and the cluster cannot be reused.
     pub fn stop(&mut self, number: usize) {
-        let running = self.running.remove(number);
+        let running = self.cluster.nodes.remove(number);
         self.runtime.block_on(running.server.stop()).unwrap();
     }
 
     /// Deletes all databases and recreates an empty `default`.
     pub fn clear(&self) {
-        let databases = &self.running[0].databases;
+        let databases = &self.cluster.nodes[0].databases;
         self.runtime.block_on(async {
             for name in databases.databases().await.unwrap() {
                 databases.delete_database(name.as_str()).await.unwrap();
@@ -169,7 +105,7 @@ impl Nodes {
 
     /// The in-process connection to a node's databases.
     pub fn local(&self, number: usize) -> &Local {
-        &self.running[number].databases
+        &self.cluster.nodes[number].databases
     }
 
     /// The nodes' QUIC addresses.
@@ -188,7 +124,7 @@ impl Nodes {
     }
 
     fn servers(&self) -> impl Iterator<Item = &InProcessServer> {
-        self.running.iter().map(|running| &running.server)
+        self.cluster.nodes.iter().map(|running| &running.server)
     }
 
     pub fn client_runtime(&self) -> &Runtime {
@@ -200,17 +136,6 @@ impl Drop for Nodes {
     fn drop(&mut self) {
         self.stop_all();
     }
-}
-
-fn is_settled(status: &Status, kind: Kind) -> bool {
-    let is_replicated = |database: &DatabaseStatus| {
-        database.is_settled && database.voters.len() + database.learners.len() >= NODES
-    };
-    (status.mode == Mode::Quorum) == kind.is_quorum()
-        && status.switch.is_none()
-        && status.nodes.len() == kind.nodes()
-        && !status.databases.is_empty()
-        && status.databases.iter().all(is_replicated)
 }
 
 /// Picks one of `count` nodes in a pseudo-random order that tests cannot rely on.

@@ -25,15 +25,15 @@ pub fn inputs(data: &Path, http: SocketAddr, quic: SocketAddr) -> Inputs {
     Inputs {
         listen: Some(http.to_string()),
         quic_listen: Some(quic.to_string()),
-        max_body_size: Some("64Mi".parse().unwrap()),
-        // Building a large view can take longer than the default on a busy machine.
-        request_timeout: Some("10m".to_owned()),
         ..local_inputs(data)
     }
 }
 
-/// A server with the suite's schemas and APIs.
-pub fn builder(inputs: Inputs) -> Builder {
+/// A server with the suite's limits, schemas and APIs.
+pub fn builder(mut inputs: Inputs) -> Builder {
+    inputs.max_body_size = Some("64Mi".parse().unwrap());
+    // Building a large view can take longer than the default on a busy machine.
+    inputs.request_timeout = Some("10m".to_owned());
     let builder = Server::builder(Settings::load(inputs, None).unwrap())
         .change_retention(feed::RETENTION)
         .api(schema::greet)

@@ -63,10 +63,11 @@ impl NodeConfig {
         command
     }
 
-    /// The inputs of an embedded node, which has no HTTP listener.
+    /// The inputs of a node in this process.
     pub fn inputs(self) -> Inputs {
         self.member.apply(Inputs {
             data: Some(self.data),
+            listen: Some(self.listeners.http.to_string()),
             quic_listen: Some(self.listeners.quic.to_string()),
             admin_listen: Some(self.listeners.admin.to_string()),
             ..Inputs::default()
@@ -74,7 +75,7 @@ impl NodeConfig {
     }
 }
 
-/// A local cluster of processes or of embedded nodes. A node keeps its addresses across restarts.
+/// A local cluster of processes, or of nodes in this process. A node keeps its addresses across restarts.
 pub struct Cluster<N: ClusterNode> {
     pub nodes: Vec<N>,
     /// Starts a node. Replace it to restart nodes with another binary.
@@ -157,6 +158,13 @@ impl<N: ClusterNode> Cluster<N> {
         for &index in indexes {
             self.nodes[index].wait_until_listening();
         }
+    }
+
+    /// Starts all nodes again, once the caller has removed them from `nodes` and stopped them.
+    pub fn restart_all(&mut self) {
+        let launched = (0..self.listeners.len()).map(|index| self.launch_node(index, None));
+        self.nodes = launched.collect();
+        self.nodes.iter_mut().for_each(N::wait_until_listening);
     }
 
     fn launch_node(&self, index: usize, join: Option<Join>) -> N {

@@ -100,17 +100,12 @@ pub struct Join {
 }
 
 impl Join {
-    /// Writes `token` to `token_file`.
-    pub fn new(token: impl AsRef<[u8]>, seeds: Vec<String>, token_file: PathBuf) -> Result<Self, Failure> {
-        std::fs::write(&token_file, token)?;
-        Ok(Self { seeds, token_file })
-    }
-
-    /// Like [`Self::new`], with the response of `POST /join-tokens` or `pliant-node cluster join`.
+    /// Takes the response of `POST /join-tokens` or `pliant-node cluster join`, and writes its token to `token_file`.
     pub fn from_response(response: &Value, token_file: PathBuf) -> Result<Self, Failure> {
         let token = response["token"].as_str().ok_or("the response has no token")?;
         let seeds = serde_json::from_value(response["seeds"].clone())?;
-        Self::new(token, seeds, token_file)
+        std::fs::write(&token_file, token)?;
+        Ok(Self { seeds, token_file })
     }
 }
 
