@@ -31,7 +31,7 @@ fn custom_image_serves_its_apis_on_every_node_in_both_modes() {
     };
     let mut sold = 0;
     for mode in ["OneLeader", "Quorum"] {
-        namespace.patch("db", &json!({"spec": {"mode": mode}})).ok();
+        database.change(&json!({"mode": mode}));
         namespace.await_condition("db", "ModeReached", "True", "AsWanted");
         let [first, second, third] = nodes();
         // A handler reads its own writes, and its messages reach subscribers on other nodes.

@@ -91,12 +91,7 @@ fn foreign_pods_are_ignored() {
     });
     namespace.apply(&stray).ok();
     let before = namespace.get("pod", "stray")["metadata"]["uid"].clone();
-    namespace
-        .patch(
-            "db",
-            &json!({"spec": {"resources": {"limits": {"memory": "300Mi"}}}}),
-        )
-        .ok();
+    database.change(&json!({"resources": {"limits": {"memory": "300Mi"}}}));
     database.await_ready();
     assert_eq!(namespace.get("pod", "stray")["metadata"]["uid"], before);
     assert_eq!(namespace.get("pliantcluster", "db")["status"]["readyNodes"], 1);

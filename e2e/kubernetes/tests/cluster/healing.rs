@@ -69,9 +69,7 @@ fn lost_leader_is_reported_and_replaced_by_forced_promotion() {
     assert!(message.contains("kubectl pliant promote db"), "{message}");
 
     let promotion = json!({"request": "r1", "node": "db-1", "force": "OldLeaderIsGone"});
-    namespace
-        .patch("db", &json!({"spec": {"promotion": promotion}}))
-        .ok();
+    database.change(&json!({"promotion": promotion}));
     wait_for(
         "the promotion",
         Duration::from_secs(120),
@@ -105,9 +103,7 @@ fn crash_looping_leader_is_replaced_with_accept_split_brain() {
     database.await_replica("db-1", "ada");
     cause_crash_loop(&database, "db-0");
     let promotion = json!({"request": "r1", "node": "db-1", "force": "AcceptSplitBrain"});
-    namespace
-        .patch("db", &json!({"spec": {"promotion": promotion}}))
-        .ok();
+    database.change(&json!({"promotion": promotion}));
     let promotion = || database.status()["promotion"].clone();
     wait_for("the promotion", Duration::from_secs(60), promotion, |promotion| {
         promotion["phase"] == "Done"

@@ -24,14 +24,9 @@ fn broken_image_that_is_set_during_hibernation_reaches_only_one_node() {
     let namespace = Namespace::new("hibernation-upgrade");
     let cluster = Database::create(&namespace, "db", &json!({"nodes": 3, "mode": "Quorum"}));
     cluster.put("ada", &json!(1815));
-    namespace.patch("db", &json!({"spec": {"hibernated": true}})).ok();
+    cluster.change(&json!({"hibernated": true}));
     namespace.await_condition("db", "Ready", "False", "Hibernated");
-    namespace
-        .patch(
-            "db",
-            &json!({"spec": {"hibernated": false, "version": "missing"}}),
-        )
-        .ok();
+    cluster.change(&json!({"hibernated": false, "version": "missing"}));
     namespace.await_condition("db", "Degraded", "True", "NodesFailing");
     let images = namespace
         .kubectl(&[
@@ -52,7 +47,7 @@ fn all_members_resume_before_a_scale_in() {
     let spec = json!({"nodes": 3, "mode": "Quorum", "roles": "ServerWorker", "servers": {"replicas": 1}});
     let cluster = Database::create(&namespace, "db", &spec);
     cluster.put("ada", &json!(1815));
-    namespace.patch("db", &json!({"spec": {"hibernated": true}})).ok();
+    cluster.change(&json!({"hibernated": true}));
     namespace.await_condition("db", "Ready", "False", "Hibernated");
     assert_eq!(
         (namespace.names("pods"), namespace.names("pvc").len()),
@@ -61,12 +56,7 @@ fn all_members_resume_before_a_scale_in() {
     assert_eq!(namespace.condition("db", "Degraded").0, "False");
 
     // One node alone has no quorum.
-    namespace
-        .patch(
-            "db",
-            &json!({"spec": {"hibernated": false, "mode": "OneLeader", "nodes": 1}}),
-        )
-        .ok();
+    cluster.change(&json!({"hibernated": false, "mode": "OneLeader", "nodes": 1}));
     cluster.await_members(1, Duration::from_secs(300));
     cluster.await_ready();
     cluster.await_document("ada", &json!(1815));

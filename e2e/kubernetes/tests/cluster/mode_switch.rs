@@ -88,7 +88,7 @@ fn switches_both_ways_under_load_without_data_loss() {
     let database = Database::create(&namespace, "db", &json!({"nodes": 3}));
     assert_eq!(database.status()["leader"], "db-0");
     let load = Load::on(&database);
-    let set_mode = |mode: &str| namespace.patch("db", &json!({"spec": {"mode": mode}})).ok();
+    let set_mode = |mode: &str| database.change(&json!({"mode": mode}));
 
     set_mode("Quorum");
     await_mode(&database, "Quorum");

@@ -58,7 +58,7 @@ fn prometheus_finds_every_metric_and_alerts_when_all_nodes_are_down() {
     prometheus.await_series(&format!("absent({quorum_lost})"));
 
     // Without pods there are no targets, so no series of the nodes is left to alert on.
-    namespace.patch("db", &json!({"spec": {"paused": true}})).ok();
+    cluster.change(&json!({"paused": true}));
     namespace.await_condition("db", "Progressing", "False", "Paused");
     namespace
         .kubectl(&["scale", "statefulset/db", "--replicas=0"])

@@ -5,6 +5,8 @@ use std::time::Duration;
 use e2e::{Database, Load, Namespace, SampleData, TESTBED_LOCK, wait_for};
 use serde_json::{Value, json};
 
+use crate::users::{await_status, resource};
+
 #[test]
 fn scale_out_is_balanced_after_approval_and_scale_in_needs_none() {
     let _shared = TESTBED_LOCK.read();
@@ -89,29 +91,13 @@ fn scale_out_is_balanced_after_approval_and_scale_in_needs_none() {
 }
 
 pub fn apply(namespace: &Namespace, name: &str, spec: &Value) -> e2e::Output {
-    namespace.apply(&json!({
-        "apiVersion": "pliantdb.dev/v1alpha1", "kind": "PliantDatabase", "metadata": {"name": name}, "spec": spec,
-    }))
+    namespace.apply(&resource("PliantDatabase", name, spec))
 }
 
 /// Waits until a condition of a PliantDatabase has `reason`, and returns its message.
 #[track_caller]
 pub fn await_reason(namespace: &Namespace, name: &str, type_: &str, reason: &str) -> String {
-    let condition = || {
-        let database = namespace.get("pliantdatabase", name);
-        let mut conditions = database["status"]["conditions"].as_array().into_iter().flatten();
-        let is_current = |it: &&Value| {
-            it["type"] == type_ && it["observedGeneration"] == database["metadata"]["generation"]
-        };
-        conditions.find(is_current).cloned().unwrap_or_default()
-    };
-    let found = wait_for(
-        &format!("{name}: {reason}"),
-        Duration::from_secs(120),
-        condition,
-        |it| it["reason"] == reason,
-    );
-    found["message"].as_str().expect("a message").into()
+    await_status(namespace, &format!("pliantdatabase/{name}"), type_, reason)
 }
 
 #[test]

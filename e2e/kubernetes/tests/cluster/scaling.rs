@@ -23,14 +23,9 @@ fn failing_service_does_not_block_joins() {
     let services = json!({"spec": {"services": {"any": {"type": "LoadBalancer", "allowPlaintext": true}}}});
     namespace.patch("db", &services).ok();
     namespace.await_condition("db", "Degraded", "True", "Refused");
-    namespace.patch("db", &json!({"spec": {"nodes": 2}})).ok();
+    database.change(&json!({"nodes": 2}));
     database.await_members(2, Duration::from_secs(120));
-    namespace
-        .patch(
-            "db",
-            &json!({"spec": {"services": {"any": {"type": "ClusterIP"}}}}),
-        )
-        .ok();
+    database.change(&json!({"services": {"any": {"type": "ClusterIP"}}}));
     namespace.await_condition("db", "Degraded", "False", "AsExpected");
     database.await_ready();
 
@@ -51,7 +46,7 @@ fn failing_service_does_not_block_joins() {
     namespace
         .kubectl(&["delete", "service", "db-replicas", "--wait=false"])
         .ok();
-    namespace.patch("db", &json!({"spec": {"nodes": 3}})).ok();
+    database.change(&json!({"nodes": 3}));
     database.await_members(3, Duration::from_secs(120));
     namespace.await_condition("db", "Progressing", "True", "Waiting");
     set_finalizers(json!([]));

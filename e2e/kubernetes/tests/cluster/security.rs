@@ -83,12 +83,7 @@ fn servers_accept_jwts_signed_by_the_keys_at_the_url() {
         ))
     };
     for roles in ["AllInOne", "ServerWorker"] {
-        namespace
-            .patch(
-                "db",
-                &json!({"spec": {"roles": roles, "servers": {"replicas": 1}}}),
-            )
-            .ok();
+        cluster.change(&json!({"roles": roles, "servers": {"replicas": 1}}));
         cluster.await_ready();
         wait_for(
             "an accepted JWT",

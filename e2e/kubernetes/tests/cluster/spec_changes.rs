@@ -13,12 +13,7 @@ fn new_resources_restart_the_node_and_keep_its_documents() {
     let document = json!({"kept": true});
     database.put("one", &document);
     let before = database.pod_uid();
-    namespace
-        .patch(
-            "db",
-            &json!({"spec": {"resources": {"limits": {"memory": "320Mi"}}}}),
-        )
-        .ok();
+    database.change(&json!({"resources": {"limits": {"memory": "320Mi"}}}));
     database.await_ready();
     assert_ne!(database.pod_uid(), before, "the node restarted");
     let pod = namespace.get("pod", "db-0");
@@ -36,19 +31,14 @@ fn bad_image_is_reported_and_can_be_corrected() {
     let database = Database::create(&namespace, "db", &json!({}));
     let document = json!({"kept": true});
     database.put("one", &document);
-    namespace
-        .patch(
-            "db",
-            &json!({"spec": {"image": "pliantdb.invalid/no-such-image:1"}}),
-        )
-        .ok();
+    database.change(&json!({"image": "pliantdb.invalid/no-such-image:1"}));
     let message = namespace.await_condition("db", "Degraded", "True", "NodesFailing");
     assert!(
         message.contains("db-0 cannot pull the image pliantdb.invalid/no-such-image:1"),
         "{message}"
     );
     assert_eq!(namespace.condition("db", "Ready").0, "False");
-    namespace.patch("db", &json!({"spec": {"image": null}})).ok();
+    database.change(&json!({"image": null}));
     database.await_ready();
     namespace.await_condition("db", "Degraded", "False", "AsExpected");
     database.await_document("one", &document);
@@ -66,9 +56,7 @@ fn pod_template_changes_reach_the_pod() {
         "env": [{"name": "PLIANT_LOG_LEVEL", "value": "debug"}],
         "terminationGracePeriodSeconds": 12
     });
-    namespace
-        .patch("db", &json!({"spec": {"podTemplate": &additions}}))
-        .ok();
+    database.change(&json!({"podTemplate": &additions}));
     database.await_ready();
     assert_ne!(database.pod_uid(), before);
     let pod = namespace.get("pod", "db-0");
@@ -106,12 +94,7 @@ fn paused_cluster_is_not_updated() {
     let namespace = Namespace::new("paused");
     let database = Database::create(&namespace, "db", &json!({}));
     let before = database.pod_uid();
-    namespace
-        .patch(
-            "db",
-            &json!({"spec": {"paused": true, "resources": {"limits": {"memory": "300Mi"}}}}),
-        )
-        .ok();
+    database.change(&json!({"paused": true, "resources": {"limits": {"memory": "300Mi"}}}));
     namespace.await_condition("db", "Progressing", "False", "Paused");
     assert_eq!(database.pod_uid(), before);
     let set = namespace.get("statefulset", "db");
@@ -119,7 +102,7 @@ fn paused_cluster_is_not_updated() {
         set["spec"]["template"]["spec"]["containers"][0]["resources"]["limits"]["memory"],
         "256Mi"
     );
-    namespace.patch("db", &json!({"spec": {"paused": false}})).ok();
+    database.change(&json!({"paused": false}));
     wait_for(
         "the pod to be recreated",
         Duration::from_secs(90),

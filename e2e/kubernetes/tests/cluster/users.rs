@@ -143,7 +143,7 @@ fn keys_are_revoked_and_deletion_policies_are_followed() {
     // The policy can still change while the deletion waits for the cluster.
     user("late", "Delete", json!({}));
     ready("pliantuser/late", "Applied");
-    namespace.patch("db", &json!({"spec": {"paused": true}})).ok();
+    cluster.change(&json!({"paused": true}));
     namespace
         .kubectl(&["delete", "pliantuser", "late", "--wait=false"])
         .ok();

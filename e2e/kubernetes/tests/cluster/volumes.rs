@@ -79,12 +79,7 @@ fn unsupported_expansion_is_reported_and_can_be_reverted() {
     );
     assert!(message.contains("revert spec.storage.size"), "{message}");
     // Other changes still reach the node.
-    namespace
-        .patch(
-            "db",
-            &json!({"spec": {"resources": {"limits": {"memory": "300Mi"}}}}),
-        )
-        .ok();
+    database.change(&json!({"resources": {"limits": {"memory": "300Mi"}}}));
     wait_for(
         "the new limit",
         Duration::from_secs(90),

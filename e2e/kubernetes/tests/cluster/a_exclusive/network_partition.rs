@@ -160,9 +160,7 @@ fn force_deleted_leader_is_not_replaced_until_its_node_is_out_of_service() {
         .ok();
     let next = pods.into_iter().find(|pod| *pod != old).expect("another node");
     let promotion = json!({"request": "r2", "node": next, "force": "OldLeaderIsGone"});
-    namespace
-        .patch("db", &json!({"spec": {"promotion": promotion}}))
-        .ok();
+    database.change(&json!({"promotion": promotion}));
     let promotion = || database.status()["promotion"].clone();
     let is_current = |promotion: &Value| promotion["request"] == "r2";
     let pending = wait_for(

@@ -25,9 +25,7 @@ fn databases_survive_an_operator_outage_and_interrupted_work_resumes() {
     namespace
         .kubectl(&["delete", "statefulset", "half-way", "--cascade=orphan"])
         .ok();
-    namespace
-        .patch("half-way", &json!({"spec": {"paused": true}}))
-        .ok();
+    half_way.change(&json!({"paused": true}));
     let document = json!({"written": "while the operator was away"});
     database.put("alone", &document);
     namespace.kubectl(&["delete", "pod", "db-0"]).ok();
@@ -41,9 +39,7 @@ fn databases_survive_an_operator_outage_and_interrupted_work_resumes() {
         || namespace.get("statefulset", "half-way"),
         |set| !set.is_null(),
     );
-    namespace
-        .patch("half-way", &json!({"spec": {"paused": false}}))
-        .ok();
+    half_way.change(&json!({"paused": false}));
     half_way.await_ready();
     assert_eq!(
         half_way.pod_uid(),

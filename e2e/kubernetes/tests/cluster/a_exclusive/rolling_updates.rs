@@ -52,7 +52,7 @@ fn previous_version_upgrades_under_load() {
     drop(shared);
     let _exclusive = Testbed::exclusive();
     let load = Load::on(&database);
-    namespace.patch("db", &json!({"spec": {"image": null}})).ok();
+    database.change(&json!({"image": null}));
     let image = |pod: &str| namespace.get("pod", pod)["spec"]["containers"][0]["image"].clone();
     wait_for(
         "the new version on all nodes",
@@ -75,9 +75,7 @@ fn bad_image_halts_the_rollout_and_can_be_corrected() {
     drop(shared);
     let _exclusive = Testbed::exclusive();
     let load = Load::on(&database);
-    namespace
-        .patch("db", &json!({"spec": {"image": "example.test/none:1"}}))
-        .ok();
+    database.change(&json!({"image": "example.test/none:1"}));
     let message = namespace.await_condition("db", "Degraded", "True", "NodesFailing");
     assert!(
         message.contains("cannot pull the image example.test/none:1"),
@@ -90,7 +88,7 @@ fn bad_image_halts_the_rollout_and_can_be_corrected() {
     let old = image("db-0").as_str().expect("an image").to_string();
     let new = "pliantdb.invalid/pliant-node:98.0.0";
     Testbed::tag_image(&old, new);
-    namespace.patch("db", &json!({"spec": {"image": new}})).ok();
+    database.change(&json!({"image": new}));
     wait_for(
         "the image on all nodes",
         Duration::from_secs(180),

@@ -69,12 +69,7 @@ fn helm_upgrade_restarts_no_database() {
     database.await_document("one", &document);
 
     // The next change to the pods also applies the new image.
-    namespace
-        .patch(
-            "db",
-            &json!({"spec": {"resources": {"limits": {"memory": "300Mi"}}}}),
-        )
-        .ok();
+    database.change(&json!({"resources": {"limits": {"memory": "300Mi"}}}));
     database.await_ready();
     assert_eq!(image(), new_image);
     database.await_document("one", &document);
