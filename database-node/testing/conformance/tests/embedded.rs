@@ -2,10 +2,9 @@
 
 #![allow(clippy::unwrap_used, reason = "these are tests")]
 
-use std::fs::OpenOptions;
-use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::{Path, PathBuf};
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
 use std::sync::Arc;
 
 use pliantdb_conformance::{Backend, feed, schema};
@@ -23,25 +22,23 @@ fn options() -> Options {
     }
 }
 
-/// The blocking storage.
-struct Blocking {
+/// The blocking storage, with plain or encrypted values.
+struct Blocking<const ENCRYPTED: bool> {
     storage: Option<Storage>,
     directory: TempDir,
 }
 
-impl Blocking {
-    fn storage_in(path: &Path) -> Storage {
-        Storage::open_with(path, options()).unwrap()
-    }
-}
-
-impl Backend for Blocking {
+impl<const ENCRYPTED: bool> Backend for Blocking<ENCRYPTED> {
     type Storage = Storage;
 
     fn open() -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let storage = Some(Self::storage_in(directory.path()));
-        Self { storage, directory }
+        let mut backend = Self {
+            storage: None,
+            directory,
+        };
+        backend.reopen();
+        backend
     }
 
     fn storage(&self) -> &Storage {
@@ -50,58 +47,12 @@ impl Backend for Blocking {
 
     fn reopen(&mut self) {
         self.storage = None;
-        self.storage = Some(Self::storage_in(self.directory.path()));
-    }
-
-    fn wait<T: Send + 'static>(&self, output: StorageOutput<Storage, T>) -> Result<T, Error> {
-        output
-    }
-
-    fn wait_snapshot<T: Send + 'static>(&self, output: Result<T, Error>) -> Result<T, Error> {
-        output
-    }
-}
-
-/// The blocking storage with encrypted values.
-struct Encrypted(Blocking);
-
-impl Encrypted {
-    fn storage_in(path: &Path) -> Storage {
-        let key = path.with_extension("key");
-        if !key.exists() {
-            let mut file = OpenOptions::new();
-            let mut file = file.write(true).create_new(true).mode(0o600).open(&key).unwrap();
-            file.write_all("a7".repeat(32).as_bytes()).unwrap();
-        }
+        let root = self.directory.path();
         let options = Options {
-            encryption: Some(Arc::new(MasterKey::from_file(&key).unwrap())),
+            encryption: ENCRYPTED.then(|| master_key(&root.join("key"))),
             ..options()
         };
-        Storage::open_with(path, options).unwrap()
-    }
-
-    /// The data directory, next to the key file.
-    fn path(directory: &TempDir) -> PathBuf {
-        directory.path().join("data")
-    }
-}
-
-impl Backend for Encrypted {
-    type Storage = Storage;
-
-    fn open() -> Self {
-        let directory = tempfile::tempdir().unwrap();
-        let storage = Some(Self::storage_in(&Self::path(&directory)));
-        Self(Blocking { storage, directory })
-    }
-
-    fn storage(&self) -> &Storage {
-        self.0.storage()
-    }
-
-    fn reopen(&mut self) {
-        self.0.storage = None;
-        self.0.storage = Some(Self::storage_in(&Self::path(&self.0.directory)));
+        self.storage = Some(Storage::open_with(root.join("data"), options).unwrap());
     }
 
     fn wait<T: Send + 'static>(&self, output: StorageOutput<Storage, T>) -> Result<T, Error> {
@@ -111,6 +62,12 @@ impl Backend for Encrypted {
     fn wait_snapshot<T: Send + 'static>(&self, output: Result<T, Error>) -> Result<T, Error> {
         output
     }
+}
+
+fn master_key(file: &Path) -> Arc<MasterKey> {
+    fs::write(file, "a7".repeat(32)).unwrap();
+    fs::set_permissions(file, Permissions::from_mode(0o600)).unwrap();
+    Arc::new(MasterKey::from_file(file).unwrap())
 }
 
 /// The async storage.
@@ -165,13 +122,13 @@ impl Backend for Asynchronous {
 }
 
 mod blocking {
-    use super::Blocking;
+    type Plain = super::Blocking<false>;
 
-    pliantdb_conformance::conformance!(Blocking);
+    pliantdb_conformance::conformance!(Plain);
 }
 
 mod encrypted {
-    use super::Encrypted;
+    type Encrypted = super::Blocking<true>;
 
     pliantdb_conformance::conformance!(Encrypted);
 }

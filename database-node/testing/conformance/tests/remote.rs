@@ -11,28 +11,41 @@ use pliantdb_conformance::Backend;
 use pliantdb_core::{Error, StorageOutput};
 use serving::TestServer;
 
-/// The async client.
-struct Asynchronous {
+/// The async client, over QUIC or WebSocket.
+struct Asynchronous<const WEBSOCKET: bool> {
     client: AsyncClient,
-    address: fn(&TestServer) -> String,
     /// Declared last, so that it is dropped after its client.
     server: TestServer,
 }
 
-impl Asynchronous {
-    fn to(address: fn(&TestServer) -> String) -> Self {
-        let server = TestServer::start();
-        Self {
-            client: Self::client(&server, address),
-            address,
-            server,
-        }
-    }
-
-    fn client(server: &TestServer, address: fn(&TestServer) -> String) -> AsyncClient {
-        let address = address(server);
+impl<const WEBSOCKET: bool> Asynchronous<WEBSOCKET> {
+    fn connect(server: &TestServer) -> AsyncClient {
+        let address = if WEBSOCKET {
+            server.websocket()
+        } else {
+            server.quic()
+        };
         let connecting = AsyncClient::connect(&address, Options::default());
         server.runtime().block_on(connecting).unwrap()
+    }
+}
+
+impl<const WEBSOCKET: bool> Backend for Asynchronous<WEBSOCKET> {
+    type Storage = AsyncClient;
+
+    fn open() -> Self {
+        let server = TestServer::start();
+        let client = Self::connect(&server);
+        Self { client, server }
+    }
+
+    fn storage(&self) -> &AsyncClient {
+        &self.client
+    }
+
+    fn reopen(&mut self) {
+        self.server.restart();
+        self.client = Self::connect(&self.server);
     }
 
     fn wait<T: Send + 'static>(&self, output: StorageOutput<AsyncClient, T>) -> Result<T, Error> {
@@ -41,47 +54,10 @@ impl Asynchronous {
         runtime.block_on(runtime.spawn(output)).unwrap()
     }
 
-    fn reopen(&mut self) {
-        self.server.restart();
-        self.client = Self::client(&self.server, self.address);
+    fn wait_snapshot<T: Send + 'static>(&self, output: StorageOutput<AsyncClient, T>) -> Result<T, Error> {
+        self.wait(output)
     }
 }
-
-macro_rules! async_backend {
-    ($backend:ident, $address:expr) => {
-        struct $backend(Asynchronous);
-
-        impl Backend for $backend {
-            type Storage = AsyncClient;
-
-            fn open() -> Self {
-                Self(Asynchronous::to($address))
-            }
-
-            fn storage(&self) -> &AsyncClient {
-                &self.0.client
-            }
-
-            fn reopen(&mut self) {
-                self.0.reopen();
-            }
-
-            fn wait<T: Send + 'static>(&self, output: StorageOutput<AsyncClient, T>) -> Result<T, Error> {
-                self.0.wait(output)
-            }
-
-            fn wait_snapshot<T: Send + 'static>(
-                &self,
-                output: StorageOutput<AsyncClient, T>,
-            ) -> Result<T, Error> {
-                self.0.wait(output)
-            }
-        }
-    };
-}
-
-async_backend!(Quic, TestServer::quic);
-async_backend!(WebSocket, TestServer::websocket);
 
 /// The blocking client.
 struct Blocking {
@@ -117,7 +93,7 @@ impl Backend for Blocking {
 }
 
 mod quic {
-    use super::Quic;
+    type Quic = super::Asynchronous<false>;
 
     pliantdb_conformance::conformance!(Quic);
 }
@@ -129,7 +105,7 @@ mod blocking {
 }
 
 mod websocket {
-    use super::WebSocket;
+    type WebSocket = super::Asynchronous<true>;
 
     pliantdb_conformance::conformance!(WebSocket);
 }
