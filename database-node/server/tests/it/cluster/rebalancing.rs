@@ -20,6 +20,11 @@ fn until_rebalance(node: &Node, is_reached: impl Fn(&Value) -> bool) -> Value {
     .unwrap_or_else(|status| panic!("{status:#}\n{}", node.log()))
 }
 
+fn configure(node: &Node, approval: &str, bandwidth: &str) {
+    let settings = ["--approval", approval, "--bandwidth", bandwidth];
+    text(node, &[["rebalance", "configure"].as_slice(), &settings].concat());
+}
+
 fn replica_counts(status: &Value) -> Vec<u64> {
     let nodes = status["nodes"].as_array().unwrap();
     nodes
@@ -33,17 +38,7 @@ fn an_approved_plan_spreads_databases_over_new_nodes_and_a_drain_takes_them_back
     let cluster = TestCluster::new();
     let [a, _b, _c] = cluster.three();
     text(&a, &["switch", "quorum"]);
-    text(
-        &a,
-        &[
-            "rebalance",
-            "configure",
-            "--approval",
-            "manual",
-            "--bandwidth",
-            "1Ki",
-        ],
-    );
+    configure(&a, "manual", "1Ki");
     let databases = ["default", "one", "two", "three", "four"];
     let document = json!({"text": "x".repeat(50_000)}).to_string();
     for name in databases {
@@ -88,17 +83,7 @@ fn an_approved_plan_spreads_databases_over_new_nodes_and_a_drain_takes_them_back
     text(&e, &["rebalance", "cancel"]);
     assert_eq!(json(&e, &["rebalance", "show"])["plan"]["phase"], "Cancelled");
 
-    text(
-        &a,
-        &[
-            "rebalance",
-            "configure",
-            "--approval",
-            "automatic",
-            "--bandwidth",
-            "32Mi",
-        ],
-    );
+    configure(&a, "automatic", "32Mi");
     text(&a, &["rebalance", "approve", &plan["id"].to_string()]);
     let balanced = json(&a, &["rebalance", "watch", "--timeout", "2m"]);
     assert_eq!(replica_counts(&balanced), [3; 5]);
@@ -297,17 +282,7 @@ fn encrypted_shards_move_across_a_pause_under_writes_and_kills() {
     let args = ["--master-key-file", key.to_str().unwrap()];
     let [a, _b, _c] = cluster.three_with(&args);
     text(&a, &["switch", "quorum"]);
-    text(
-        &a,
-        &[
-            "rebalance",
-            "configure",
-            "--approval",
-            "manual",
-            "--bandwidth",
-            "4Ki",
-        ],
-    );
+    configure(&a, "manual", "4Ki");
     text(&a, &["shards", "split", "default"]);
     let document = json!({"text": "x".repeat(10_000)}).to_string();
     let write = |ids: std::ops::Range<u32>| {
@@ -336,17 +311,7 @@ fn encrypted_shards_move_across_a_pause_under_writes_and_kills() {
     d.kill();
     let mut d = cluster.start("d", &args);
     text(&a, &["rebalance", "approve"]);
-    text(
-        &a,
-        &[
-            "rebalance",
-            "configure",
-            "--approval",
-            "automatic",
-            "--bandwidth",
-            "auto",
-        ],
-    );
+    configure(&a, "automatic", "auto");
     write(160..170);
     assert_eq!(
         replica_counts(&json(&a, &["rebalance", "watch", "--timeout", "2m"])),
