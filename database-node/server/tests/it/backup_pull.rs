@@ -178,7 +178,7 @@ fn restore_deletes_revoked_keys() {
     fs::write(&token, TOKEN).unwrap();
     let send = |node: &Node, token: &str, method: &str, body: &str| {
         let authorization = format!("Bearer {token}");
-        node.admin_send(method, path, &[("authorization", &authorization)], body)
+        node.admin_send(method, "/v1/_keys", &[("authorization", &authorization)], body)
     };
     let mut node = Node::start_with(data.as_ref(), &["--token-file", &token]);
     let keys = ["leaked", "retried", "kept"].map(|name| {

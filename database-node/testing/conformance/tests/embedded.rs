@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use pliantdb_conformance::{Backend, feed, schema};
 use pliantdb_core::{Error, StorageOutput};
-use pliantdb_storage::encryption::MasterKey;
+use pliantdb_storage::encryption::{KeyVault, MasterKey};
 use pliantdb_storage::{AsyncStorage, Options, Storage};
 use tempfile::TempDir;
 use tokio::runtime::{Builder, Runtime};
@@ -64,7 +64,7 @@ impl<const ENCRYPTED: bool> Backend for Blocking<ENCRYPTED> {
     }
 }
 
-fn master_key(file: &Path) -> Arc<MasterKey> {
+fn master_key(file: &Path) -> Arc<dyn KeyVault> {
     fs::write(file, "a7".repeat(32)).unwrap();
     fs::set_permissions(file, Permissions::from_mode(0o600)).unwrap();
     Arc::new(MasterKey::from_file(file).unwrap())
