@@ -20,6 +20,8 @@ def heading($level; $text): "", "\("#" * $level) \($text)";
 
 def paragraph($text): "", $text;
 
+def link($text; $heading): "[\($text)](#\($heading | ascii_downcase | gsub("[^a-z -]"; "") | gsub(" "; "-")))";
+
 # JSON schemas
 
 def schema_type:
@@ -30,12 +32,15 @@ def schema_type:
   elif .minimum and .maximum then "\(.type), \(.minimum) to \(.maximum)"
   else .type // "any" end;
 
-# Emits {path, schema, required} for every field. Kubernetes documents its own types, so they are not expanded.
+# Kubernetes documents its own types, so fields with these names are not expanded.
+def is_kubernetes_type:
+  IN("affinity", "conditions", "env", "imagePullSecrets", "tolerations", "topologySpreadConstraints", "volumeMounts");
+
+# Emits {path, schema, required} for every field.
 def fields($path):
   (.required // []) as $required | .properties // {} | to_entries[] | .key as $key | .value
   | {path: ($path + [$key]), schema: ., required: any($required[]; . == $key)},
-    if $key | IN("affinity", "conditions", "env", "imagePullSecrets", "tolerations", "topologySpreadConstraints", "volumeMounts")
-    then empty
+    if $key | is_kubernetes_type then empty
     elif .items then .items | fields($path + ["\($key)[]"])
     else fields($path + [$key]) end;
 
@@ -44,15 +49,34 @@ def field_row($default):
    if $default != null then $default | tojson | code elif .required then "required" else "" end,
    (.schema.description | prose)];
 
+# Reads the sections, and returns the objects whose fields another object has too. Of those that are alike, the one with the
+# shortest path is the `original`.
+def repeated_objects:
+  [.[] | . + ({path: []}, (.schema | fields([]))) | select(.path[-1] | is_kubernetes_type | not)
+    | {section, path, members: (.schema | .items // . | select(.properties) | {properties, required})}]
+  | group_by(.members) | map(sort_by(.path | length) | .[1:][] + {original: .[0]});
+
+# The table of a spec or a status. A repeated object links to its original instead of listing its fields.
+def section_table($repeats):
+  def is_inside($object): ($object.path | join(".")) as $prefix
+    | .path | join(".") | startswith("\($prefix).") or startswith("\($prefix)[].");
+  def reference:
+    " It has the fields of \(if .path == [] then "" else "\(.path | join(".") | code) in " end)the \(link(.section; .section)).";
+  . as {$part, $section} | ($repeats | map(select(.section == $section))) as $repeats
+  | table(["Field", "Type", "Default", "Description"];
+      .schema | fields([]) | . as $field | select(any($repeats[]; . as $object | $field | is_inside($object)) | not)
+      | if $part == "spec" then field_row(.schema.default) else .required = false | field_row(null) end
+      | .[3] += ([$repeats[] | select(.path == $field.path).original | reference] | add));
+
 def crds:
-  "# Custom resources",
-  paragraph("`kubectl explain` shows the same descriptions, and the fields of embedded Kubernetes types."),
-  (.[].spec | .versions[0] as $version | heading(2; .names.kind),
-    paragraph("`apiVersion: \(.group)/\($version.name)`. \($version.schema.openAPIV3Schema.description | prose)"),
-    (.names.kind as $kind | ("spec", "status") as $part | $version.schema.openAPIV3Schema.properties[$part]
-      | select(.properties) | heading(3; "\($kind) \($part)"),
-        table(["Field", "Type", "Default", "Description"];
-          fields([]) | if $part == "spec" then field_row(.schema.default) else .required = false | field_row(null) end)));
+  [.[].spec | .versions[0] as $version | $version.schema.openAPIV3Schema as $schema
+    | {kind: .names.kind, about: "`apiVersion: \(.group)/\($version.name)`. \($schema.description | prose)",
+       sections: [("spec", "status") as $part | {$part, section: "\(.names.kind) \($part)", schema: $schema.properties[$part]}
+         | select(.schema.properties)]}]
+  | ([.[].sections[]] | repeated_objects) as $repeats
+  | "# Custom resources",
+    paragraph("`kubectl explain` shows the same descriptions, and the fields of embedded Kubernetes types."),
+    (.[] | heading(2; .kind), paragraph(.about), (.sections[] | heading(3; .section), section_table($repeats)));
 
 # Reads the default values, then their schema.
 def helm_values:
@@ -83,26 +107,58 @@ def options_table(options):
   table(["Argument", "Variable", "Default", "Description"];
     options | [(.name | code), (.variable | code), (.default | prose), (.text | prose)]);
 
-# A group of options that several commands share is listed once, and so are the global options.
+def has_only_subcommands: .usage | endswith("[OPTIONS] <COMMAND>");
+
+def is_positional: .name | startswith("-") | not;
+
+# Moves the flags and the shared groups that all subcommands of a command have to that command.
+def hoist_options:
+  def intersection: reduce .[1:][] as $other (.[0]; . - (. - $other));
+  reduce (.[] | select(has_only_subcommands).name) as $parent (.;
+    def is_child: (.name | startswith("\($parent) ")) and (has_only_subcommands | not);
+    map(select(is_child)) as $children
+    | if $children | length < 2 then . else
+        ($children | map(.options | map(select(is_positional | not))) | intersection) as $options
+        | ($children | map(.groups) | intersection) as $groups
+        | map(if .name == $parent then . + {$options, $groups} elif is_child then .options -= $options | .groups -= $groups else . end)
+      end);
+
+# The usage is omitted if it only repeats the command's name.
+def command_summary:
+  (.about | prose | rtrimstr(".")) as $about
+  | paragraph(if has_only_subcommands or .usage == "\(.name) [OPTIONS]" then "\($about)."
+      else "\($about): \(.usage | gsub("\\s+"; " ") | code)" end);
+
+def command_options:
+  if .name | IN("pliant-node serve", "pliant-node check") then
+    paragraph("[Configuration](configuration.md) lists the options.")
+  elif has_only_subcommands then
+    (select(.options != []) | paragraph("Every subcommand accepts:")), options_table(.options[]),
+    paragraph("Shared options of every subcommand: \(.groups[] | link(.; .)).")
+  else options_table(.options[]), paragraph("Shared options: \(.groups[] | link(.; .)).") end;
+
+# A note that an earlier command has too is cut to its first sentence and a link.
+def command_notes($commands):
+  .name as $name | .notes[] as $note | first($commands[] | select(any(.notes[]; . == $note)).name) as $first
+  | paragraph(if $first == $name then $note | prose else "\($note | split(". ")[0] | prose). \(link($first; $first)) has the details." end);
+
+# The global options, an argument that most commands have, and a group of options that several share are each listed once.
 def commands:
   # Different groups can have the same title.
   def title: "\(.title) (\(.options[0].name | capture("--(?<flag>[a-z-]+)").flag))";
   map(command) | .[0] as $root | [$root.sections[].options[]] as $global
-  | .[1:] | map(.sections |= map(.options -= $global | select(.options != [])))
+  | .[1:] | map(.sections |= map(.options -= $global | select(.options != []))) | length as $count
+  | ([.[].sections[].options[] | select(is_positional)] | group_by(.) | map(select(length > $count / 2)[0])) as $usual
   | ([.[].sections[] | select(.title | IN("Options", "Arguments") | not)] | group_by(.) | map(select(length > 1))
      | group_by(.[0] | title) | map(max_by(length)[0])) as $shared
+  | map(.options = [(.sections - $shared)[].options[]] - $usual | .groups = [.sections[] | select(IN($shared[])) | title])
+  | hoist_options | . as $commands
   | "# \($root.name)", paragraph("\($root.about | prose | rtrimstr(".")). Every command accepts these options:"),
-    options_table($global[]), paragraph($root.notes[] | prose),
+    options_table($global[]),
+    ($usual[] | paragraph("\(.name | code) is \(.text | prose | sub("^The"; "the")), unless a command says otherwise.")),
+    paragraph($root.notes[] | prose),
     (.[] | heading(if .name | ltrimstr("\($root.name) ") | contains(" ") then 3 else 2 end; .name),
-      paragraph("\(.about | prose | rtrimstr(".")): \(.usage | gsub("\\s+"; " ") | code)"),
-      if .name | IN("pliant-node serve", "pliant-node check") then
-        paragraph("[Configuration](configuration.md) lists the options.")
-      else
-        options_table((.sections - $shared)[].options[]),
-        (.sections[] | select(IN($shared[]))
-          | paragraph("Shared options: [\(title)](#\(title | ascii_downcase | gsub("[^a-z -]"; "") | gsub(" "; "-")))."))
-      end,
-      paragraph(.notes[] | prose)),
+      command_summary, command_options, command_notes($commands)),
     ($shared[] | heading(2; title), options_table(.options[]));
 
 # `$keys` is the error for an unknown key in the configuration file.
