@@ -64,11 +64,12 @@ impl Segment {
     pub(crate) fn from_parts(slots: SlotCount, id: SegmentId, range: Range<Subslot>) -> Option<Self> {
         let Range { start, end } = range;
         let segment = Self { start, end, id };
+        if start >= end || !slots.has_boundary(start) || !slots.has_boundary(end) {
+            return None;
+        }
         let even = SegmentId::packed(slots, start);
-        let is_valid = start < end
-            && slots.has_boundary(start)
-            && slots.has_boundary(end)
-            && (id == even || id == even.with_other_parity() || segment == Self::original(start.slot()));
+        let is_valid =
+            id == even || id == even.with_other_parity() || segment == Self::original(start.slot());
         is_valid.then_some(segment)
     }
 
