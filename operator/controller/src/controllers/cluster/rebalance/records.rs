@@ -131,6 +131,7 @@ async fn create(
 ) -> Result<PliantRebalance, Error> {
     let name = spec.object_name();
     let mut record = PliantRebalance::new(&name, spec);
+    record.metadata.namespace = cluster.namespace();
     record.metadata.labels = Some(names::labels(&cluster.name_any()));
     record.metadata.owner_references = Some(cluster.controller_owner_ref(&()).into_iter().collect());
     let api = context.api::<PliantRebalance>(&cluster.namespace().unwrap_or_default());
