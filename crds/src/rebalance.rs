@@ -25,7 +25,7 @@ pub struct Rebalance {
     )]
     pub bandwidth: Option<Quantity>,
 
-    /// The maximum number of moves that run at once, from 1 to 64. If unset, it is automatic.
+    /// The maximum number of moves that run at once, from 1 to 63. If unset or 64, it is automatic.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 64))]
     pub max_concurrent_moves: Option<i32>,

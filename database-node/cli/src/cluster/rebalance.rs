@@ -132,7 +132,7 @@ fn parse_moves(value: &str) -> Result<u32, String> {
         "auto" | "automatic" => Ok(AUTOMATIC_MOVES),
         _ => value
             .parse()
-            .map_err(|_| "write a number from 1 to 64, or auto".to_owned()),
+            .map_err(|_| "write a number from 1 to 63, or auto".to_owned()),
     }
 }
 

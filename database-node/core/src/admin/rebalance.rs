@@ -90,7 +90,7 @@ pub struct SettingsPatch {
     /// At least 1024.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bandwidth: Option<u64>,
-    /// From 1 to 64.
+    /// From 1 to 63, or [`AUTOMATIC_MOVES`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_concurrent_moves: Option<u32>,
     /// At least 10.
