@@ -84,6 +84,9 @@ impl Executor {
     ) -> Result<Output, Error> {
         let permits = match &work {
             DeclaredWork::Fetch { .. } => return execute(database.blocking(), work),
+            DeclaredWork::Call(call) if call.is_write() => {
+                return Err(Error::Storage("a write call bypassed the call queue".to_owned()));
+            }
             DeclaredWork::Call(call) => match database.blocking().try_run_endpoint(call) {
                 Some(body) => return Ok(Output::Response(Response::Called(Ok(body)))),
                 None => &self.permits.queries,
