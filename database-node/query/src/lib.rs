@@ -52,7 +52,7 @@ pub use schema::definition::Definition;
 pub use schema::infer::Inference;
 pub use schema::model::Model;
 pub use schema::plaintext::PLAINTEXT_VERSION;
-pub use schema::shard_key::{SHARD_BY_VIEW, id_prefix, shard_key_of_unique};
+pub use schema::shard_key::{SHARD_BY_VIEW, id_prefix, may_violate_shard_by, shard_key_of_unique};
 pub use schema::views::{
     CONVERSION_VIEW, RESERVED_PREFIX, is_colocated_guard_collection, is_guard_collection,
     is_queue_collection, is_reserved, is_system_collection,

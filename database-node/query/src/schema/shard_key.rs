@@ -27,6 +27,13 @@ pub fn id_prefix(id: &str) -> &str {
     id.split_once(SEPARATOR).map_or(id, |(prefix, _)| prefix)
 }
 
+/// Whether an error may report an id that violates `shardBy`. Violations travel between nodes as one string, so a document
+/// that contains the keyword can cause a false positive.
+#[must_use]
+pub fn may_violate_shard_by(error: &Error) -> bool {
+    matches!(error, Error::OtherType { reason, .. } if reason.contains("shardBy"))
+}
+
 /// The shard key of an encoded value of a `shardBy` field.
 pub(crate) fn decode(mut key: &[u8]) -> Option<String> {
     String::decode(&mut key)

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use pliantdb_cluster::meta::ShardMap;
 use pliantdb_cluster::routing::{Failure, RetryReason};
-use pliantdb_core::{Change, ChangeAction, Consistency, DocumentId, Error, GroupId, Request, RequestId};
-use pliantdb_query::id_prefix;
+use pliantdb_core::{Change, ChangeAction, Consistency, DocumentId, GroupId, Request, RequestId};
+use pliantdb_query::{id_prefix, may_violate_shard_by};
 use pliantdb_storage::internal::ShardReplica;
 use pliantdb_storage::internal::shard::{Partitioner, first_slot};
 
@@ -44,7 +44,7 @@ impl Router {
         failure: Failure,
     ) -> Failure {
         let is_refused = matches!(failure, Failure::Retryable(RetryReason::ShardMoved))
-            || matches!(&failure, Failure::Rejected(Error::OtherType { reason, .. }) if reason.contains("shardBy"));
+            || matches!(&failure, Failure::Rejected(error) if may_violate_shard_by(error));
         match self.adopt_local_schema(first, used) {
             _ if !is_refused => failure,
             true => moved(),
