@@ -232,3 +232,10 @@ fn parameters_are_values() {
         assert!(error.contains(expected), "{error}");
     }
 }
+
+/// No other test applies it.
+#[test]
+fn schema_of_the_application_benchmark_compiles() {
+    let schema = compile(include_str!("../../../../bench/peers/go/shop-load/schema.yaml"));
+    assert_eq!(schema.err().map(|errors| errors.to_string()), None);
+}
