@@ -154,6 +154,7 @@ pub enum Error {
         /// The limit in bytes.
         limit: u64,
     },
+    // A new variant goes above this line. Serde counts skipped variants when it encodes a tag, but not when it decodes one.
     /// The documents that were requested by ID are too large together. Nothing was changed.
     #[error("the documents exceed the response limit of {limit} bytes: request fewer at a time")]
     #[serde(skip)]

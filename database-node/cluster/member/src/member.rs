@@ -316,10 +316,11 @@ impl Member {
         self.client.shard_usage().await
     }
 
-    /// Like [`Member::request`], within the limit of another pool.
+    /// Sends a request to the [`crate::Services`] of another node, within the limit of `pool`, and waits up to
+    /// `deadline` for the response.
     ///
     /// # Errors
-    /// See [`Member::request`].
+    /// [`RequestError`]. After [`RequestError::Unknown`], the request may have been executed.
     pub async fn request_in(
         &self,
         pool: Pool,

@@ -12,7 +12,7 @@ const SERVICE_PREFIX: u8 = 0xff;
 
 type ResponseFuture = Pin<Box<dyn Future<Output = Bytes> + Send>>;
 
-/// The handler for requests that other servers send with [`crate::Member::request`].
+/// The handler for requests that other servers send with [`crate::Member::request_in`].
 #[derive(Clone)]
 pub struct Services(Arc<dyn Fn(NodeId, Bytes) -> ResponseFuture + Send + Sync>);
 

@@ -10,13 +10,13 @@
 
 use std::fmt;
 
+use pliantdb_core::slot::MAX_SLOTS;
 use pliantdb_core::{SlotCount, Subslot};
 
 const PACKED: u16 = 8192;
 const FOREIGN: u16 = 16_384;
 const FOREIGN_END: u16 = 20_480;
 const LOCAL: u16 = 0x8000;
-const MAX_SLOTS: u16 = 4096;
 
 /// Identifies a segment within its database. Ids sort like the keys that contain them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -364,5 +364,3 @@ impl Replica {
         }
     }
 }
-
-impl Target {}

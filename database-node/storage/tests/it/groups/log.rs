@@ -289,7 +289,7 @@ fn rejects_inapplicable_entries_without_changes() {
 }
 
 #[test]
-fn persists_logged_and_forced_configuration() {
+fn persists_logged_configuration() {
     let store = Arc::new(MemoryStore::default());
     let mut state = create(&store, GROUP, shard(0, 8));
     let first = LogEntry {
