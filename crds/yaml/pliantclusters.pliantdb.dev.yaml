@@ -1955,8 +1955,8 @@ spec:
                       rule: "!quantity(self).isLessThan(quantity('1Ki'))"
                   maxConcurrentMoves:
                     description: >-
-                      The maximum number of moves that run at once, from 1 to 64. If unset, it is
-                      automatic.
+                      The maximum number of moves that run at once, from 1 to 63. If unset or 64, it
+                      is automatic.
                     format: int32
                     maximum: 64.0
                     minimum: 1.0
