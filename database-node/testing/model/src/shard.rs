@@ -4,7 +4,7 @@
 
 use crate::bound::{Bound, Policy, SeededBug};
 use crate::log::{Kind, Replicas};
-use crate::state::{NODES, Nodes, Replica, Shard, State, Target, only};
+use crate::state::{NODES, Nodes, Replica, Shard, State, only};
 
 impl State {
     /// Whether the node is an active, unfenced leader of the shard.
