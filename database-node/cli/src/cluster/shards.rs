@@ -59,7 +59,6 @@ enum ShardsCommand {
         admin: AdminArgs,
     },
     /// Show or set a database's maxShards, which limits its splits
-    #[command(alias = "max-shards")]
     Maximum {
         /// The database
         database: String,
