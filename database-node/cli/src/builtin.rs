@@ -1,9 +1,9 @@
 //! Calls to a database's built-in APIs.
 
 use pliantdb_core::protocol::{COLLECTIONS_API, SHARDS_API, ShardLeaders};
-use pliantdb_core::{ApiName, Body, CollectionName, Error, Request, Response};
+use pliantdb_core::{ApiName, Body, CollectionName, Error, Refusal, Request, Response};
 use pliantdb_query::admin::{Command, FIND_API, FindRequest, FindResponse, SCHEMA_API, Stored};
-use pliantdb_query::{Endpoint, Refusal, Schema, SchemaErrors};
+use pliantdb_query::{Endpoint, Schema, SchemaErrors};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -39,12 +39,12 @@ pub(crate) fn find(database: &TargetDatabase, request: &FindRequest) -> Result<F
     };
     match result {
         Ok(Ok(response) | Err(response)) => read(&response),
-        Err(Error::Invalid(reason)) if Refusal::of(&reason) == Some(Refusal::OverBudget) => {
-            Err(Failure::new(
-                Kind::Failed,
-                reason.replace("raise maxDocuments", "raise --max-documents"),
-            ))
-        }
+        Err(error @ Error::Refused(Refusal::OverBudget, _)) => Err(Failure::new(
+            Kind::Failed,
+            error
+                .to_string()
+                .replace("raise maxDocuments", "raise --max-documents"),
+        )),
         Err(error) => Err(error.into()),
     }
 }

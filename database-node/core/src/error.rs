@@ -1,5 +1,7 @@
 //! The error type of all database operations, embedded or remote.
 
+use std::fmt;
+
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::{ApiName, CollectionName, DatabaseName, DocumentId, Rejection, ViewName};
@@ -176,16 +178,56 @@ pub enum Error {
         /// The time until the next call is admitted.
         seconds: u64,
     },
+    /// A declared schema or endpoint refused the request. The string has the details. Nothing was changed.
+    #[error("{0}: {1}")]
+    #[serde(skip)]
+    Refused(Refusal, String),
 }
 
-/// The encoding has no tags for the last three variants, because peers of 0.1.2 could not decode them. They travel as
+/// The kinds of [`Error::Refused`]. Each has its own HTTP problem.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum Refusal {
+    /// An endpoint with `single: true` found no document.
+    #[error("there is no such document")]
+    MissingDocument,
+    /// A required write step matched no document.
+    #[error("nothing was written")]
+    NoMatch,
+    /// A query examined more documents than its budget allows.
+    #[error("the query is over its scan budget")]
+    OverBudget,
+    /// A reference with `onDelete: Restrict` prevents a delete.
+    #[error("the document is still referenced")]
+    Referenced,
+    /// The call names a schema version that the database does not serve.
+    #[error("the schema version is not served")]
+    UnknownVersion,
+}
+
+impl Refusal {
+    const ALL: [Self; 5] = [
+        Self::MissingDocument,
+        Self::NoMatch,
+        Self::OverBudget,
+        Self::Referenced,
+        Self::UnknownVersion,
+    ];
+
+    /// Creates an [`Error::Refused`] of this kind.
+    pub fn error(self, detail: impl fmt::Display) -> Error {
+        Error::Refused(self, detail.to_string())
+    }
+}
+
+/// The encoding has no tags for the last four variants, because peers of 0.1.2 could not decode them. They travel as
 /// [`Error::Invalid`] with their message, so those messages are part of the wire format.
 impl Serialize for Error {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self {
-            Self::DocumentsTooLarge { .. } | Self::KeyReused | Self::RateLimited { .. } => {
-                Self::serialize(&Self::invalid(self), serializer)
-            }
+            Self::DocumentsTooLarge { .. }
+            | Self::KeyReused
+            | Self::RateLimited { .. }
+            | Self::Refused(..) => Self::serialize(&Self::invalid(self), serializer),
             _ => Self::serialize(self, serializer),
         }
     }
@@ -197,6 +239,13 @@ impl<'de> Deserialize<'de> for Error {
         let Self::Invalid(message) = &error else {
             return Ok(error);
         };
+        if let Some((start, detail)) = message.split_once(": ")
+            && let Some(refusal) = Refusal::ALL
+                .into_iter()
+                .find(|refusal| refusal.to_string() == start)
+        {
+            return Ok(refusal.error(detail));
+        }
         let number = message.split(' ').find_map(|word| word.parse().ok()).unwrap_or(0);
         let typed = [
             Self::DocumentsTooLarge { limit: number },
@@ -212,8 +261,17 @@ impl<'de> Deserialize<'de> for Error {
 
 impl Error {
     /// Creates an [`Error::Invalid`].
-    pub fn invalid(reason: impl std::fmt::Display) -> Self {
+    pub fn invalid(reason: impl fmt::Display) -> Self {
         Self::Invalid(reason.to_string())
+    }
+
+    /// The kind of an [`Error::Refused`].
+    #[must_use]
+    pub fn refusal(&self) -> Option<Refusal> {
+        match self {
+            Self::Refused(refusal, _) => Some(*refusal),
+            _ => None,
+        }
     }
 
     /// The error for a response whose type does not match the request, which indicates a bug in the peer.
@@ -242,6 +300,27 @@ mod tests {
             (
                 Error::RateLimited { seconds: 3 },
                 "the caller has reached the endpoint's rate limit; retry in 3 s",
+            ),
+            (
+                Refusal::MissingDocument.error("a: b"),
+                "there is no such document: a: b",
+            ),
+            (Refusal::NoMatch.error("a"), "nothing was written: a"),
+            (
+                Refusal::OverBudget.error("a"),
+                "the query is over its scan budget: a",
+            ),
+            (
+                Refusal::Referenced.error("a"),
+                "the document is still referenced: a",
+            ),
+            (
+                Refusal::UnknownVersion.error("a"),
+                "the schema version is not served: a",
+            ),
+            (
+                Error::invalid("a: nothing was written: b"),
+                "a: nothing was written: b",
             ),
             (Error::invalid("retry in 3 s"), "retry in 3 s"),
         ] {

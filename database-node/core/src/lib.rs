@@ -98,7 +98,7 @@ pub use definition::schema::{
     CollectionSchema, Collections, InvalidSchema, Schema, Schematic, TypedDocument, ViewSchema, Views,
 };
 pub use definition::view::{Emit, Map, Reduce, ReduceFn, View, ViewDefinition, ViewId, ViewPolicy};
-pub use error::Error;
+pub use error::{Error, Refusal};
 pub use machine::command::{
     APPLY_VERSION, Command, DocumentAction, DocumentChange, Emitted, IndexedDocument, MIN_APPLY_VERSION,
     Operation, Precondition, SCAN_CHECKS, ViewEntry, WriteAction,

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use pliantdb_core::{CollectionName, DocumentId, Error};
+use pliantdb_core::{CollectionName, DocumentId, Error, Refusal};
 use serde::{Deserialize, Serialize};
 
 /// An error in a definition.
@@ -144,56 +144,8 @@ impl fmt::Display for Violations {
     }
 }
 
-/// The kinds of [`Error::Invalid`] that have their own HTTP status. The start of the message tells them apart.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Refusal {
-    /// A reference with `onDelete: Restrict` prevents a delete.
-    Referenced,
-    OverBudget,
-    /// A required write step matched no document.
-    NoMatch,
-    UnknownVersion,
-}
-
-impl Refusal {
-    fn prefix(self) -> &'static str {
-        match self {
-            Self::Referenced => "the document is still referenced: ",
-            Self::OverBudget => "the query is over its scan budget: ",
-            Self::NoMatch => "nothing was written: ",
-            Self::UnknownVersion => "the schema version is not served: ",
-        }
-    }
-
-    #[must_use]
-    pub fn of(message: &str) -> Option<Self> {
-        let all = [
-            Self::Referenced,
-            Self::OverBudget,
-            Self::NoMatch,
-            Self::UnknownVersion,
-        ];
-        all.into_iter()
-            .find(|refusal| message.starts_with(refusal.prefix()))
-    }
-
-    pub(crate) fn error(self, detail: impl fmt::Display) -> Error {
-        Error::Invalid(format!("{}{detail}", self.prefix()))
-    }
-}
-
-const MISSING_DOCUMENT: &str = "there is no such document: ";
-
-/// Whether an endpoint with `single: true` found no document. HTTP reports that as 404.
-#[must_use]
-pub fn is_missing_document(error: &Error) -> bool {
-    matches!(error, Error::Invalid(message) if message.starts_with(MISSING_DOCUMENT))
-}
-
 pub(crate) fn missing_document(at: &str) -> Error {
-    Error::Invalid(format!(
-        "{MISSING_DOCUMENT}{at} matches none that the caller may access"
-    ))
+    Refusal::MissingDocument.error(format_args!("{at} matches none that the caller may access"))
 }
 
 /// Lists the valid names for an error message.

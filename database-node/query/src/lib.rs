@@ -34,7 +34,7 @@ mod values;
 pub use schema::definition;
 
 pub use endpoint::Endpoint;
-pub use error::{Refusal, SchemaError, SchemaErrors, Violation, Violations, is_missing_document};
+pub use error::{SchemaError, SchemaErrors, Violation, Violations};
 pub use execution::call::{Call, Parameters, User};
 pub use execution::find::{Find, Found};
 pub use execution::protocol::{Partial, RawDocument, Read, Reader, Scan, Store};

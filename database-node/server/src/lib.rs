@@ -53,11 +53,12 @@ pub use pliantdb_storage::{
     InvalidRevision, InvalidSchema, InvalidSlotCount, InvalidTopic, Key, KeyAction, KeyCondition, KeyList,
     KeyListing, KeyName, KeyOutcome, KeyPage, KeySelection, KeyStatus, KeyValue, List, Listing, MAX_CHANGES,
     MAX_NESTING, MAX_WRITE_BYTES, Map, Message, Named, NamespaceName, Number, Options, Order, Page,
-    Precondition, Query, RawRow, Reduce, ReduceFn, Rejection, RepackReport, Request, RequestId, Response,
-    Revision, Row, RowCursor, RowOf, RowWithDocument, Rows, Schema, SchemaName, Schematic, Slot, SlotCount,
-    Stats, Step, Storage, StorageConnection, StorageError, StorageOutput, Stored, Subscriber, Subscription,
-    TakeSnapshot, Timestamp, Topic, TopicPattern, Transaction, TypedDocument, View, ViewDefinition, ViewId,
-    ViewName, ViewPolicy, ViewQuery, ViewSchema, ViewStatus, Views, encryption, query,
+    Precondition, Query, RawRow, Reduce, ReduceFn, Refusal, Rejection, RepackReport, Request, RequestId,
+    Response, Revision, Row, RowCursor, RowOf, RowWithDocument, Rows, Schema, SchemaName, Schematic, Slot,
+    SlotCount, Stats, Step, Storage, StorageConnection, StorageError, StorageOutput, Stored, Subscriber,
+    Subscription, TakeSnapshot, Timestamp, Topic, TopicPattern, Transaction, TypedDocument, View,
+    ViewDefinition, ViewId, ViewName, ViewPolicy, ViewQuery, ViewSchema, ViewStatus, Views, encryption,
+    query,
 };
 pub use security::certificate;
 pub use security::certificate::CertificateError;

@@ -162,6 +162,7 @@ fn is_caused_by_data(error: &Error) -> bool {
                 | Rejection::NotUnique { .. }
                 | Rejection::UnknownDocument { .. }
         ) | Error::Invalid(_)
+            | Error::Refused(..)
             | Error::OtherType { .. }
             | Error::OtherNaturalId { .. }
             | Error::View { .. }

@@ -166,7 +166,7 @@ impl Schema {
     /// reaches the endpoints that only the next version has.
     ///
     /// # Errors
-    /// [`crate::Refusal::UnknownVersion`].
+    /// [`pliantdb_core::Refusal::UnknownVersion`].
     pub fn route(&self, version: Option<u32>, path: &[String]) -> Result<Option<Match<'_>>, Error> {
         self.route_method(version, None, path)
     }

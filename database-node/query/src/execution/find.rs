@@ -106,7 +106,7 @@ impl Schema {
     /// `now` is in milliseconds since the Unix epoch. It blocks while it compiles the condition.
     ///
     /// # Errors
-    /// [`Error::Invalid`] with the wrong key or [`crate::Refusal::OverBudget`], [`Schema::moved`], and the errors of `reader`.
+    /// [`Error::Invalid`] with the wrong key, [`pliantdb_core::Refusal::OverBudget`], [`Schema::moved`], and the errors of `reader`.
     pub fn find(
         &self,
         collection: &CollectionName,

@@ -313,7 +313,7 @@ impl Schema {
     /// Runs a call that reads, and returns `{"items": […], "next": …}`, or the item of an endpoint with `single`.
     ///
     /// # Errors
-    /// [`Error::Invalid`] if a limit is exceeded, [`Schema::moved`], and the errors of `reader`.
+    /// [`Error::Invalid`] or [`Error::Refused`] if a limit is exceeded, [`Schema::moved`], and the errors of `reader`.
     pub fn run_read(&self, call: &Call, reader: &dyn Reader) -> Result<Body, Error> {
         let (endpoint, arguments) = (self.called(call)?, &call.arguments);
         if call.sealed_after.is_some() {

@@ -6,9 +6,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use pliantdb_core::{Body, ChangeAction, CollectionName, Document, DocumentId, Error, Precondition, shorten};
+use pliantdb_core::{
+    Body, ChangeAction, CollectionName, Document, DocumentId, Error, Precondition, Refusal, shorten,
+};
 
-use crate::error::{Refusal, Violation, Violations};
+use crate::error::{Violation, Violations};
 use crate::execution::call::Arguments;
 use crate::execution::cascade::{Cascade, OwnWrites};
 use crate::execution::protocol::Reader;

@@ -179,7 +179,7 @@ impl Schema {
     /// `new_id` returns the id of the insert at a position. With a reader, it also finds out which references are missing.
     ///
     /// # Errors
-    /// [`Error::OtherType`] for an invalid document, [`Error::Invalid`] for a restricted delete, and the errors of `reader`.
+    /// [`Error::OtherType`] for an invalid document, [`Error::Refused`] for a restricted delete, and the errors of `reader`.
     pub fn rewrite(
         &self,
         changes: Vec<Change>,

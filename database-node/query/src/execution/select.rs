@@ -49,7 +49,7 @@ impl Schema {
     /// Executes a read on one shard.
     ///
     /// # Errors
-    /// [`Schema::moved`], [`Error::Invalid`] if a limit is exceeded, and the errors of `store`.
+    /// [`Schema::moved`], [`Error::Invalid`] or [`Error::Refused`] if a limit is exceeded, and the errors of `store`.
     pub fn read(&self, read: &Read, store: &dyn Store) -> Result<Partial, Error> {
         self.check_generation(read.generation)?;
         self.execute(&read.kind, store)

@@ -3,9 +3,9 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use pliantdb_core::Error;
+use pliantdb_core::{Error, Refusal};
 
-use crate::error::{Refusal, SchemaError, ensure};
+use crate::error::{SchemaError, ensure};
 use crate::execution::call::Arguments;
 use crate::execution::find::FIND;
 use crate::execution::protocol::{Partial, Strategy};

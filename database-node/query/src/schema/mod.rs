@@ -20,11 +20,11 @@ pub(crate) mod views;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-use pliantdb_core::{Body, CollectionName, Document, Error, Rejection, Revision};
+use pliantdb_core::{Body, CollectionName, Document, Error, Refusal, Rejection, Revision};
 use serde::{Deserialize, Serialize};
 
 use crate::endpoint::Endpoint;
-use crate::error::{Refusal, SchemaErrors};
+use crate::error::SchemaErrors;
 use crate::execution::call::Call;
 use crate::execution::protocol::RawDocument;
 use crate::expression::syntax::with_large_stack;

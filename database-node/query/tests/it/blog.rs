@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use pliantdb_core::Body;
-use pliantdb_query::{Parameters, User, export, is_missing_document};
+use pliantdb_core::{Body, Refusal};
+use pliantdb_query::{Parameters, User, export};
 use serde_json::{Value, json};
 
 use crate::memory::{Memory, compile, endpoint, prepare, user};
@@ -84,7 +84,11 @@ fn each_realworld_operation_is_one_call() {
                 match result {
                     Ok(response) => (200, response),
                     Err(error) => (
-                        if is_missing_document(&error) { 404 } else { 422 },
+                        if error.refusal() == Some(Refusal::MissingDocument) {
+                            404
+                        } else {
+                            422
+                        },
                         json!(error.to_string()),
                     ),
                 }

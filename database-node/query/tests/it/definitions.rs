@@ -1,6 +1,7 @@
 //! What an apply refuses, how endpoints are planned, and the limits of a call.
 
-use pliantdb_query::{Refusal, User};
+use pliantdb_core::Refusal;
+use pliantdb_query::User;
 use serde_json::{Value, json};
 
 use crate::memory::{Memory, compile};
@@ -157,9 +158,9 @@ fn budget_counts_all_shards_and_names_the_index() {
             Memory::new(&schema, shards, true, &notes(count)).call("e", &json!({"n": 3}), &User::default())
         };
         assert_eq!(call(10).unwrap()["items"][0]["id"], "n03");
-        let error = call(11).unwrap_err().to_string();
-        assert_eq!(Refusal::of(&error), Some(Refusal::OverBudget));
-        assert!(error.contains("add {fields: [rank]}"), "{error}");
+        let error = call(11).unwrap_err();
+        assert_eq!(error.refusal(), Some(Refusal::OverBudget));
+        assert!(error.to_string().contains("add {fields: [rank]}"), "{error}");
     }
 }
 

@@ -1,8 +1,8 @@
 //! What queries through relations cost, how writes use them, and what an apply refuses.
 
-use pliantdb_core::{ChangeAction, Error};
+use pliantdb_core::{ChangeAction, Error, Refusal};
 use pliantdb_query::admin::Stored;
-use pliantdb_query::{Definition, Refusal, ScanCheck, Schema};
+use pliantdb_query::{Definition, ScanCheck, Schema};
 use serde_json::{Value, json};
 
 use crate::memory::{Memory, compile, endpoint, ids, prepare, user};
@@ -94,7 +94,7 @@ fn related_reads_count_towards_the_budget() {
         let call = |count| Memory::new(&schema, 3, true, &teams(count)).call("e", &json!({}), &user("u"));
         call(10).unwrap();
         assert_eq!(
-            Refusal::of(&call(11).unwrap_err().to_string()),
+            call(11).unwrap_err().refusal(),
             Some(Refusal::OverBudget),
             "{keys}"
         );

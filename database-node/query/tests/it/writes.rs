@@ -1,7 +1,7 @@
 //! Upserts, merges, `returning`, receipts, single results and routes.
 
-use pliantdb_core::{Error, Precondition, Rejection, RequestId, Revision, Timestamp};
-use pliantdb_query::{Conflicts, Definition, Schema, is_missing_document};
+use pliantdb_core::{Error, Precondition, Refusal, Rejection, RequestId, Revision, Timestamp};
+use pliantdb_query::{Conflicts, Definition, Schema};
 use serde_json::{Value, json};
 
 use crate::memory::{Memory, compile, prepare, user};
@@ -150,7 +150,7 @@ fn single_result_is_never_an_arbitrary_match() {
         )
         .call("e", &json!({}), &user("ada"))
     };
-    assert!(is_missing_document(&read("", 0).unwrap_err()));
+    assert_eq!(read("", 0).unwrap_err().refusal(), Some(Refusal::MissingDocument));
     assert!(read("", 2).unwrap_err().to_string().contains("several"));
     assert_eq!(read("sort: [-id]", 2).unwrap(), json!({"id": "b"}));
     for keys in [

@@ -133,7 +133,7 @@ impl AuthorizedCall<'_> {
         }
         // Concurrent callers of a cached endpoint get this error. The task is not theirs.
         Err(match &self.unsuccessful.get_or_init(|| Box::new(task)).error {
-            Some(error @ Error::Invalid(_)) => error.clone(),
+            Some(error @ (Error::Invalid(_) | Error::Refused(..))) => error.clone(),
             _ => Error::Unavailable(
                 "this call shared the task of an identical one, which has no result; retry".to_owned(),
             ),

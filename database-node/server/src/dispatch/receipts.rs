@@ -41,6 +41,7 @@ fn may_reverse(error: &Error) -> bool {
         }
         Error::Rejected(Rejection::NotUnique { .. } | Rejection::UnknownDocument { .. })
         | Error::Invalid(_)
+        | Error::Refused(..)
         | Error::OtherType { .. }
         | Error::Denied(_) => true,
         _ => false,
@@ -50,7 +51,11 @@ fn may_reverse(error: &Error) -> bool {
 fn unconfirmed(refusal: Error, failure: &Error) -> Error {
     match failure {
         // The disk stops the other attempts too, and the rest mean that they are invalid.
-        Error::DiskFull(_) | Error::Invalid(_) | Error::UnknownDatabase(_) | Error::Rejected(_) => refusal,
+        Error::DiskFull(_)
+        | Error::Invalid(_)
+        | Error::Refused(..)
+        | Error::UnknownDatabase(_)
+        | Error::Rejected(_) => refusal,
         _ => Error::UnknownOutcome(format!(
             "this attempt was refused, but an earlier one may still be applied ({failure}); retry with the same key"
         )),

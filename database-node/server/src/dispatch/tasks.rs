@@ -15,7 +15,8 @@ use crate::backend::queue::{MAX_WAIT, QueueRequest, QueueResponse, unknown_task}
 use crate::dispatch::idempotency::{Claim, Sender};
 use crate::execution::work::RequestOptions;
 
-/// Starts the message of the [`Error::Unavailable`] for a full queue.
+/// Starts the message of the [`Error::Unavailable`] for a full queue. It has no variant of its own, because programs retry
+/// after that one.
 pub(crate) const QUEUE_FULL: &str = "the task queue is full";
 
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(50);

@@ -189,7 +189,11 @@ fn may_concern_one_call(error: &Error, queue: &[u8]) -> bool {
         }) => id.as_str().as_bytes() != queue,
         error => matches!(
             error,
-            Error::Rejected(_) | Error::Invalid(_) | Error::OtherType { .. } | Error::View { .. }
+            Error::Rejected(_)
+                | Error::Invalid(_)
+                | Error::Refused(..)
+                | Error::OtherType { .. }
+                | Error::View { .. }
         ),
     }
 }

@@ -451,6 +451,7 @@ pub(crate) fn error_kind(error: &Error) -> &'static str {
         Error::UnknownView { .. } => "unknown_view",
         Error::UnknownApi(_) => "unknown_api",
         Error::Invalid(_)
+        | Error::Refused(..)
         | Error::DocumentsTooLarge { .. }
         | Error::KeyReused
         | Error::RateLimited { .. } => "invalid",

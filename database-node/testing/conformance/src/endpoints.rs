@@ -3,9 +3,9 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use pliantdb_core::{Body, Connection, Error, Rejection, Request, Response};
+use pliantdb_core::{Body, Connection, Error, Refusal, Rejection, Request, Response};
+use pliantdb_storage::query::Definition;
 use pliantdb_storage::query::admin::SCHEMA_API;
-use pliantdb_storage::query::{Definition, is_missing_document};
 use serde_json::{Value, json};
 
 use crate::{Backend, DatabaseOf, shop};
@@ -181,5 +181,5 @@ pub fn return_a_limited_delete<D: Backend>() {
         );
     }
     let error = library.call("take", &json!({})).unwrap_err();
-    assert!(is_missing_document(&error), "{error}");
+    assert_eq!(error.refusal(), Some(Refusal::MissingDocument), "{error}");
 }

@@ -2,11 +2,11 @@
 
 use std::rc::Rc;
 
-use pliantdb_core::{Body, Change, ChangeAction, DocumentId, Error, Precondition};
+use pliantdb_core::{Body, Change, ChangeAction, DocumentId, Error, Precondition, Refusal};
 
 use super::targets::Target;
 use crate::endpoint::{Operation, Step, StepKind};
-use crate::error::{Refusal, missing_document};
+use crate::error::missing_document;
 use crate::execution::call::{Arguments, Call};
 use crate::execution::evaluation::Evaluation;
 use crate::execution::overlay::{Overlay, Written};

@@ -89,6 +89,7 @@ impl Patcher {
                 // Schema checks refuse a write before it reaches the log.
                 Err(
                     refusal @ (Error::Invalid(_)
+                    | Error::Refused(..)
                     | Error::OtherType { .. }
                     | Error::OtherNaturalId { .. }
                     | Error::View { .. }),

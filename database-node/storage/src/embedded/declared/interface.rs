@@ -64,7 +64,7 @@ impl Database {
     /// Calls an endpoint as a user, whom row rules then apply to. Roles and rate limits are left to the program.
     ///
     /// # Errors
-    /// [`Error::UnknownApi`], [`Error::Invalid`] for wrong parameters or an exceeded limit, [`Error::Denied`] by a row rule,
+    /// [`Error::UnknownApi`], [`Error::Invalid`] for wrong parameters or an exceeded limit, [`Error::Refused`], [`Error::Denied`] by a row rule,
     /// and the errors of a read or write.
     pub fn call_endpoint(&self, name: &ApiName, parameters: Body, user: &User) -> Result<Body, Error> {
         let parameters = Parameters {

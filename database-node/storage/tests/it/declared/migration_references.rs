@@ -45,7 +45,7 @@ fn new_orphans_are_refused_and_the_status_lists_the_old_ones() {
         }
     }
     let error = delete(&database, "people", "ada").unwrap_err();
-    assert_eq!(refusal_of(&error), Some(Refusal::Referenced));
+    assert_eq!(error.refusal(), Some(Refusal::Referenced));
 
     put(&database, "pets", "stray", &json!({"owner": "gone", "age": 3})).unwrap();
     let invalid = wait_for(&database, State::Migrating).invalid;

@@ -1,13 +1,12 @@
 //! Two versions at once, confirmation and rollback.
 
 use pliantdb_storage::dump::{dump, load};
-use pliantdb_storage::query::Refusal;
 use pliantdb_storage::query::admin::{Command, State};
-use pliantdb_storage::{Body, Database, Error, Listing, Precondition, Rejection, TakeSnapshot};
+use pliantdb_storage::{Body, Database, Error, Listing, Precondition, Refusal, Rejection, TakeSnapshot};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::{call, get, open, put, refusal, refusal_of, wait_for};
+use super::{call, get, open, put, refusal, wait_for};
 
 const OLD: &str = "
 version: 1
@@ -176,7 +175,7 @@ fn confirmation_switches_every_read_at_once_and_then_converts() {
     let error =
         pliantdb_storage::Connection::endpoint::<Value>(&database, "find", &json!({"schemaVersion": 1}))
             .unwrap_err();
-    assert_eq!(refusal_of(&error), Some(Refusal::UnknownVersion));
+    assert_eq!(error.refusal(), Some(Refusal::UnknownVersion));
     assert!(refusal(database.change_schema(&Command::Rollback)).contains("no migration is open"));
     // A document that is written now must not be converted again.
     put(

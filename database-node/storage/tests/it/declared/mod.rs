@@ -16,10 +16,10 @@ use std::time::{Duration, Instant};
 
 use pliantdb_core::{Change, ChangeAction, Request};
 use pliantdb_storage::query::admin::{Command, Failure, State, Status};
-use pliantdb_storage::query::{Parameters, Refusal, User, Violations};
+use pliantdb_storage::query::{Parameters, User, Violations};
 use pliantdb_storage::{
-    Body, Collection, Connection, Database, DocumentId, Emit, Error, Map, Precondition, Rejection, Storage,
-    StorageConnection, View,
+    Body, Collection, Connection, Database, DocumentId, Emit, Error, Map, Precondition, Refusal, Rejection,
+    Storage, StorageConnection, View,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -108,10 +108,6 @@ fn invalid_fields(result: Result<(), Error>) -> Vec<String> {
         .into_iter()
         .map(|violation| violation.field)
         .collect()
-}
-
-fn refusal_of(error: &Error) -> Option<Refusal> {
-    Refusal::of(&error.to_string())
 }
 
 #[test]
@@ -309,7 +305,7 @@ fn concurrent_updates_are_not_lost_while_the_schema_changes() {
     let error = database
         .endpoint::<Value>("birthday", &json!({"id": "nobody"}))
         .unwrap_err();
-    assert_eq!(refusal_of(&error), Some(Refusal::NoMatch));
+    assert_eq!(error.refusal(), Some(Refusal::NoMatch));
     assert_eq!(
         database
             .key_value("pliantdb.schema")

@@ -3,11 +3,12 @@
 use std::sync::Barrier;
 use std::time::Duration;
 
-use pliantdb_storage::query::Refusal;
-use pliantdb_storage::{Body, Change, ChangeAction, Connection, FeedStart, Precondition, Request, Response};
+use pliantdb_storage::{
+    Body, Change, ChangeAction, Connection, FeedStart, Precondition, Refusal, Request, Response,
+};
 use serde_json::{Value, json};
 
-use super::{delete, get, invalid_fields, open, put, refusal_of};
+use super::{delete, get, invalid_fields, open, put};
 
 const BLOG: &str = "
 version: 1
@@ -53,7 +54,7 @@ fn deletes_follow_their_rules() {
     put(&database, "comments", "c1", &json!({"post": "p", "reply": "c2"})).unwrap();
 
     assert_eq!(
-        refusal_of(&delete(&database, "authors", "1").unwrap_err()),
+        delete(&database, "authors", "1").unwrap_err().refusal(),
         Some(Refusal::Referenced)
     );
     delete(&database, "authors", "2").unwrap();

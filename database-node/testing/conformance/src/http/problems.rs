@@ -1,6 +1,6 @@
 //! Converts HTTP problem details to errors.
 
-use pliantdb_core::{Error, Precondition, Rejection};
+use pliantdb_core::{Error, Precondition, Refusal, Rejection};
 use serde_json::Value;
 
 /// The error that a problem describes. Problems omit the precondition, so the caller restores it from its request.
@@ -30,7 +30,7 @@ pub(crate) fn error(problem: &Value) -> Error {
             wanted: parsed!("wanted"),
         }
         .into(),
-        "unknown-document" if problem["id"].is_null() => Error::Invalid(detail),
+        "unknown-document" if problem["id"].is_null() => Refusal::MissingDocument.error(detail),
         "unknown-document" => Rejection::UnknownDocument {
             collection: parsed!("collection"),
             id: parsed!("id"),

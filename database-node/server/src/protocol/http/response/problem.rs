@@ -6,8 +6,8 @@ use std::time::Duration;
 use axum::http::header::{CONTENT_TYPE, HeaderName, RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{HeaderValue, Method, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
-use pliantdb_core::{Error, Rejection, shorten};
-use pliantdb_query::{Refusal, Violations};
+use pliantdb_core::{Error, Refusal, Rejection, shorten};
+use pliantdb_query::Violations;
 use pliantdb_storage::StorageError;
 use pliantdb_storage::internal::store::StoreError;
 use serde::Serialize;
@@ -435,10 +435,8 @@ impl From<Error> for Problem {
             Error::UnknownApi(api) => {
                 Self::not_found("unknown-api", "There is no such API", detail).with("api", api.as_str())
             }
-            Error::Invalid(_) if pliantdb_query::is_missing_document(&error) => {
-                Self::unknown_document(detail)
-            }
-            Error::Invalid(message) if let Some(refusal) = Refusal::of(&message) => match refusal {
+            Error::Refused(refusal, _) => match refusal {
+                Refusal::MissingDocument => Self::unknown_document(detail),
                 Refusal::Referenced => Self::conflict(
                     "still-referenced",
                     "Other documents reference the document",

@@ -9,7 +9,7 @@ use axum::http::header::{ACCEPT, CONNECTION};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::response::Response;
 use futures::stream;
-use pliantdb_core::Error;
+use pliantdb_core::{Error, Refusal};
 use tokio::time::timeout;
 
 use crate::dispatch::live::{LiveBody, LiveSubscription};
@@ -199,7 +199,10 @@ fn result_chunk(body: &[u8], offset: usize) -> Vec<u8> {
 }
 
 fn is_missing_document(refusal: &NotCalled) -> bool {
-    matches!(refusal, NotCalled::Failed(error) if pliantdb_query::is_missing_document(error))
+    matches!(
+        refusal,
+        NotCalled::Failed(Error::Refused(Refusal::MissingDocument, _))
+    )
 }
 
 /// Within a stream, only a missing document may have the status 404, because a client keeps listening after it.
