@@ -176,9 +176,9 @@ fn placement_rules_move_replicas_and_impossible_changes_are_refused() {
 }
 
 #[test]
-fn invalid_settings_are_rejected_and_a_database_waits_for_the_apply_version() {
+fn invalid_settings_are_rejected_and_a_database_waits_for_its_cluster() {
     let _shared = TESTBED_LOCK.read();
-    let namespace = Namespace::new("apply-version");
+    let namespace = Namespace::new("early-database");
     for (field, value) in [
         ("bandwidth", json!("0")),
         ("maxConcurrentMoves", json!(0)),

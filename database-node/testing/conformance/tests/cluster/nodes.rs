@@ -56,10 +56,10 @@ impl Nodes {
             }
         };
         // Nodes that are added after the start do not change the mode.
-        let (initial, added) = match kind {
-            Kind::OneLeader => (1, NODES - 1),
-            Kind::Quorum => (NODES, 0),
-            Kind::FiveNodes => (5, 0),
+        let (initial, added, mode) = match kind {
+            Kind::OneLeader => (1, NODES - 1, "OneLeader"),
+            Kind::Quorum => (NODES, 0, "Quorum"),
+            Kind::FiveNodes => (5, 0, "Quorum"),
         };
         let root = tempfile::tempdir().unwrap();
         let mut cluster = Cluster::start(root, initial, "Automatic", reserved_address, launch);
@@ -67,6 +67,10 @@ impl Nodes {
             cluster.add_node();
         }
         cluster.settle();
+        cluster.until(|status| {
+            let count = |role: &str| status["databases"][0][role].as_array().map_or(0, Vec::len);
+            status["mode"] == mode && count("voters") + count("replicas") >= NODES
+        });
         Self {
             cluster,
             runtime,
