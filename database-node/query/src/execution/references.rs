@@ -319,13 +319,10 @@ impl Rewrite<'_> {
                 continue;
             }
             if is_restricted {
-                let target = reference
-                    .ids(&Doc::of(&document))
-                    .into_iter()
-                    .find(|id| id.parse().is_ok_and(|id| ids.contains(&id)));
+                // The error names no id, because a cascade reaches documents that the caller may not read.
                 return Err(Refusal::Referenced.error(format_args!(
-                    "cannot delete {:?} from {}, because documents of {collection} refer to it in {} with onDelete: Restrict; delete or change them first",
-                    shorten(&target.unwrap_or_default()), reference.target, reference.path
+                    "cannot delete a document of {}, because documents of {collection} refer to it in {} with onDelete: Restrict; delete or change them first",
+                    reference.target, reference.path
                 )));
             }
             let document = cleared.entry(address).or_insert(document);

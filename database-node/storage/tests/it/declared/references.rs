@@ -90,6 +90,31 @@ fn deletes_follow_their_rules() {
     assert_eq!(feed.last().unwrap().changes.len(), 4, "{feed:?}");
 }
 
+/// A cascade ignores row rules, so it can reach the documents of another tenant.
+#[test]
+fn restricted_cascade_names_no_id() {
+    let (_directory, database) = open();
+    let schema = format!("{BLOG}  reports: {{fields: {{comment: {{type: string, references: comments}}}}}}");
+    database.apply_schema(&schema).unwrap();
+    put(&database, "posts", "p", &json!({})).unwrap();
+    put(&database, "comments", "secret-comment", &json!({"post": "p"})).unwrap();
+    put(
+        &database,
+        "reports",
+        "secret-report",
+        &json!({"comment": "secret-comment"}),
+    )
+    .unwrap();
+
+    let error = delete(&database, "posts", "p").unwrap_err();
+    assert_eq!(error.refusal(), Some(Refusal::Referenced));
+    let message = error.to_string();
+    assert!(
+        message.contains("reports") && !message.contains("secret"),
+        "{message}"
+    );
+}
+
 #[test]
 fn delete_prepared_before_a_new_reference_is_rejected() {
     let (_directory, database) = open();
