@@ -332,7 +332,11 @@ fn text_of<'r>(record: &'r Record, encoding: &str) -> Result<&'r str, String> {
             "it is longer than {LONGEST} bytes; check for a missing quote or line end"
         ));
     }
-    str::from_utf8(&record.bytes).map_err(|_| format!("it is not valid {encoding}; {ENCODING_HINT}"))
+    str::from_utf8(&record.bytes).map_err(|_| {
+        format!(
+            "it is not valid {encoding}; correct it or, if the file has no byte order mark, {ENCODING_HINT}"
+        )
+    })
 }
 
 fn line_ends(sample: &[u8]) -> Option<&'static str> {

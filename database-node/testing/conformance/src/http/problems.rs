@@ -30,7 +30,9 @@ pub(crate) fn error(problem: &Value) -> Error {
             wanted: parsed!("wanted"),
         }
         .into(),
-        "unknown-document" if problem["id"].is_null() => Refusal::MissingDocument.error(detail),
+        "unknown-document" if problem["id"].is_null() => {
+            Refusal::MissingDocument.error(detail.split_once(": ").unwrap().1)
+        }
         "unknown-document" => Rejection::UnknownDocument {
             collection: parsed!("collection"),
             id: parsed!("id"),
