@@ -71,7 +71,8 @@ pub enum StorageError {
     /// Part of a previously complete directory is missing. Nothing was changed.
     #[error(
         "the data directory {} is incomplete: {} is missing or empty; nothing was changed; check the path; \
-         if it is correct, put the file back, or restore the whole directory from a backup",
+         if it is correct, put the file back. Otherwise replace the disk of a cluster's node, or restore the whole directory \
+         from a backup if there is no other node",
         .path.display(), .missing.display()
     )]
     Incomplete {

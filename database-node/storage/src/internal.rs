@@ -40,9 +40,9 @@ pub mod recovery {
 
 pub mod store {
     pub use crate::store::{
-        Batch, BatchNumber, Change, Counters, Cursor, Durability, EncryptedStore, Fault, Holds, KeyRange,
-        MemorySnapshot, MemoryStore, OrderedStore, RocksStats, RocksStore, Snapshot, StoreError, Tables,
-        Workload,
+        Batch, BatchNumber, Change, Counters, Cursor, DamagedFile, Durability, EncryptedStore, Fault, Holds,
+        KeyRange, MemorySnapshot, MemoryStore, OrderedStore, Repair, RocksStats, RocksStore, Snapshot,
+        StoreError, Tables, Verified, Workload,
     };
 }
 

@@ -6,6 +6,8 @@
 //! FORMAT      "pliantdb 2" (magic and layout version), then the encryption flag and the directory's kind
 //! ENCRYPTION  if encrypted: the master key's id, and the wrapped directory key
 //! state/      RocksDB, plus our SYNCED (the synced length of the WAL) and torn/ (WAL tails torn by crashes)
+//! state.N/    on a cluster node: the store that has replaced a damaged one, until the next start renames it to state/
+//! damaged/    on a cluster node: state stores that could not be opened, until other nodes have verified their copies
 //! log/        on a cluster node: RocksDB with the groups' Raft logs
 //! ID          once a standalone directory has been backed up or followed: the origin of its backups and feed cursors
 //! ORIGIN.*    after a restore: the origin of that backup
@@ -23,6 +25,7 @@ mod format;
 pub(crate) mod id;
 pub(crate) mod key_file;
 pub(crate) mod permissions;
+pub(crate) mod quarantine;
 pub(crate) mod upgrade;
 
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
@@ -33,6 +36,7 @@ use std::path::{Path, PathBuf};
 pub(crate) use format::{DirectoryKind, Format};
 
 use crate::error::StorageError;
+use crate::store::generations;
 
 /// The newest format. A directory of format 1 gets it when its stores are opened for writing.
 const FORMAT: u32 = 2;
@@ -89,7 +93,7 @@ impl DataDirectory {
         let lock = lock(path)?;
         let (is_new, format) = match read_format(path, FORMAT_FILE)? {
             Some(text) => {
-                let format = check(path, &text)?;
+                let format = check_locked(path, &text)?;
                 remove_backup(path)?;
                 for folder in folders(format.kind) {
                     permissions::restrict(&path.join(folder));
@@ -128,7 +132,7 @@ impl DataDirectory {
         };
         format()?;
         let lock = lock(path)?;
-        let format = check(path, &format()?)?;
+        let format = check_locked(path, &format()?)?;
         remove_backup(path)?;
         Ok(Self {
             path: path.to_owned(),
@@ -352,15 +356,27 @@ fn reject_node_directory(path: &Path) -> Result<(), StorageError> {
     format.map_or(Ok(()), |format| reject_node_format(path, format))
 }
 
+/// Like [`check`], after a node's replaced state store has got its usual name back.
+fn check_locked(path: &Path, format: &str) -> Result<Format, StorageError> {
+    if Format::read(path, format)?.kind == DirectoryKind::Node {
+        let state = path.join(STATE_DIRECTORY);
+        generations::settle(&state).map_err(|error| StorageError::io("move back", &state, error))?;
+    }
+    check(path, format)
+}
+
 /// Returns the format. Rejects a directory that is foreign, newer or incomplete.
 pub(crate) fn check(path: &Path, format: &str) -> Result<Format, StorageError> {
     let format = Format::read(path, format)?;
     if awaits_unpacking(path)? {
         return Ok(format);
     }
-    for folder in folders(format.kind) {
-        check_store(path, folder)?;
-    }
+    // A node can rebuild its state.
+    let essential = match format.kind {
+        DirectoryKind::Node => LOG_DIRECTORY,
+        DirectoryKind::Storage | DirectoryKind::Converting => STATE_DIRECTORY,
+    };
+    check_store(path, essential)?;
     let header = path.join(key_file::FILE);
     if format.is_encrypted && !header.is_file() {
         return Err(StorageError::Incomplete {
@@ -383,7 +399,7 @@ pub(crate) fn awaits_unpacking(path: &Path) -> Result<bool, StorageError> {
 
 /// Rejects a store with a missing part. RocksDB would create an empty store in its place and delete the remaining
 /// files.
-fn check_store(path: &Path, folder: &str) -> Result<(), StorageError> {
+pub(crate) fn check_store(path: &Path, folder: &str) -> Result<(), StorageError> {
     let state = path.join(folder);
     let incomplete = |missing: PathBuf| StorageError::Incomplete {
         path: path.to_owned(),
@@ -393,8 +409,8 @@ fn check_store(path: &Path, folder: &str) -> Result<(), StorageError> {
         return Err(incomplete(state));
     }
     let current = state.join("CURRENT");
-    let manifest = match fs::read_to_string(&current) {
-        Ok(name) => name.trim_end().to_owned(),
+    let manifest = match fs::read(&current) {
+        Ok(name) => name.trim_ascii_end().escape_ascii().to_string(),
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(incomplete(current)),
         Err(error) => return Err(StorageError::io("read", &current, error)),
     };

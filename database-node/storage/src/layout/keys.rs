@@ -129,6 +129,11 @@ pub(crate) enum GroupRecord {
     Tables = 8,
 }
 
+/// The keys that belong to no database.
+pub(crate) fn meta_range() -> KeyRange {
+    KeyRange::prefixed(&[0; 4])
+}
+
 /// The prefix of all records of a group.
 pub(crate) fn group(group: GroupId) -> [u8; 13] {
     let mut key = [0; 13];

@@ -108,6 +108,10 @@ impl<S: OrderedStore> EncryptedStore<S> {
         &self.store
     }
 
+    pub(crate) fn inner_mut(&mut self) -> &mut S {
+        &mut self.store
+    }
+
     /// Whether values are encrypted.
     #[must_use]
     pub(crate) fn is_encrypted(&self) -> bool {
@@ -446,6 +450,18 @@ impl<S: OrderedStore> OrderedStore for EncryptedStore<S> {
 
     fn tables(&self) -> Option<&dyn Tables> {
         self.store.tables()
+    }
+
+    fn repair(&self) -> Option<&dyn super::Repair> {
+        self.store.repair()
+    }
+
+    fn clear(&self) -> Result<(), StoreError> {
+        self.store.clear()?;
+        if let Some(keys) = &self.keys {
+            *keys.ring.write() = Arc::default();
+        }
+        Ok(())
     }
 
     fn lacks_all(&self, keys: &[Vec<u8>]) -> bool {

@@ -2,9 +2,11 @@
 
 mod batch;
 pub(crate) mod encrypted;
+pub(crate) mod generations;
 pub(crate) mod key_prefixes;
 mod memory;
 mod overlaid;
+mod repair;
 mod rocks;
 mod sequential;
 mod tables;
@@ -14,9 +16,10 @@ use std::sync::Arc;
 
 pub use batch::{Batch, Change};
 pub use encrypted::EncryptedStore;
-pub use memory::{Counters, Fault, MemorySnapshot, MemoryStore};
+pub use memory::{Counters, DamagedFile, Fault, MemorySnapshot, MemoryStore};
 pub(crate) use overlaid::{Overlaid, Overlay};
 use pliantdb_core::Order;
+pub use repair::{Damage, Repair, Verified};
 pub use rocks::Workload;
 pub use rocks::{RocksStats, RocksStore};
 pub(crate) use sequential::SequentialReader;
@@ -28,7 +31,7 @@ pub(crate) use wal::TornLog;
 /// Why a store failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
-    /// Stored bytes fail their checksum or are invalid.
+    /// Stored bytes are missing, fail their checksum or are invalid.
     #[error("the stored data is corrupt: {0}")]
     Corrupt(String),
     /// A record was written by a later version. It is intact, but this build cannot read it.
@@ -209,6 +212,17 @@ pub trait OrderedStore: Send + Sync + 'static {
     /// `None` if the store accepts only batches.
     fn tables(&self) -> Option<&dyn Tables> {
         None
+    }
+
+    /// `None` if the store stops at a damaged file.
+    fn repair(&self) -> Option<&dyn Repair> {
+        None
+    }
+
+    /// Durably deletes all keys, tables and damage of a store that has [`OrderedStore::repair`]. No write may run meanwhile.
+    /// The reads of earlier snapshots may fail afterwards.
+    fn clear(&self) -> Result<(), StoreError> {
+        Err(StoreError::Engine("the store cannot be cleared".to_owned()))
     }
 
     /// Converts puts into their stored form, for a table. This may write a buffered batch.

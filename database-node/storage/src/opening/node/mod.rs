@@ -7,7 +7,7 @@
 mod conversion;
 
 use std::convert::Infallible;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::Duration;
@@ -16,12 +16,13 @@ pub(crate) use conversion::DirectoryConversion;
 pub use conversion::{BootstrapData, ConversionStep, StandaloneContents};
 
 use crate::directory::disk_space::DiskSpace;
-use crate::directory::{DataDirectory, DirectoryKind, Format};
+use crate::directory::{DataDirectory, DirectoryKind, Format, STATE_DIRECTORY, check_store, quarantine};
 use crate::encryption::{KeyVault, SecretKey};
 use crate::error::StorageError;
 use crate::resources::memory::MemoryPlan;
+use crate::sharding::replica;
 use crate::store::encrypted::{StateStore, with_encryption};
-use crate::store::{RocksStats, RocksStore};
+use crate::store::{RocksStats, RocksStore, StoreError};
 
 /// How to open the data directory of a node.
 #[derive(Clone, Copy)]
@@ -79,10 +80,10 @@ impl NodeDirectory {
         match (directory.kind(), directory.is_new()) {
             (DirectoryKind::Node, true) => {
                 let [log_memory, state_memory] = split_memory(memory);
-                let log = RocksStore::create_log(&directory.log(), log_memory)?;
-                let state = RocksStore::create_state(&directory.state(), state_memory)?;
+                drop(RocksStore::create_log(&directory.log(), log_memory)?);
+                drop(RocksStore::create_state(&directory.state(), state_memory)?);
                 directory.finish()?;
-                Self::from_stores(directory, log, state, memory, key.as_ref()).map(Opened::Node)
+                Self::reopen(directory, memory, key.as_ref()).map(Opened::Node)
             }
             (DirectoryKind::Node, false) => Self::reopen(directory, memory, key.as_ref()).map(Opened::Node),
             (DirectoryKind::Storage | DirectoryKind::Converting, _) if !may_grow => {
@@ -97,35 +98,25 @@ impl NodeDirectory {
     }
 
     fn reopen(
-        directory: DataDirectory,
+        mut directory: DataDirectory,
         memory: MemoryPlan,
         key: Option<&SecretKey>,
     ) -> Result<Self, StorageError> {
         let [log_memory, state_memory] = split_memory(memory);
-        let log = RocksStore::open_log(&directory.log(), log_memory)?;
-        let state = RocksStore::open_state(&directory.state(), state_memory)?;
-        Self::from_stores(directory, log, state, memory, key)
-    }
-
-    fn from_stores(
-        mut directory: DataDirectory,
-        mut log: RocksStore,
-        mut state: RocksStore,
-        memory: MemoryPlan,
-        key: Option<&SecretKey>,
-    ) -> Result<Self, StorageError> {
+        let mut log = with_encryption(RocksStore::open_log(&directory.log(), log_memory)?, key)?;
+        let mut state = open_or_replace_state(&directory, state_memory, key)?;
         crate::directory::upgrade::raise_format(&mut directory)?;
         let (open, closed) = channel();
         let directory = Arc::new(Locked {
             directory,
             _open: open,
         });
-        log.hold(Arc::clone(&directory) as _);
-        state.hold(Arc::clone(&directory) as _);
+        log.inner_mut().hold(Arc::clone(&directory) as _);
+        state.inner_mut().hold(Arc::clone(&directory) as _);
         Ok(Self {
             closed,
-            log: Arc::new(with_encryption(log, key)?),
-            state: Arc::new(with_encryption(state, key)?),
+            log: Arc::new(log),
+            state: Arc::new(state),
             memory,
             directory,
         })
@@ -156,6 +147,38 @@ impl NodeDirectory {
     pub fn state(&self) -> &Arc<StateStore> {
         &self.state
     }
+
+    /// The directory with earlier state stores that could not be opened. The caller deletes it once it is not needed.
+    #[must_use]
+    pub fn quarantine(&self) -> Option<PathBuf> {
+        quarantine::find(self.directory.directory.path())
+    }
+}
+
+/// Replaces a state store that is too damaged to be opened by an empty one. The logs show which replicas must be rebuilt.
+fn open_or_replace_state(
+    directory: &DataDirectory,
+    memory: MemoryPlan,
+    key: Option<&SecretKey>,
+) -> Result<StateStore, StorageError> {
+    let (root, path) = (directory.path(), directory.state());
+    let open = || -> Result<_, StorageError> {
+        check_store(root, STATE_DIRECTORY)?;
+        let store = with_encryption(RocksStore::open_state(&path, memory)?, key)?;
+        // Without this, which lists the replicas, no damage could be attributed.
+        replica::clean_up(&store).map(|()| store)
+    };
+    let reason = match open() {
+        Err(StorageError::Incomplete { missing, .. }) => format!("{} is missing or empty", missing.display()),
+        Err(StorageError::Store(StoreError::Corrupt(reason))) => reason,
+        opened => return opened,
+    };
+    tracing::error!(
+        reason,
+        "cannot open the state store; moving it to damaged/ and rebuilding it from other nodes"
+    );
+    quarantine::move_state(root).map_err(|error| StorageError::io("move", &path, error))?;
+    Ok(with_encryption(RocksStore::create_state(&path, memory)?, key)?)
 }
 
 /// The combined sizes and counters of a node's log and state stores.
@@ -251,7 +274,7 @@ mod tests {
 
     #[test]
     fn missing_parts_are_not_recreated() {
-        for missing in ["log", "state", "log/CURRENT"] {
+        for missing in ["log", "log/CURRENT"] {
             let root = tempfile::tempdir().unwrap();
             drop(open(root.path()).unwrap());
             let path = root.path().join(missing);
@@ -267,6 +290,31 @@ mod tests {
             );
             assert!(is_rejected_as_node(root.path()));
         }
+    }
+
+    #[test]
+    fn unopenable_state_is_kept_and_replaced() {
+        let root = tempfile::tempdir().unwrap();
+        assert_eq!(open(root.path()).unwrap().quarantine(), None);
+        let (state, current) = (root.path().join("state"), root.path().join("state/CURRENT"));
+        let manifest = || state.join(fs::read_to_string(&current).unwrap().trim_end());
+        let faults: [&dyn Fn(); 4] = [
+            &|| fs::remove_file(&current).unwrap(),
+            &|| fs::write(&current, b"MANIFEST-\xb00005\n").unwrap(),
+            &|| fs::remove_file(manifest()).unwrap(),
+            &|| {
+                let mut bytes = fs::read(manifest()).unwrap();
+                bytes[10] ^= 1;
+                fs::write(manifest(), bytes).unwrap();
+            },
+        ];
+        for (number, fault) in (1..).zip(faults) {
+            fault();
+            let kept = open(root.path()).unwrap().quarantine().unwrap();
+            assert!(kept.join(format!("{number}/IDENTITY")).exists(), "{number}");
+        }
+        fs::remove_dir_all(&state).unwrap();
+        drop(open(root.path()).unwrap());
     }
 
     #[test]

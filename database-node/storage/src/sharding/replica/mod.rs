@@ -15,11 +15,13 @@
 //! - `snapshot`, `chunk`: sending a snapshot
 //! - `receiver`, `staging`, `installation`: receiving a snapshot
 //! - `cleanup`: removes what a crash has left
+//! - `damage`: the replicas that damaged files concern
 //! - `size`: the bytes that a snapshot would transfer
 
 mod apply;
 mod chunk;
 mod cleanup;
+mod damage;
 mod installation;
 pub(super) mod local_data;
 mod receiver;
@@ -42,6 +44,7 @@ pub use chunk::Chunk;
 #[cfg(test)]
 pub(crate) use chunk::decode as decode_chunk;
 pub use cleanup::clean_up;
+pub use damage::{Assessment, Footprint, assess_damage, record_unreadable, verify};
 #[cfg(feature = "mistakes")]
 pub use installation::install_unmarked;
 pub use installation::{Installation, install, is_installing};

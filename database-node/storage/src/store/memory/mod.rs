@@ -1,18 +1,21 @@
 //! An in-memory store that loses unsynced writes in a simulated crash.
 
+mod damage;
 mod map;
 mod tables;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+pub use damage::DamagedFile;
+use damage::DamagedFiles;
 use map::{Map, Position};
 use pliantdb_core::Order;
 use pliantdb_core::sync::{Mutex, MutexGuard, RwLock};
 
 use super::{
-    Batch, BatchNumber, Change, Cursor, Durability, Holds, KeyRange, OrderedStore, Snapshot, StoreError,
-    Tables,
+    Batch, BatchNumber, Change, Cursor, Durability, Holds, KeyRange, OrderedStore, Repair, Snapshot,
+    StoreError, Tables,
 };
 
 /// An in-memory [`OrderedStore`] for tests and simulation. [`MemoryStore::crash`] simulates a power failure, and
@@ -20,9 +23,15 @@ use super::{
 #[derive(Debug, Default)]
 pub struct MemoryStore {
     state: Mutex<State>,
-    fault: Arc<RwLock<Fault>>,
+    faults: Arc<RwLock<Faults>>,
     reads: AtomicU64,
     files: tables::Files,
+}
+
+#[derive(Debug, Default)]
+struct Faults {
+    injected: Fault,
+    damaged: DamagedFiles,
 }
 
 /// A simulated disk fault.
@@ -109,6 +118,7 @@ impl MemoryStore {
         state.current = state.synced.clone();
         state.durable += kept as u64;
         state.written = state.durable;
+        self.faults.write().damaged.forget();
     }
 
     /// The number of batches that a crash could lose.
@@ -119,7 +129,7 @@ impl MemoryStore {
 
     /// Injects a fault, which also affects existing snapshots. [`Fault::None`] clears it.
     pub fn set_fault(&self, fault: Fault) {
-        *self.fault.write() = fault;
+        self.faults.write().injected = fault;
     }
 
     /// Returns the operation counts.
@@ -136,8 +146,7 @@ impl MemoryStore {
     }
 
     fn check_space(&self) -> Result<(), StoreError> {
-        let mut fault = self.fault.write();
-        match &mut *fault {
+        match &mut self.faults.write().injected {
             Fault::NoSpaceAfter { batches } if *batches > 0 => {
                 *batches -= 1;
                 Ok(())
@@ -150,17 +159,18 @@ impl MemoryStore {
     }
 }
 
-/// Fails if the injected fault corrupts this key's value.
-fn check_intact(fault: &RwLock<Fault>, key: &[u8]) -> Result<(), StoreError> {
-    match &*fault.read() {
-        Fault::Corrupt { prefix } if key.starts_with(prefix) => {
-            let key = key.escape_ascii();
-            Err(StoreError::Corrupt(format!(
-                "the value of the key \"{key}\" is damaged"
-            )))
-        }
-        _ => Ok(()),
+/// Fails if the injected fault or a damaged file corrupts this key's value.
+fn check_intact(faults: &RwLock<Faults>, key: &[u8]) -> Result<(), StoreError> {
+    let current = faults.read();
+    if matches!(&current.injected, Fault::Corrupt { prefix } if key.starts_with(prefix)) {
+        let key = key.escape_ascii();
+        return Err(StoreError::Corrupt(format!(
+            "the value of the key \"{key}\" is damaged"
+        )));
     }
+    let file = current.damaged.at(key);
+    drop(current);
+    file.map_or(Ok(()), |file| Err(faults.write().damaged.record_read(key, &file)))
 }
 
 impl OrderedStore for MemoryStore {
@@ -175,7 +185,7 @@ impl OrderedStore for MemoryStore {
     fn snapshot(&self) -> MemorySnapshot {
         MemorySnapshot {
             map: self.state().current.clone(),
-            fault: Arc::clone(&self.fault),
+            faults: Arc::clone(&self.faults),
         }
     }
 
@@ -206,6 +216,14 @@ impl OrderedStore for MemoryStore {
         Some(self)
     }
 
+    fn repair(&self) -> Option<&dyn Repair> {
+        Some(self)
+    }
+
+    fn clear(&self) -> Result<(), StoreError> {
+        self.clear_all()
+    }
+
     fn written(&self) -> BatchNumber {
         self.state().written
     }
@@ -219,14 +237,14 @@ impl OrderedStore for MemoryStore {
 #[derive(Debug)]
 pub struct MemorySnapshot {
     map: Map,
-    fault: Arc<RwLock<Fault>>,
+    faults: Arc<RwLock<Faults>>,
 }
 
 impl Snapshot for MemorySnapshot {
     type Cursor<'a> = MemoryCursor<'a>;
 
     fn get<T>(&self, key: &[u8], read: impl FnOnce(&[u8]) -> T) -> Result<Option<T>, StoreError> {
-        check_intact(&self.fault, key)?;
+        check_intact(&self.faults, key)?;
         Ok(self.map.get(key).map(read))
     }
 
@@ -258,7 +276,7 @@ impl MemoryCursor<'_> {
     /// Fails if the current value is corrupt.
     fn check(&self) -> Result<(), StoreError> {
         self.entry()
-            .map_or(Ok(()), |(key, _)| check_intact(&self.snapshot.fault, key))
+            .map_or(Ok(()), |(key, _)| check_intact(&self.snapshot.faults, key))
     }
 }
 

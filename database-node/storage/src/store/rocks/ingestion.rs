@@ -98,7 +98,7 @@ impl TableWriter for FileWriter {
 
 impl RocksStore {
     fn incoming(&self) -> PathBuf {
-        self.db.path().join(INCOMING)
+        self.db().path().join(INCOMING)
     }
 
     /// Ingests and removes the files.
@@ -112,8 +112,13 @@ impl RocksStore {
             self.flush()?;
         }
         self.documents
-            .invalidate_all(|| self.db.ingest_external_file_opts(&options, files))
+            .invalidate_all(|| self.db().ingest_external_file_opts(&options, files))
             .map_err(store_error)
+            .inspect_err(|error| {
+                if let StoreError::Corrupt(reason) = error {
+                    self.instance().health.damage.record(None, reason);
+                }
+            })
     }
 
     fn create_table(
@@ -125,7 +130,7 @@ impl RocksStore {
         let directory = self.incoming();
         if !directory.exists() {
             fs::create_dir_all(&directory).map_err(io_error)?;
-            sync_directory(self.db.path())?;
+            sync_directory(self.db().path())?;
         }
         let mut options = options(&self.cache, self.memory, self.kind).map_err(store_error)?;
         let tuning = *self.tuning.lock();
@@ -232,7 +237,7 @@ impl Tables for RocksStore {
         let Some(end) = range.end.as_ref().filter(|_| !range.is_empty()) else {
             return 0;
         };
-        self.db
+        self.db()
             .get_approximate_sizes(&[rocksdb::Range::new(&range.start, end)])
             .iter()
             .sum()

@@ -115,7 +115,7 @@ mod tests {
         let store = RocksStore::create_state(directory.path(), MemoryPlan::for_limit(1 << 30)).unwrap();
         // A compaction would turn cache hits into misses.
         store
-            .db
+            .db()
             .set_options(&[("disable_auto_compactions", "true")])
             .unwrap();
         (directory, store)
@@ -143,7 +143,7 @@ mod tests {
             let kind = rng.random_range(0..60);
             match kind {
                 0 => store.flush().unwrap(),
-                1 => store.db.compact_range(None::<&[u8]>, None::<&[u8]>),
+                1 => store.db().compact_range(None::<&[u8]>, None::<&[u8]>),
                 2..8 => {
                     let deleted = &changed[..rng.random_range(11..=13)];
                     batch.delete_range(KeyRange::prefixed(deleted));
@@ -176,7 +176,7 @@ mod tests {
                     assert_eq!(lookup(snapshot, &prefix), expected, "step {step}");
                 }
             }
-            assert_eq!(store.iterators.idle.lock().len(), 2, "one per view");
+            assert_eq!(store.instance().iterators.idle.lock().len(), 2, "one per view");
         }
     }
 
@@ -186,9 +186,9 @@ mod tests {
         let (entry, mut batch) = ([prefix(1, 1).as_slice(), b"a"].concat(), Batch::default());
         batch.put(&entry, b"0");
         assert!(lookup(&store.snapshot_cached(), &prefix(1, 1)).is_empty());
-        let sequence = store.db.latest_sequence_number();
+        let sequence = store.db().latest_sequence_number();
         store.tables().unwrap().ingest_batch(1, &batch, true).unwrap();
-        assert_eq!(store.db.latest_sequence_number(), sequence);
+        assert_eq!(store.db().latest_sequence_number(), sequence);
         // Fills the block cache.
         lookup(&store.snapshot(), &prefix(1, 1));
         assert_eq!(lookup(&store.snapshot_cached(), &prefix(1, 1)), [entry]);
@@ -219,7 +219,7 @@ mod tests {
     #[test]
     fn idle_iterators_are_limited_and_released() {
         let (directory, store) = open();
-        let idle = || store.iterators.idle.lock().len();
+        let idle = || store.instance().iterators.idle.lock().len();
         let fill = || {
             for view in 0..100 {
                 lookup(&store.snapshot_cached(), &prefix(view, 1));

@@ -107,7 +107,7 @@ impl RocksStore {
         options.set_total_order_seek(true);
         options.set_iterate_upper_bound(end);
         options.set_max_skippable_internal_keys(MAX_SKIPPED_KEYS);
-        let mut iterator = self.db.raw_iterator_opt(options);
+        let mut iterator = self.db().raw_iterator_opt(options);
         iterator.seek(prefix);
         !iterator.valid() && iterator.status().is_ok()
     }

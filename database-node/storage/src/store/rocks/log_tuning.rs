@@ -41,7 +41,7 @@ impl RocksStore {
         if self.log_trigger.swap(files, Ordering::Relaxed) == files {
             return Ok(());
         }
-        self.db
+        self.db()
             .set_options(&[("level0_file_num_compaction_trigger", &files.to_string())])
             .map_err(store_error)
     }
@@ -67,7 +67,7 @@ mod tests {
 
     fn settled_files(store: &RocksStore) -> u64 {
         store
-            .db
+            .db()
             .wait_for_compact(&WaitForCompactOptions::default())
             .unwrap();
         store.level0_files()

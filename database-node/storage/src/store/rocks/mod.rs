@@ -1,8 +1,11 @@
 //! The RocksDB store.
 
 mod compaction_pacing;
+mod damage;
 mod document_cache;
+mod errors;
 mod ingestion;
+mod instance;
 mod iterator_pool;
 mod key_filter;
 mod log_tuning;
@@ -20,7 +23,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use options::{Kind, create, open, options};
+use errors::{REPLACE_ADVICE, RESTORE_ADVICE, advise, check_recovered, store_error};
+use instance::Instance;
+use options::{Kind, create, open};
 use pliantdb_core::sync::Mutex;
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{Cache, DB, ErrorKind, Options, ReadOptions, ReadTier, WriteBatch, WriteOptions, properties};
@@ -28,8 +33,9 @@ pub use snapshot::{KeptRocksSnapshot, RocksSnapshot};
 pub use tuning::Workload;
 use value_files::{ValueFiles, is_reference, read_value};
 
+use super::repair::ReadPrefix;
 use super::wal::{self, SyncedFile, TornLog};
-use super::{Batch, BatchNumber, Change, Durability, Holds, OrderedStore, StoreError, Tables};
+use super::{Batch, BatchNumber, Change, Durability, Holds, OrderedStore, Repair, StoreError, Tables};
 use crate::resources::memory::MemoryPlan;
 
 /// The number of level 0 files at which bulk writers back off. RocksDB delays all writes from 20 files on, or 28 once tuned.
@@ -48,15 +54,16 @@ const ITERATOR_RELEASE_BYTES: u64 = 512 << 10;
 /// There are three kinds. They differ only in how a batch becomes durable:
 /// - [`RocksStore::create`], [`RocksStore::open`]: all data of an embedded database, with a write-ahead log (WAL).
 /// - [`RocksStore::create_state`], [`RocksStore::open_state`]: the applied state of consensus groups, without a WAL.
-///   Batches stay in memory until a sync, or RocksDB itself, flushes them to tables in order.
+///   Batches stay in memory until a sync, or RocksDB itself, flushes them to tables in order. Only this kind keeps
+///   working despite damaged files ([`Repair`]).
 /// - [`RocksStore::create_log`], [`RocksStore::open_log`]: those groups' Raft logs, with a WAL and little memory.
 pub struct RocksStore {
-    db: Arc<DB>,
-    iterators: iterator_pool::IteratorPool,
+    /// See [`RocksStore::instance`].
+    first_instance: Instance,
     kind: Kind,
     memory: MemoryPlan,
     cache: Cache,
-    /// Every change to `db` that can affect a document must invalidate it.
+    /// Every change to the database that can affect a document must invalidate it.
     documents: document_cache::DocumentCache,
     /// Exists during bulk inserts. It is locked after `written`.
     key_filter: Mutex<Option<key_filter::KeyFilter>>,
@@ -158,7 +165,7 @@ impl RocksStore {
     /// [`StoreError::Corrupt`] if the store is corrupt, [`StoreError::NoSpace`] on a full disk, otherwise
     /// [`StoreError::Engine`].
     pub fn open(path: &Path, memory: MemoryPlan) -> Result<Self, StoreError> {
-        Self::open_with(path, memory, Kind::Database, open)
+        Self::open_with(path, memory, Kind::Database, open).map_err(advise(RESTORE_ADVICE))
     }
 
     /// Creates a store for the state of consensus groups in `path`. A crash preserves a prefix of the batches that
@@ -176,7 +183,7 @@ impl RocksStore {
     /// # Errors
     /// As [`RocksStore::open`].
     pub fn open_state(path: &Path, memory: MemoryPlan) -> Result<Self, StoreError> {
-        Self::open_with(path, memory, Kind::State, open)
+        Self::open_with(path, memory, Kind::State, open).inspect(Self::allow_level0_backlog)
     }
 
     /// Creates a store for the Raft logs of consensus groups in `path`. It is tuned for appending and prefix
@@ -193,7 +200,7 @@ impl RocksStore {
     /// # Errors
     /// As [`RocksStore::open`].
     pub fn open_log(path: &Path, memory: MemoryPlan) -> Result<Self, StoreError> {
-        Self::open_with(path, memory, Kind::Log, open)
+        Self::open_with(path, memory, Kind::Log, open).map_err(advise(REPLACE_ADVICE))
     }
 
     /// Opens the store in `path` read-only. Nothing in it is changed, and writes fail.
@@ -201,12 +208,16 @@ impl RocksStore {
     /// # Errors
     /// As [`RocksStore::open`].
     pub fn open_read_only(path: &Path, memory: MemoryPlan) -> Result<Self, StoreError> {
+        Self::open_unchanged(path, memory).map_err(advise(RESTORE_ADVICE))
+    }
+
+    fn open_unchanged(path: &Path, memory: MemoryPlan) -> Result<Self, StoreError> {
         let failed = |error| StoreError::Engine(format!("cannot use SYNCED in {}: {error}", path.display()));
         let acknowledged = SyncedFile::read(path).map_err(failed)?;
         record_types::check_logs(path)?;
         let open = |options: &mut Options| DB::open_for_read_only(options, path, false);
         let store = Self::open_db(path, memory, Kind::Database, open)?;
-        check_recovered(acknowledged, store.db.latest_sequence_number())?;
+        check_recovered(acknowledged, store.db().latest_sequence_number())?;
         Ok(store)
     }
 
@@ -228,7 +239,7 @@ impl RocksStore {
         let wal::Repaired { torn, end } = wal::repair(path, acknowledged, kind.recycles_wal())?;
         let mut store = Self::open_db(path, memory, kind, open)?;
         // Opening has flushed the WAL's contents to tables.
-        let recovered = store.db.latest_sequence_number();
+        let recovered = store.db().latest_sequence_number();
         // RocksDB must also have recovered every intact batch. Without WAL recycling, it reports unreadable ones
         // itself.
         let end = if kind.recycles_wal() { end } else { 0 };
@@ -237,7 +248,7 @@ impl RocksStore {
         synced_file.write(recovered);
         (store.synced_file, store.torn) = (Some(synced_file), torn);
         if kind == Kind::Log {
-            store.value_files = Some(ValueFiles::open(&store.db)?);
+            store.value_files = Some(ValueFiles::open(store.db())?);
         }
         Ok(store)
     }
@@ -248,17 +259,14 @@ impl RocksStore {
         kind: Kind,
         open: impl FnOnce(&mut Options) -> Result<DB, rocksdb::Error>,
     ) -> Result<Self, StoreError> {
-        record_types::check_manifest(path)?;
         // An LRU cache takes a lock for each block, and its shards are too small for the whole filter of a table.
         let cache = Cache::new_hyper_clock_cache(memory.block_cache(), 0);
-        let mut options = options(&cache, memory, kind).map_err(store_error)?;
-        let db = Arc::new(open(&mut options).map_err(|error| explain_wal_corruption(store_error(error)))?);
+        let instance = Instance::open(path, (&cache, memory, kind), open)?;
         let mut cached_read_options = ReadOptions::default();
         cached_read_options.set_read_tier(ReadTier::BlockCache);
         Ok(Self {
-            synced: AtomicU64::new(db.latest_sequence_number()),
-            iterators: iterator_pool::IteratorPool::new(Arc::clone(&db)),
-            db,
+            synced: AtomicU64::new(instance.db.latest_sequence_number()),
+            first_instance: instance,
             kind,
             memory,
             cache,
@@ -283,6 +291,14 @@ impl RocksStore {
         })
     }
 
+    fn instance(&self) -> &Instance {
+        self.first_instance.current()
+    }
+
+    fn db(&self) -> &DB {
+        &self.instance().db
+    }
+
     /// Keeps `held`, such as the directory lock, alive until the store closes. A store lives as long as it has readers.
     pub(crate) fn hold(&mut self, held: Arc<dyn Any + Send + Sync>) {
         self.held = Some(held);
@@ -295,10 +311,10 @@ impl RocksStore {
         }
     }
 
-    /// The store's directory.
+    /// The store's directory. It changes when the store is cleared.
     #[must_use]
     pub fn path(&self) -> &Path {
-        self.db.path()
+        self.db().path()
     }
 
     /// The torn WAL tails that were truncated when the store was opened, newest first.
@@ -309,7 +325,7 @@ impl RocksStore {
 
     /// Records that everything written so far is durable.
     fn record_synced(&self, written: BatchNumber) {
-        let sequence = self.db.latest_sequence_number();
+        let sequence = self.db().latest_sequence_number();
         if let Some(file) = &self.synced_file {
             file.write(sequence);
         }
@@ -322,7 +338,7 @@ impl RocksStore {
         let mut readahead = self.wal_readahead.lock();
         // Each memtable has a WAL file of its own.
         let entries = self
-            .db
+            .db()
             .property_int_value(properties::NUM_ENTRIES_ACTIVE_MEM_TABLE);
         if matches!(entries, Ok(Some(entries)) if entries <= written.len() as u64) {
             *readahead = wal::Readahead::open(self.path());
@@ -342,7 +358,14 @@ impl RocksStore {
     /// # Errors
     /// Any [`StoreError`]. No data is lost, because the log still has it.
     pub fn flush(&self) -> Result<(), StoreError> {
-        self.db.flush().map_err(store_error)
+        let instance = self.instance();
+        let flushed = instance.change(DB::flush);
+        // Clearing the store ends its flushes, and leaves nothing to flush.
+        if std::ptr::eq(instance, self.instance()) {
+            flushed
+        } else {
+            Ok(())
+        }
     }
 
     /// Creates a point-in-time copy of the store in `path`, which must not exist and must be on the same file system.
@@ -359,7 +382,7 @@ impl RocksStore {
                 "a checkpoint would lack the value files of this log store".to_owned(),
             ));
         }
-        let checkpoint = Checkpoint::new(&self.db).map_err(store_error)?;
+        let checkpoint = Checkpoint::new(self.db()).map_err(store_error)?;
         checkpoint.create_checkpoint(path).map_err(store_error)
     }
 
@@ -368,7 +391,7 @@ impl RocksStore {
     /// # Errors
     /// Any [`StoreError`].
     pub(crate) fn file_starts(&self) -> Result<Vec<Vec<u8>>, StoreError> {
-        let files = self.db.live_files().map_err(store_error)?;
+        let files = self.db().live_files().map_err(store_error)?;
         Ok(files.into_iter().filter_map(|file| file.start_key).collect())
     }
 
@@ -377,7 +400,7 @@ impl RocksStore {
     fn past_the_end(&self, batch: &Batch, start: &[u8]) -> Result<Vec<u8>, StoreError> {
         let mut options = ReadOptions::default();
         options.set_total_order_seek(true);
-        let mut iterator = self.db.raw_iterator_opt(options);
+        let mut iterator = self.db().raw_iterator_opt(options);
         iterator.seek_to_last();
         iterator.status().map_err(store_error)?;
         let put = batch.changes().filter_map(|change| match change {
@@ -390,7 +413,7 @@ impl RocksStore {
 
     /// Releases the table files that idle iterators hold. It must be called every few seconds.
     pub fn release_iterators(&self) {
-        self.iterators.clear();
+        self.instance().iterators.clear();
     }
 
     /// The size of all batches since the store was opened.
@@ -399,19 +422,19 @@ impl RocksStore {
     }
 
     fn level0_files(&self) -> u64 {
-        let files = self.db.property_int_value(properties::num_files_at_level(0));
+        let files = self.db().property_int_value(properties::num_files_at_level(0));
         files.ok().flatten().unwrap_or(0)
     }
 
     fn blob_bytes(&self) -> u64 {
-        let bytes = self.db.property_int_value("rocksdb.live-blob-file-size");
+        let bytes = self.db().property_int_value("rocksdb.live-blob-file-size");
         bytes.ok().flatten().unwrap_or(0)
     }
 
     /// Returns the current sizes and counters.
     #[must_use]
     pub fn stats(&self) -> RocksStats {
-        let property = |name| self.db.property_int_value(name).ok().flatten().unwrap_or(0);
+        let property = |name| self.db().property_int_value(name).ok().flatten().unwrap_or(0);
         RocksStats {
             table_bytes: property(properties::TOTAL_SST_FILES_SIZE),
             memtable_bytes: property(properties::CUR_SIZE_ALL_MEM_TABLES),
@@ -429,47 +452,12 @@ impl RocksStore {
     }
 }
 
-/// Rejects a store that recovered less than was acknowledged, which means that a WAL file was truncated or lost.
-fn check_recovered(acknowledged: u64, recovered: u64) -> Result<(), StoreError> {
-    if recovered >= acknowledged {
-        return Ok(());
-    }
-    Err(StoreError::Corrupt(format!(
-        "acknowledged writes are missing: the write-ahead log was synced up to sequence number \
-         {acknowledged}, but ends at {recovered}. It was truncated or replaced by an older copy. Keep a copy \
-         of the whole data directory, check the disk, and restore a backup"
-    )))
-}
-
-/// Explains WAL corruption. RocksDB's message names the corrupt file in every case except this one.
-fn explain_wal_corruption(error: StoreError) -> StoreError {
-    match error {
-        StoreError::Corrupt(text)
-            if !["MANIFEST", ".sst", ".blob"]
-                .iter()
-                .any(|file| text.contains(file)) =>
-        {
-            StoreError::Corrupt(format!(
-                "{text}. No file is named, so the write-ahead log cannot be read to its end. After a power \
-                 failure, this may be a torn last write that was never acknowledged; otherwise the disk has \
-                 damaged acknowledged writes. The two cases cannot be distinguished here, so nothing was \
-                 dropped. Keep a copy of the whole data directory, check the disk, and restore a backup"
-            ))
+impl Drop for RocksStore {
+    fn drop(&mut self) {
+        // The next start then has less of the logs to replay. They still have everything if this fails.
+        if self.kind == Kind::State {
+            let _ = self.flush();
         }
-        error => error,
-    }
-}
-
-/// Classifies a RocksDB error. A full disk can be recognized only from the message.
-fn store_error(error: rocksdb::Error) -> StoreError {
-    let kind = error.kind();
-    let text = error.into_string();
-    if text.contains("No space left on device") || text.contains("Disk quota exceeded") {
-        StoreError::NoSpace(text)
-    } else if kind == ErrorKind::Corruption {
-        StoreError::Corrupt(text)
-    } else {
-        StoreError::Engine(text)
     }
 }
 
@@ -479,10 +467,9 @@ impl OrderedStore for RocksStore {
 
     fn get<T>(&self, key: &[u8], read: impl FnOnce(&[u8]) -> T) -> Result<Option<T>, StoreError> {
         let files = self.value_files.as_ref().map(ValueFiles::reader);
-        let value = self
-            .db
-            .get_pinned_opt(key, &self.read_options)
-            .map_err(store_error)?;
+        let instance = self.instance();
+        let value = instance.db.get_pinned_opt(key, &self.read_options);
+        let value = value.map_err(|error| instance.read_error(ReadPrefix::of(key), error))?;
         value
             .map(|value| read_value(files.as_ref(), key, &value, read))
             .transpose()
@@ -493,11 +480,11 @@ impl OrderedStore for RocksStore {
         key: &[u8],
         read: impl FnOnce(&[u8]) -> T,
     ) -> Result<Option<Option<T>>, StoreError> {
-        match self.db.get_pinned_opt(key, &self.cached_read_options) {
+        match self.db().get_pinned_opt(key, &self.cached_read_options) {
             Ok(Some(value)) if self.value_files.is_some() && is_reference(&value) => Ok(None),
             Ok(value) => Ok(Some(value.map(|value| read(&value)))),
             Err(error) if error.kind() == ErrorKind::Incomplete => Ok(None),
-            Err(error) => Err(store_error(error)),
+            Err(error) => Err(self.instance().read_error(ReadPrefix::of(key), error)),
         }
     }
 
@@ -552,9 +539,8 @@ impl OrderedStore for RocksStore {
         let mut options = WriteOptions::default();
         if !self.kind.has_wal() {
             options.disable_wal(true);
-            self.documents
-                .invalidate(batch, || self.db.write_opt(rocks, &options))
-                .map_err(store_error)?;
+            let write = |db: &DB| self.documents.invalidate(batch, || db.write_opt(rocks, &options));
+            self.instance().change(write)?;
             *written += 1;
             let number = *written;
             drop(written);
@@ -567,7 +553,7 @@ impl OrderedStore for RocksStore {
         if rocks.is_empty() {
             *written += 1;
             if durability == Durability::Synced {
-                self.db.flush_wal(true).map_err(store_error)?;
+                self.db().flush_wal(true).map_err(store_error)?;
                 self.record_synced(*written);
             }
             return Ok(*written);
@@ -577,7 +563,7 @@ impl OrderedStore for RocksStore {
         options.set_sync(durability == Durability::Synced);
         let logged = rocks.size_in_bytes() as u64;
         self.documents
-            .invalidate(batch, || self.db.write_opt(rocks, &options))
+            .invalidate(batch, || self.db().write_opt(rocks, &options))
             .map_err(store_error)?;
         self.wal_bytes.fetch_add(logged, Ordering::Relaxed);
         if self.kind.recycles_wal() {
@@ -601,7 +587,7 @@ impl OrderedStore for RocksStore {
             drop(written);
             return self.flush_up_to(number).map(|()| number);
         }
-        self.db.flush_wal(true).map_err(store_error)?;
+        self.db().flush_wal(true).map_err(store_error)?;
         self.record_synced(*written);
         Ok(*written)
     }
@@ -610,27 +596,35 @@ impl OrderedStore for RocksStore {
         Some(self)
     }
 
+    fn repair(&self) -> Option<&dyn Repair> {
+        (self.kind == Kind::State).then_some(self)
+    }
+
+    fn clear(&self) -> Result<(), StoreError> {
+        self.replace_instance()
+    }
+
     fn lacks_all(&self, keys: &[Vec<u8>]) -> bool {
         let keys = self.possible_keys(keys);
         // RocksDB returns the values that it finds, and blobs could exhaust the memory.
         let lacks = |keys| {
-            self.db
+            self.db()
                 .multi_get_opt(keys, &self.read_options)
                 .iter()
                 .all(|value| matches!(value, Ok(None)))
         };
-        self.db.property_int_value("rocksdb.num-blob-files") == Ok(Some(0))
+        self.db().property_int_value("rocksdb.num-blob-files") == Ok(Some(0))
             && self.reclamation.large.lock().is_empty()
             && keys.chunks(MULTI_GET_KEYS).all(lacks)
     }
 
     fn unflushed(&self) -> u64 {
-        let property = self.db.property_int_value(properties::CUR_SIZE_ALL_MEM_TABLES);
+        let property = self.db().property_int_value(properties::CUR_SIZE_ALL_MEM_TABLES);
         property.ok().flatten().unwrap_or(0)
     }
 
     fn is_near_write_stall(&self) -> bool {
-        let property = |name| self.db.property_int_value(name).ok().flatten().unwrap_or(0);
+        let property = |name| self.db().property_int_value(name).ok().flatten().unwrap_or(0);
         // There are two memtables. Writes stop if the second fills up before the first is flushed.
         let is_filling_last_memtable = property(properties::NUM_IMMUTABLE_MEM_TABLE) > 0
             && property(properties::CUR_SIZE_ACTIVE_MEM_TABLE) >= self.memory.write_buffer as u64 / 2;
@@ -639,7 +633,10 @@ impl OrderedStore for RocksStore {
     }
 
     fn is_flush_premature(&self) -> bool {
-        let active = || self.db.property_int_value(properties::CUR_SIZE_ACTIVE_MEM_TABLE);
+        let active = || {
+            self.db()
+                .property_int_value(properties::CUR_SIZE_ACTIVE_MEM_TABLE)
+        };
         self.tuning.lock().fills_memtables()
             && matches!(active(), Ok(Some(bytes)) if bytes < self.memory.write_buffer as u64 / 8 * 7)
     }

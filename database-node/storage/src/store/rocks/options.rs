@@ -91,6 +91,10 @@ pub(super) fn options(cache: &Cache, memory: MemoryPlan, kind: Kind) -> Result<O
             ";memtable_max_range_deletions={MAX_LOG_RANGE_DELETIONS}"
         ));
     }
+    if kind == Kind::State {
+        // Without paranoid checks, it would never end if the disk fails.
+        option_string.push_str(";avoid_flush_during_shutdown=true");
+    }
     let mut options = Options::default().get_options_from_string(option_string)?;
     options.set_block_based_table_factory(&blocks);
     options.set_compression_type(compressed(DBCompressionType::Lz4));
@@ -174,7 +178,9 @@ pub(super) fn options(cache: &Cache, memory: MemoryPlan, kind: Kind) -> Result<O
     }
     // Detects a missing or truncated WAL file, which the checksums inside it cannot.
     options.set_track_and_verify_wals_in_manifest(kind.has_wal());
-    options.set_paranoid_checks(true);
+    // With these checks, a compaction that meets damage stops all writes for good. They never affect checksums. A state store
+    // watches its background jobs itself (`instance`).
+    options.set_paranoid_checks(kind != Kind::State);
 
     options.set_stats_dump_period_sec(0);
     options.set_log_level(LogLevel::Warn);

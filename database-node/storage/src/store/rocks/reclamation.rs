@@ -52,8 +52,8 @@ impl Reclamation {
         older.push(Arc::downgrade(reader));
     }
 
-    /// Whether all snapshots that can read `range` now end soon.
-    fn wait_for_readers(&self, range: &KeyRange) -> bool {
+    /// The existing snapshots that can read `range`.
+    pub(super) fn readers_of(&self, range: &KeyRange) -> Readers {
         let current = mem::take(&mut *self.current.lock());
         self.track(&current);
         drop(current);
@@ -62,8 +62,25 @@ impl Reclamation {
                 .as_ref()
                 .is_none_or(|own| own.iter().any(|own| own.overlaps(range)))
         };
+        let older = self.older.lock();
+        Readers(
+            older
+                .iter()
+                .filter(|reader| reader.upgrade().is_some_and(can_read))
+                .cloned()
+                .collect(),
+        )
+    }
+}
+
+/// The snapshots that existed at one time.
+pub(super) struct Readers(Vec<Weak<Option<Vec<KeyRange>>>>);
+
+impl Readers {
+    /// Whether all of them end soon.
+    pub(super) fn wait(&self) -> bool {
         let start = Instant::now();
-        while self.older.lock().iter().filter_map(Weak::upgrade).any(can_read) {
+        while self.0.iter().any(|reader| reader.strong_count() > 0) {
             if start.elapsed() > READER_TIMEOUT {
                 return false;
             }
@@ -78,7 +95,7 @@ impl RocksStore {
     pub(crate) fn drop_files(&self, range: &KeyRange) -> Result<(), StoreError> {
         let Some(end) = &range.end else { return Ok(()) };
         self.documents
-            .invalidate_all(|| self.db.delete_file_in_range(&range.start, end))
+            .invalidate_all(|| self.db().delete_file_in_range(&range.start, end))
             .map_err(store_error)
     }
 
@@ -86,6 +103,11 @@ impl RocksStore {
     pub fn reclaim(&self) -> Result<(), StoreError> {
         self.release_iterators();
         self.trim_value_files(SPARE_LIFETIME)?;
+        self.drop_damaged_files()?;
+        // A compaction that meets the damage would fail again.
+        if self.tuning.lock().is_blocked() {
+            return Ok(());
+        }
         let deleted = mem::take(&mut *self.reclamation.deleted.lock());
         for (range, calls) in deleted {
             if calls == MAX_CALLS {
@@ -110,7 +132,7 @@ impl RocksStore {
         if self.stored_bytes(range) < MIN_BYTES && !has_blobs {
             return Ok(true);
         }
-        if !self.reclamation.wait_for_readers(range) {
+        if !self.reclamation.readers_of(range).wait() {
             return Ok(false);
         }
         // Dropping files needs a tombstone that bypasses the WAL, whose sequence numbers must have no gaps.
@@ -120,12 +142,13 @@ impl RocksStore {
         }
         if !has_blobs {
             let _exclusive = self.reclamation.file_changes.lock();
-            let is_deferred = self.tuning.lock().defers_compaction;
+            let tuning = *self.tuning.lock();
+            let is_deferred = tuning.defers_compaction;
             let pause_compactions = |value| {
-                if is_deferred {
+                if tuning.pauses_compaction() {
                     return Ok(());
                 }
-                self.db
+                self.db()
                     .set_options(&[("disable_auto_compactions", value)])
                     .map_err(store_error)
             };
@@ -164,29 +187,35 @@ impl RocksStore {
         let mut options = CompactOptions::default();
         options.set_exclusive_manual_compaction(false);
         options.set_bottommost_level_compaction(last_level);
-        self.db
+        self.db()
             .compact_range_opt(Some(&range.start), range.end.as_ref(), &options);
     }
 
-    fn is_empty(&self, range: &KeyRange) -> Result<bool, StoreError> {
+    pub(super) fn is_empty(&self, range: &KeyRange) -> Result<bool, StoreError> {
         Ok(self.snapshot().scan_bulk(range.clone())?.entry().is_none())
     }
 
-    /// Returns `false` if it must be retried. Compactions must be paused, so that later writes stay in level 0 too.
+    /// Returns `false` if it must be retried.
     fn drop_files_if_empty(&self, range: &KeyRange) -> Result<bool, StoreError> {
+        match self.cover_if_empty(range)? {
+            Some(readers) if readers.wait() => self.drop_files(range).map(|()| true),
+            readers => Ok(readers.is_none()),
+        }
+    }
+
+    /// Puts a tombstone into level 0, and returns the snapshots that must end before the range's files are dropped. Compactions
+    /// must be paused until then, so that later writes stay in level 0 too.
+    pub(super) fn cover_if_empty(&self, range: &KeyRange) -> Result<Option<Readers>, StoreError> {
         let writes = self.written.lock();
         let (Some(end), true) = (&range.end, self.is_empty(range)?) else {
-            return Ok(true);
+            return Ok(None);
         };
         let (mut batch, mut options) = (WriteBatch::default(), WriteOptions::default());
         batch.delete_range(&range.start, end);
         options.disable_wal(true);
-        self.db.write_opt(batch, &options).map_err(store_error)?;
+        self.db().write_opt(batch, &options).map_err(store_error)?;
         drop(writes);
         self.flush()?;
-        if !self.reclamation.wait_for_readers(range) {
-            return Ok(false);
-        }
-        self.drop_files(range).map(|()| true)
+        Ok(Some(self.reclamation.readers_of(range)))
     }
 }

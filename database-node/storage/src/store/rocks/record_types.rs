@@ -32,8 +32,7 @@ pub(super) fn check_logs(store: &Path) -> Result<(), StoreError> {
 fn check(file: &Path) -> Result<(), StoreError> {
     match misplaced_recycled_record(&fs::read(file).unwrap_or_default()) {
         Some(offset) => Err(StoreError::Corrupt(format!(
-            "the record at byte {offset} of {} has an invalid type. Keep a copy of the whole data directory, check the \
-             disk, and restore a backup",
+            "the record at byte {offset} of {} has an invalid type",
             file.display()
         ))),
         None => Ok(()),

@@ -5,14 +5,15 @@ use std::sync::{Arc, OnceLock};
 
 use pliantdb_core::Order;
 use rocksdb::perf::{PerfStatsLevel, set_perf_stats};
-use rocksdb::{DB, DBRawIterator, ReadOptions, ReadTier};
+use rocksdb::{DBRawIterator, ReadOptions, ReadTier};
 use self_cell::self_cell;
 
+use super::RocksStore;
 use super::document_cache::{Bucket, DocumentCache, Version};
-use super::iterator_pool::IteratorPool;
+use super::instance::Instance;
 use super::reclamation::ReaderGuard;
 use super::value_files::{Reader, ValueFiles, read_value};
-use super::{RocksStore, store_error};
+use crate::store::repair::ReadPrefix;
 use crate::store::{Cursor, Holds, KeyRange, OrderedStore, Snapshot, StoreError, key_prefixes};
 
 /// With more keys, a merged scan is faster, because it can stop at the end of a page.
@@ -30,8 +31,7 @@ fn disable_perf_counters() {
 
 /// A snapshot of a [`RocksStore`].
 pub struct RocksSnapshot<'a> {
-    db: &'a DB,
-    iterators: &'a IteratorPool,
+    instance: &'a Instance,
     /// Shared by all point reads.
     get_options: OnceLock<ReadOptions>,
     snapshot: rocksdb::Snapshot<'a>,
@@ -48,11 +48,11 @@ impl<'a> RocksSnapshot<'a> {
         // These must precede the snapshot.
         let files = store.value_files.as_ref().map(ValueFiles::reader);
         let (reader, version) = (store.reclamation.reader(), store.documents.version());
+        let instance = store.instance();
         Self {
-            db: &store.db,
-            iterators: &store.iterators,
+            instance,
             get_options: OnceLock::new(),
-            snapshot: store.db.snapshot(),
+            snapshot: instance.db.snapshot(),
             tier,
             reader,
             documents: &store.documents,
@@ -81,8 +81,13 @@ impl<'a> RocksSnapshot<'a> {
             // Seeks to the last key below the upper bound.
             Order::Descending => iterator.seek_to_last(),
         }
-        iterator.status().map_err(store_error)?;
+        let (instance, prefix) = (self.instance, ReadPrefix::of(&range.start));
+        iterator
+            .status()
+            .map_err(|error| instance.read_error(prefix, error))?;
         let mut cursor = RocksCursor {
+            instance,
+            prefix,
             iterator,
             order,
             files: self.files.as_ref(),
@@ -123,7 +128,8 @@ impl Snapshot for RocksSnapshot<'_> {
             options.set_snapshot(&self.snapshot);
             options
         });
-        let value = self.db.get_pinned_opt(key, options).map_err(store_error)?;
+        let value = self.instance.db.get_pinned_opt(key, options);
+        let value = value.map_err(|error| self.instance.read_error(ReadPrefix::of(key), error))?;
         if let (Some(bucket), Some(value)) = (bucket, &value) {
             bucket.insert(value);
         }
@@ -161,17 +167,22 @@ impl Snapshot for RocksSnapshot<'_> {
         };
         if self.tier == ReadTier::BlockCache {
             let state = (&self.snapshot, self.documents.settled_bulk_changes());
-            return self
-                .iterators
-                .read(state, end, options, |iterator| seek_prefixes(iterator, prefixes));
+            return self.instance.iterators.read(state, end, options, |iterator| {
+                seek_prefixes(self.instance, iterator, prefixes)
+            });
         }
         let mut options = options();
         options.set_iterate_upper_bound(end);
-        seek_prefixes(&mut self.snapshot.raw_iterator_opt(options), prefixes)
+        seek_prefixes(
+            self.instance,
+            &mut self.snapshot.raw_iterator_opt(options),
+            prefixes,
+        )
     }
 }
 
 fn seek_prefixes(
+    instance: &Instance,
     iterator: &mut DBRawIterator<'_>,
     prefixes: &[Vec<u8>],
 ) -> Result<Option<Vec<Vec<u8>>>, StoreError> {
@@ -189,7 +200,9 @@ fn seek_prefixes(
             found.push(key.to_vec());
             iterator.next();
         }
-        iterator.status().map_err(store_error)?;
+        iterator
+            .status()
+            .map_err(|error| instance.read_error(ReadPrefix::of(prefix), error))?;
     }
     Ok(Some(found))
 }
@@ -239,6 +252,8 @@ impl Snapshot for KeptRocksSnapshot {
 
 /// A position in a [`RocksSnapshot`].
 pub struct RocksCursor<'a> {
+    instance: &'a Instance,
+    prefix: ReadPrefix,
     iterator: DBRawIterator<'a>,
     order: Order,
     files: Option<&'a Reader<'a>>,
@@ -274,7 +289,9 @@ impl Cursor for RocksCursor<'_> {
         if self.iterator.valid() {
             self.resolve()
         } else {
-            self.iterator.status().map_err(store_error)
+            self.iterator
+                .status()
+                .map_err(|error| self.instance.read_error(self.prefix, error))
         }
     }
 }

@@ -68,6 +68,9 @@ struct Usage {
     level0_files: u64,
     pending_compaction: u64,
     is_compacting: bool,
+    /// Whether damaged files keep compactions from running.
+    is_blocked: bool,
+    awaits_space: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -79,6 +82,12 @@ pub(super) struct Tuning {
     pub(super) is_dense: bool,
     /// A compaction would compete with the moves, and rewrite data that is about to be dropped.
     pub(super) defers_compaction: bool,
+    /// Whether compactions pause until damaged files are removed.
+    is_blocked: bool,
+    /// Whether compactions pause because the last one filled the disk.
+    awaits_space: bool,
+    /// The files that level 0 has collected meanwhile. They must not stall writes while they are compacted.
+    blocked_files: u64,
     /// Whether level 0 has deferred files, which must not stall writes while they are compacted.
     has_backlog: bool,
     /// How many files level 0 collects before they are compacted. With more, writes cost less, and scans more.
@@ -102,6 +111,9 @@ impl Tuning {
             write_buffer: memory.write_buffer,
             is_dense: true,
             defers_compaction: false,
+            is_blocked: false,
+            awaits_space: false,
+            blocked_files: 0,
             has_backlog: false,
             level0_trigger: LEVEL0_TRIGGER,
             level0_backoff: BACKOFF_LEVEL0_FILES,
@@ -146,6 +158,16 @@ impl Tuning {
             write_buffer: memory.write_buffer,
             is_dense,
             defers_compaction,
+            is_blocked: usage.is_blocked,
+            awaits_space: usage.awaits_space,
+            blocked_files: match (
+                usage.is_blocked || usage.awaits_space,
+                level0_files < BACKOFF_LEVEL0_FILES,
+            ) {
+                (true, _) => level0_files,
+                (false, false) => self.blocked_files,
+                (false, true) => 0,
+            },
             has_backlog: defers_compaction || (self.has_backlog && level0_files >= BACKOFF_LEVEL0_FILES),
             level0_trigger,
             level0_backoff: BACKOFF_LEVEL0_FILES,
@@ -181,6 +203,14 @@ impl Tuning {
         }
     }
 
+    pub(super) fn is_blocked(self) -> bool {
+        self.is_blocked
+    }
+
+    pub(super) fn pauses_compaction(self) -> bool {
+        self.defers_compaction || self.is_blocked || self.awaits_space
+    }
+
     /// A plan's steps wait for some flushes, so those must not be postponed.
     pub(super) fn fills_memtables(self) -> bool {
         self.is_bulk && !self.has_moves
@@ -206,6 +236,8 @@ impl RocksStore {
             level0_files: self.level0_files(),
             pending_compaction: stats.pending_compaction_bytes,
             is_compacting: stats.running_compactions > 0,
+            is_blocked: self.instance().health.damage.blocks_compaction(),
+            awaits_space: self.instance().health.awaits_space(free_bytes),
         };
         let mut tuning = self.tuning.lock().next(usage, workload, self.memory);
         if self.kind.has_wal() {
@@ -214,10 +246,22 @@ impl RocksStore {
         self.set_tuning(tuning)
     }
 
+    /// Keeps the files of an earlier pause from stalling a store that has just opened. Their compaction may still be impossible.
+    pub(super) fn allow_level0_backlog(&self) {
+        let (blocked_files, tuning) = (self.level0_files(), *self.tuning.lock());
+        if blocked_files >= BACKOFF_LEVEL0_FILES {
+            // On a full disk this reports an error, but takes effect.
+            let _ = self.set_tuning(Tuning {
+                blocked_files,
+                ..tuning
+            });
+        }
+    }
+
     /// Whether bulk writers should wait for a compaction.
     pub(super) fn is_level0_crowded(&self) -> bool {
         let tuning = *self.tuning.lock();
-        !tuning.defers_compaction && self.level0_files() >= tuning.level0_backoff
+        !tuning.pauses_compaction() && self.level0_files() >= tuning.level0_backoff
     }
 
     /// A manual compaction would otherwise pass its data through all levels.
@@ -251,11 +295,8 @@ impl RocksStore {
             } else {
                 base_bytes
             };
-            let (slowdown, stop) = if tuning.has_backlog {
-                ("40", "48")
-            } else {
-                ("28", "36")
-            };
+            let [slowdown, stop] = if tuning.has_backlog { [40, 48] } else { [28, 36] }
+                .map(|files: u64| (files + tuning.blocked_files).to_string());
             // The write buffer manager permits no more, and charges it to the cache.
             let quarters = if tuning.has_large_memtables { 7 } else { 4 };
             let is_busy = tuning.is_bulk || (tuning.has_moves && !tuning.is_dense);
@@ -274,14 +315,19 @@ impl RocksStore {
                     "level0_file_num_compaction_trigger",
                     &tuning.level0_trigger.to_string(),
                 ),
-                ("level0_slowdown_writes_trigger", slowdown),
-                ("level0_stop_writes_trigger", stop),
-                ("disable_auto_compactions", &tuning.defers_compaction.to_string()),
+                ("level0_slowdown_writes_trigger", &slowdown),
+                ("level0_stop_writes_trigger", &stop),
+                (
+                    "disable_auto_compactions",
+                    &tuning.pauses_compaction().to_string(),
+                ),
             ];
+            // If the store is cleared from here on, its new database keeps the initial settings.
+            let db = self.db();
             // RocksDB applies valid options even if it cannot save them.
             *self.tuning.lock() = tuning;
             *self.urgency.lock() = (!tuning.paces_compaction).then(Urgency::new);
-            self.db.set_options(&options).map_err(store_error)?;
+            db.set_options(&options).map_err(store_error)?;
         }
         Ok(())
     }

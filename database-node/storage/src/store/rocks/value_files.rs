@@ -413,7 +413,7 @@ mod tests {
 
         let location = b"\xffpliant\x01\0\0\0\0\0\0\0\0\0\0\x04\0\0\0\0\0".as_slice();
         let reference = [location, &xxh3_64(&value).to_le_bytes()].concat();
-        assert_eq!(store.db.get(b"key").unwrap(), Some(reference));
+        assert_eq!(store.db().get(b"key").unwrap(), Some(reference));
         let file = fs::read(directory.path().join("values/0")).unwrap();
         let header = [
             b"\x03\0\0\0\0\0\0\0".as_slice(),

@@ -78,8 +78,7 @@ pub(super) fn repair(store: &Path, synced: u64, is_recycled: bool) -> Result<Rep
             return Err(StoreError::Corrupt(format!(
                 "acknowledged writes in {} cannot be read from byte {} on; the write-ahead log was synced up \
                  to sequence number {synced}, so this is not a write torn by a power failure: the disk has \
-                 damaged the file, or it was modified. Nothing was dropped. Keep a copy of the whole data \
-                 directory, check the disk, and restore a backup",
+                 damaged the file, or it was modified. Nothing was dropped",
                 name(&logs, position),
                 position.byte,
             )));
