@@ -85,6 +85,7 @@ impl Members {
             holds: 1,
             lag: Some(0),
             halted: Vec::new(),
+            damage: None,
         }
     }
 }

@@ -39,6 +39,7 @@ pub(super) fn show(admin: &AdminClient, out: Output) -> Result<(), Failure> {
     let nodes = status.nodes.iter().map(|node| {
         let state = match (node.state, node.halted.as_slice()) {
             (_, [first, ..]) => format!("stopped: {}", first.reason),
+            _ if node.damage.is_some() => "damaged".to_owned(),
             (NodeState::Draining, []) => format!("draining, holds {}", node.holds),
             (NodeState::Active, []) => "active".to_owned(),
         };
@@ -108,6 +109,13 @@ fn summary(status: &ClusterStatus, full_disks: &[String]) -> String {
     });
     if let Some(switch) = &status.switch {
         lines.push(format!("in progress  {}", describe_switch(switch, status)));
+    }
+    for node in &status.nodes {
+        lines.extend(
+            node.damage
+                .iter()
+                .map(|damage| format!("damage       {}: {damage}", node.name)),
+        );
     }
     if !status.restoring.is_empty() {
         let names = Vec::from_iter(status.restoring.iter().map(ToString::to_string));

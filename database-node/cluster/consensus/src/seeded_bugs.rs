@@ -91,10 +91,12 @@ pub enum SeededBug {
     RepackKeepsInputs,
     /// A planned repack continues after its permit has closed.
     RepackIgnoresClose,
+    /// A node permits the discard of another replica without verifying its own.
+    DiscardUnverified,
 }
 
 impl SeededBug {
-    pub const ALL: [Self; 43] = [
+    pub const ALL: [Self; 44] = [
         Self::AcknowledgeBeforeSync,
         Self::LeaseWithoutDrift,
         Self::OneStepChange,
@@ -138,6 +140,7 @@ impl SeededBug {
         Self::OutcomesToFirstOutput,
         Self::RepackKeepsInputs,
         Self::RepackIgnoresClose,
+        Self::DiscardUnverified,
     ];
 
     /// Whether the bug affects only databases with several shards.

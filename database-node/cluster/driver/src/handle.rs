@@ -126,6 +126,14 @@ impl<L: OrderedStore> Handle<L> {
         self.lease_states.meta_leader()
     }
 
+    /// Whether the local replica is damaged, so that reads should prefer another one.
+    #[must_use]
+    pub fn is_unreadable(&self, group: GroupId) -> bool {
+        self.lease_states
+            .get(group)
+            .is_some_and(|lease| lease.is_unreadable())
+    }
+
     /// Whether the local replica is known to have reached a log position.
     #[must_use]
     pub fn has_position(&self, group: GroupId, position: LogPosition) -> bool {

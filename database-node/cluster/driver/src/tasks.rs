@@ -24,6 +24,8 @@ use scheduler::Scheduler;
 
 /// How often an otherwise idle applier checks on a running sync or a postponed task.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// How often the applier looks for damage that other threads have found.
+const DAMAGE_INTERVAL: Duration = Duration::from_millis(100);
 /// A backlog advances when no task waits, and at least once in this many tasks.
 const TURNS_PER_SLICE: u8 = 8;
 
@@ -50,11 +52,12 @@ pub(crate) fn run<L: OrderedStore, S: OrderedStore>(
     thread::scope(|scope| {
         let pool = bulk::start(scope, sender);
         let mut sync: Option<thread::ScopedJoinHandle<'_, _>> = None;
+        let mut damage_polled = Instant::now();
         for turn in (0..TURNS_PER_SLICE).cycle() {
             let received = if scheduler.has_backlog() {
                 tasks.recv_timeout(Duration::ZERO)
             } else if scheduler.is_idle() {
-                tasks.recv().map_err(RecvTimeoutError::from)
+                tasks.recv_timeout(DAMAGE_INTERVAL)
             } else {
                 tasks.recv_timeout(POLL_INTERVAL)
             };
@@ -80,6 +83,10 @@ pub(crate) fn run<L: OrderedStore, S: OrderedStore>(
             scheduler.resume(now);
             if is_applying {
                 busy_nanos.fetch_add(now.elapsed().as_nanos() as u64, Ordering::Relaxed);
+            }
+            if now.duration_since(damage_polled) >= DAMAGE_INTERVAL {
+                damage_polled = now;
+                scheduler.poll_damage();
             }
             if scheduler.jobs().any(|job| pool.send(job).is_err()) {
                 return inbox.fail(Failure::Panicked("bulk"));

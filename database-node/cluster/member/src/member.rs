@@ -10,6 +10,7 @@ use pliantdb_cluster::log::{LostWriteId, discard_lost, read_lost};
 use pliantdb_cluster::meta::{Consent, MetaCommand, MetaOutcome, MetaRejection};
 use pliantdb_cluster::node::{NodeRequest, NodeResponse, RebalanceProgress, ShardUsage};
 use pliantdb_cluster::wire::MESSAGE_LEVEL;
+use pliantdb_cluster::wire::repair::DamageReport;
 use pliantdb_cluster::{Meta, NodeId};
 use pliantdb_cluster_driver::{Driver, Failure, Handle};
 use pliantdb_cluster_transport::{Credentials, JoinToken, Network, Pool, RequestError, TokenError};
@@ -291,7 +292,22 @@ impl Member {
         let reports = self.client.overview().await;
         // The metadata may have changed while waiting.
         let meta = self.meta().ok_or_else(not_yet)?;
-        Ok(status(&meta, own.ok().flatten(), reports.ok().as_deref()))
+        let mut status = status(&meta, own.ok().flatten(), reports.ok().as_deref());
+        let mut damage = self.damage().await;
+        for node in &mut status.nodes {
+            node.damage = damage.remove(&node.node);
+        }
+        Ok(status)
+    }
+
+    /// The nodes that have reported damaged replicas, including this one.
+    pub async fn damage(&self) -> BTreeMap<NodeId, DamageReport> {
+        let reports = crate::changes::inspect(self.handle(), |node| {
+            node.damage_reports()
+                .map(|(node, report)| (node, report.clone()))
+                .collect()
+        });
+        reports.await.unwrap_or_default()
     }
 
     /// Whether this node leads the meta group, as far as it knows.

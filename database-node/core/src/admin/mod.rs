@@ -17,6 +17,7 @@
 //! [`rebalance`], [`placement`] and [`shards`] describe further routes.
 
 pub mod boundaries;
+pub mod damage;
 pub mod display;
 pub mod health;
 pub mod placement;
@@ -163,6 +164,9 @@ pub struct NodeStatus {
     pub lag: Option<u64>,
     /// Its replicas that have halted.
     pub halted: Vec<Halted>,
+    /// Its damaged replicas, until they are repaired.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub damage: Option<damage::Damage>,
 }
 
 /// A node's role in replication.

@@ -2,6 +2,7 @@
 
 mod admin;
 mod clocks;
+mod damage;
 mod moves;
 mod rebalancing;
 mod repacks;
@@ -35,6 +36,8 @@ pub enum FaultAction {
     Network,
     /// Restore the speed of a host's disk.
     Disk(usize),
+    /// Let a compaction meet a host's damaged files.
+    Compact(usize),
     /// Free space on a host's disks.
     FreeSpace(usize),
     CancelDrain(NodeId),
@@ -95,6 +98,9 @@ pub struct Faults {
     pub force_requests: ForceRequests,
     /// How often a clock began to drift out of bounds.
     pub clock_faults: u64,
+    pub damaged_files: u64,
+    /// Whether the last damage has left a shard with only one copy that is intact and current.
+    has_single_copy: bool,
     /// The number of graceful shutdowns, and how many of them first transferred all leadership.
     pub stops: (u64, u64),
     /// The processes that are transferring leadership before they stop, by request token.
@@ -122,6 +128,8 @@ impl Faults {
             changes: 0,
             force_requests: ForceRequests::default(),
             clock_faults: 0,
+            damaged_files: 0,
+            has_single_copy: false,
             stops: (0, 0),
             stopping: BTreeMap::new(),
             kept_down: None,
@@ -200,6 +208,12 @@ impl Faults {
             return;
         }
         self.injected += 1;
+        if self.scenario.has_damage && world.rng.random_bool(0.7) {
+            self.damage(world);
+        }
+        if self.is_repair_at_risk(world) {
+            return self.schedule_fault(world);
+        }
         if self.awaits_move(world) && world.rng.random_bool(0.85) {
             self.inject_mild(world);
             self.administer(world, clients);
@@ -381,7 +395,7 @@ impl Faults {
         let Some(meta) = world.known_meta() else {
             return;
         };
-        if !self.lost.is_empty() || meta.nodes().len() < 3 || meta.switch().is_some() {
+        if !self.lost.is_empty() || world.has_damage() || meta.nodes().len() < 3 || meta.switch().is_some() {
             return;
         }
         // The previous replacement has not joined yet, whatever the meta state says.
@@ -457,9 +471,10 @@ impl Faults {
             | FaultAction::Cut(_)
             | FaultAction::Switch
             | FaultAction::TakeDown(_)
-            | FaultAction::Reshard
             | FaultAction::Force
-                if self.stopped => {}
+                if self.stopped || self.is_repair_at_risk(world) => {}
+            FaultAction::Reshard if self.stopped => {}
+            FaultAction::Compact(host) => self.compact(world, host),
             FaultAction::Switch => self.switch_randomly(world),
             FaultAction::Force => self.force(world),
             FaultAction::Rebalance => self.manage_rebalancing(world),

@@ -32,6 +32,9 @@ struct Arguments {
     /// Run the sharding scenario: transactions and snapshots across shards, during splits and merges.
     #[arg(long)]
     sharding: bool,
+    /// Run the scenario in which files get damaged, and replicas are repaired.
+    #[arg(long, conflicts_with = "sharding")]
+    damage: bool,
     /// Print every event to standard error.
     #[arg(long)]
     verbose: bool,
@@ -64,6 +67,8 @@ struct Totals {
     switches: u64,
     forced: u64,
     snapshots: u64,
+    damaged_files: u64,
+    rebuilds: u64,
     quiescences: u64,
     faults_while_quiescent: u64,
     clock_faults: u64,
@@ -162,6 +167,8 @@ fn work(arguments: &Arguments, began: Instant, next: &AtomicU64, totals: &Mutex<
         }
         let scenario = if arguments.sharding {
             Scenario::sharding(seed)
+        } else if arguments.damage {
+            Scenario::damage(seed)
         } else {
             Scenario::from_seed(seed)
         };
@@ -176,6 +183,8 @@ fn work(arguments: &Arguments, began: Instant, next: &AtomicU64, totals: &Mutex<
         totals.switches += report.switches;
         totals.forced += report.forced;
         totals.snapshots += report.snapshots;
+        totals.damaged_files += report.damaged_files;
+        totals.rebuilds += report.rebuilds;
         totals.quiescences += report.quiescences;
         totals.faults_while_quiescent += report.faults_while_quiescent;
         totals.clock_faults += report.clock_faults;
@@ -230,6 +239,8 @@ fn print_summary(totals: &Totals, elapsed: Duration) {
             "switches": totals.switches,
             "forced": totals.forced,
             "snapshots": totals.snapshots,
+            "damaged_files": totals.damaged_files,
+            "rebuilds": totals.rebuilds,
             "naps": totals.quiescences,
             "faults_asleep": totals.faults_while_quiescent,
             "clocks_turned": totals.clock_faults,

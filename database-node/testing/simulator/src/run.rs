@@ -44,6 +44,9 @@ pub struct RunReport {
     pub forced: u64,
     /// The number of snapshots installed.
     pub snapshots: u64,
+    pub damaged_files: u64,
+    /// The number of damaged replicas that were rebuilt in place.
+    pub rebuilds: u64,
     /// How often a group quiesced.
     pub quiescences: u64,
     /// The number of faults injected while a group was quiescent.
@@ -272,6 +275,13 @@ impl Run {
             switches: self.switches,
             forced: self.clients.history.forced.values().map(Vec::len).sum::<usize>() as u64,
             snapshots: self.snapshots,
+            damaged_files: self.faults.damaged_files,
+            rebuilds: self
+                .world
+                .node_events
+                .iter()
+                .filter(|emitted| matches!(emitted.event, Event::Rebuilt(_)))
+                .count() as u64,
             quiescences: self.quiescences.all,
             faults_while_quiescent: self.faults_while_quiescent,
             clock_faults: self.faults.clock_faults,

@@ -71,6 +71,8 @@ pub struct Scenario {
     pub has_lagging_donor: bool,
     /// See [`Scenario::repack_snapshots`].
     pub restarts_during_repacks: bool,
+    /// Whether files of the state stores get damaged.
+    pub has_damage: bool,
 }
 
 impl Scenario {
@@ -108,6 +110,7 @@ impl Scenario {
             repack_step_bytes: 2_000,
             has_lagging_donor: false,
             restarts_during_repacks: false,
+            has_damage: false,
         };
         // A move needs a node that has no replica.
         if nodes > 3 && scenario.version != Version::HeldBack && rng.random_bool(0.65) {
@@ -167,11 +170,32 @@ impl Scenario {
         }
     }
 
+    /// Files get damaged, for every third seed during splits and merges. A forced failover could discard the last intact replica.
+    #[must_use]
+    pub fn damage(seed: u64) -> Self {
+        let base = if seed.is_multiple_of(3) {
+            Self::sharding(seed)
+        } else {
+            Self::from_seed(seed)
+        };
+        Self {
+            nodes: base.nodes.max(3),
+            has_damage: true,
+            has_automatic_failover: false,
+            has_manual_failover: false,
+            clocks: Clocks::Bounded,
+            version: Version::Newest,
+            ..base
+        }
+    }
+
     /// The scenario that can detect a seeded bug.
     #[must_use]
     pub fn for_bug(bug: SeededBug, seed: u64) -> Self {
         if bug == SeededBug::DonorLogCompacted {
             Self::lagging_donor(seed)
+        } else if bug == SeededBug::DiscardUnverified {
+            Self::damage(seed)
         } else if bug == SeededBug::RepackIgnoresClose {
             Self {
                 is_rebalancing: true,

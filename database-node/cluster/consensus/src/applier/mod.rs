@@ -4,6 +4,7 @@
 //! [`Applier::run`] completes a task, including any sync. A driver that must not block uses [`Applier::start`], syncs the
 //! store on another thread, and then calls [`Applier::finish`].
 
+mod damage;
 mod snapshots;
 mod task;
 
@@ -14,12 +15,13 @@ use pliantdb_core::sync::Mutex;
 use pliantdb_core::{Error, GroupId, Request, Response};
 use pliantdb_storage::StorageError;
 use pliantdb_storage::internal::group::{
-    GroupSnapshot, GroupState, Handover, HandoverCommand, Installation, LogEntry, Position, Receiver,
-    Released, Shard, Staged, clean_up, hand_over, install, is_installing, released_to,
+    Assessment, GroupSnapshot, GroupState, Handover, HandoverCommand, Installation, LogEntry, Position,
+    Receiver, Released, Shard, Staged, clean_up, hand_over, install, is_installing, released_to,
 };
 use pliantdb_storage::internal::shard::Entry;
 use pliantdb_storage::internal::store::{OrderedStore, StoreError};
 
+use damage::DamageTracker;
 pub use task::{ChunkRequest, Task, TaskResult};
 
 use crate::ids::EntryId;
@@ -71,6 +73,8 @@ pub struct RecoveredState {
     pub staged: BTreeMap<GroupId, (Staged, u64)>,
     /// The shards that failed to open, with their errors.
     pub failed: BTreeMap<GroupId, StorageError>,
+    /// The damage that opening them has met.
+    pub damage: Option<Assessment>,
 }
 
 /// Observes shard states as they are opened and closed. It runs on the applier's thread and must not block.
@@ -114,6 +118,7 @@ pub struct Applier<S: OrderedStore> {
     installing: BTreeMap<GroupId, Arc<Mutex<Option<Installation>>>>,
     /// The latest outgoing snapshot of each group, until it is released.
     snapshots: BTreeMap<GroupId, (u128, Arc<GroupSnapshot<S>>)>,
+    damage: DamageTracker,
     /// This node's clock skew, for [`SeededBug::ApplyWithWallClock`].
     #[cfg(feature = "mistakes")]
     pub skew_ms: u64,
@@ -137,9 +142,10 @@ impl<S: OrderedStore> Applier<S> {
             released: BTreeMap::new(),
             staged: BTreeMap::new(),
             failed: BTreeMap::new(),
+            damage: None,
         };
         clean_up(store.as_ref())?;
-        let mut states = BTreeMap::new();
+        let (mut states, mut damage) = (BTreeMap::new(), DamageTracker::default());
         for group in GroupState::list(store.as_ref())? {
             let opened = match is_installing(store.as_ref(), group) {
                 Ok(true) => install(&store, group).map(Some),
@@ -154,6 +160,9 @@ impl<S: OrderedStore> Applier<S> {
                 ))
             }) {
                 Ok((state, staged, released)) => {
+                    if state.is_some() || released.is_some() {
+                        damage.add(group);
+                    }
                     recovered
                         .released
                         .extend(released.map(|released| (group, released)));
@@ -168,11 +177,12 @@ impl<S: OrderedStore> Applier<S> {
                     }
                 }
                 Err(error) => {
+                    damage.add(group);
                     recovered.failed.insert(group, error);
                 }
             }
         }
-        let applier = Self {
+        let mut applier = Self {
             store,
             observer: Box::new(observer),
             apply_version,
@@ -180,9 +190,11 @@ impl<S: OrderedStore> Applier<S> {
             receivers: BTreeMap::new(),
             installing: BTreeMap::new(),
             snapshots: BTreeMap::new(),
+            damage,
             #[cfg(feature = "mistakes")]
             skew_ms: 0,
         };
+        recovered.damage = applier.assess()?;
         Ok((applier, recovered))
     }
 
@@ -226,7 +238,7 @@ impl<S: OrderedStore> Applier<S> {
                 command,
             } => {
                 let handed_over = self.hand_over(group, entry, &command);
-                Some(handed_over.unwrap_or_else(|error| failed(group, error)))
+                Some(handed_over.unwrap_or_else(|error| self.fail(group, error)))
             }
             Task::Read { group, read, request } => Some(self.read(group, read, &request)),
             Task::TakeSnapshot { group, snapshot } => self.take_snapshot(group, snapshot),
@@ -235,6 +247,7 @@ impl<S: OrderedStore> Applier<S> {
                 None
             }
             Task::Install { group } => Some(self.begin_install(group)),
+            Task::Abandon { group } => Some(self.abandon(group)),
             // The remaining tasks may need another thread or a sync.
             Task::ReadChunk(request) => return self.read_chunk(request),
             Task::Stage {
@@ -247,6 +260,7 @@ impl<S: OrderedStore> Applier<S> {
             Task::CompleteInstall { group } => return self.complete_install(group),
             Task::Discard { group } => return self.discard(group),
             Task::Destroy { group } => return self.destroy(group),
+            Task::Verify { group, from, bytes } => return self.verify(group, from, bytes),
             Task::Flush => return self.flush(),
         };
         Started::Finished(done)
@@ -297,6 +311,7 @@ impl<S: OrderedStore> Applier<S> {
         self.close(group);
         self.installing.remove(&group);
         self.receivers.remove(&group);
+        self.damage.remove(group);
         match GroupState::destroy(&self.store, group) {
             // Without the sync, the group's next replica could adopt the old state after a crash.
             Ok(_) => needs_sync(AfterSync::Destroyed(group)),
@@ -314,6 +329,7 @@ impl<S: OrderedStore> Applier<S> {
 
     fn insert_state(&mut self, state: GroupState<S>) {
         self.close(state.group());
+        self.damage.add(state.group());
         self.observer.opened(&state);
         self.states.insert(state.group(), state);
     }
@@ -347,8 +363,16 @@ impl<S: OrderedStore> Applier<S> {
                     position: state.position().clone(),
                 }
             }
-            Err(error) => failed(group, error),
+            Err(error) => self.fail(group, error),
         }
+    }
+
+    /// Closes a replica that cannot follow its log, so that readers use another one.
+    fn fail(&mut self, group: GroupId, error: StorageError) -> TaskResult {
+        if !matches!(error, StorageError::UnknownApplyVersion { .. }) {
+            self.close(group);
+        }
+        failed(group, error)
     }
 
     fn hand_over(
@@ -373,6 +397,9 @@ impl<S: OrderedStore> Applier<S> {
         // Readers check afterwards that their state is still open, so none can mistake the slots that it has.
         self.close(group);
         hand_over(self.store.as_ref(), group, &entry, command)?;
+        if let Handover::Release { recipient, .. } = command.handover {
+            self.damage.add(recipient);
+        }
         let state = GroupState::open(&self.store, group)?.ok_or(StorageError::Closed)?;
         let released = match command.handover {
             Handover::Release { recipient, .. } => {

@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use pliantdb_core::GroupId;
 use pliantdb_core::sync::Mutex;
+use pliantdb_storage::StorageError;
 use pliantdb_storage::internal::group::{
     Chunk, GroupSnapshot, GroupState, Installation, Receiver, discard_staged,
 };
-use pliantdb_storage::internal::store::OrderedStore;
+use pliantdb_storage::internal::store::{OrderedStore, StoreError};
 
 use super::{AfterSync, Applier, BulkJob, ChunkRequest, Started, TaskResult, failed, needs_sync};
 #[cfg(feature = "mistakes")]
@@ -39,7 +40,9 @@ impl<S: OrderedStore> Applier<S> {
 
     pub(super) fn read_chunk(&self, request: ChunkRequest) -> Started<S> {
         let held = self.held_snapshot(request.group, request.snapshot).cloned();
-        self.bulk(None, move |_| Some(read_held_chunk(held.as_deref(), &request)))
+        self.bulk(None, move |store| {
+            Some(read_held_chunk(store, held.as_deref(), &request))
+        })
     }
 
     pub(super) fn stage_chunk(
@@ -62,6 +65,7 @@ impl<S: OrderedStore> Applier<S> {
 
     pub(super) fn begin_install(&mut self, group: GroupId) -> TaskResult {
         self.close(group);
+        self.damage.add(group);
         #[cfg(feature = "mistakes")]
         if has(SeededBug::SnapshotWithoutMarker) {
             return match pliantdb_storage::internal::group::install_unmarked(&self.store, group) {
@@ -114,13 +118,17 @@ impl<S: OrderedStore> Applier<S> {
 
     pub(super) fn discard(&mut self, group: GroupId) -> Started<S> {
         self.receivers.remove(&group);
+        self.damage.invalidate();
         self.bulk(Some(group), move |store| {
-            let discarded = discard_staged(store, group);
-            discarded.err().map(|error| failed(group, error))
+            match discard_staged(store, group) {
+                // The store has recorded the damage, and is cleared.
+                Ok(()) | Err(StorageError::Store(StoreError::Corrupt(_))) => None,
+                Err(error) => Some(failed(group, error)),
+            }
         })
     }
 
-    fn bulk(
+    pub(super) fn bulk(
         &self,
         blocks: Option<GroupId>,
         run: impl FnOnce(&S) -> Option<TaskResult> + Send + 'static,
@@ -133,13 +141,20 @@ impl<S: OrderedStore> Applier<S> {
     }
 }
 
-/// The result has no chunk if the snapshot is no longer held.
-fn read_held_chunk<S: OrderedStore>(held: Option<&GroupSnapshot<S>>, request: &ChunkRequest) -> TaskResult {
+/// The result has no chunk if the snapshot is no longer held, or cannot be read.
+fn read_held_chunk<S: OrderedStore>(
+    store: &S,
+    held: Option<&GroupSnapshot<S>>,
+    request: &ChunkRequest,
+) -> TaskResult {
     let read = held.map(|held| held.chunk(&request.after, request.limit));
     let chunk = match read.transpose() {
         Ok(Some(chunk)) if request.is_compressed => Some(chunk.compressed()),
         Ok(chunk) => chunk,
-        Err(error) => return failed(request.group, error),
+        Err(error) => {
+            Applier::record_damage(store, request.group, &error);
+            None
+        }
     };
     TaskResult::ChunkRead {
         group: request.group,

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use pliantdb_core::{Error, GroupId, Request, Response};
 use pliantdb_storage::StorageError;
 use pliantdb_storage::internal::group::{
-    Chunk, HandoverCommand, LogEntry, Position, Released, Shard, Staged,
+    Assessment, Chunk, HandoverCommand, LogEntry, Position, Released, Shard, Staged,
 };
 use pliantdb_storage::internal::shard::{Entry, EntryResult, SegmentStatus};
+use pliantdb_storage::internal::store::Verified;
 
 use crate::ids::{EntryId, NodeId};
 
@@ -76,6 +77,16 @@ pub enum Task {
     Discard { group: GroupId },
     /// Removes a shard.
     Destroy { group: GroupId },
+    /// Deletes the state of a damaged replica, which is then rebuilt from a snapshot.
+    Abandon { group: GroupId },
+    /// Reads a part of a replica's files, to find damage.
+    Verify {
+        group: GroupId,
+        /// The key at which it starts.
+        from: Vec<u8>,
+        /// The approximate size of the part.
+        bytes: usize,
+    },
     /// Makes all applied entries durable.
     Flush,
 }
@@ -113,6 +124,8 @@ impl Task {
             | Self::InstallChunk { group }
             | Self::CompleteInstall { group }
             | Self::Discard { group }
+            | Self::Abandon { group }
+            | Self::Verify { group, .. }
             | Self::Destroy { group } => Some(*group),
             Self::Flush => None,
         }
@@ -187,6 +200,16 @@ pub enum TaskResult {
     },
     /// A shard was removed.
     Destroyed { group: GroupId },
+    /// A damaged replica's state was deleted.
+    Abandoned { group: GroupId },
+    /// A part of a replica was read.
+    Verified {
+        group: GroupId,
+        /// `None` if that failed.
+        verified: Option<Verified>,
+    },
+    /// The store's damage may have changed ([`super::Applier::poll_damage`]).
+    Assessed(Option<Assessment>),
     /// Applied entries were made durable.
     Flushed {
         /// The last durable index of each group.

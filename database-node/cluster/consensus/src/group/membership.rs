@@ -5,7 +5,7 @@ use crate::membership::{DesiredMembership, GroupConfig, MembershipChange};
 use crate::seeded_bugs::{SeededBug, has};
 
 /// The most entries by which the target of a leadership transfer may lag. Writes stop until it has caught up.
-const MAX_TRANSFER_LAG: u64 = 256;
+pub(super) const MAX_TRANSFER_LAG: u64 = 256;
 
 /// A leader's next step towards the desired membership.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,6 +26,8 @@ pub(crate) struct View<'a> {
     pub(crate) last: u64,
     /// The index that a replica must reach before it is promoted to voter.
     pub(crate) catch_up_index: u64,
+    /// The replicas that are too damaged to take over the leadership.
+    pub(crate) unfit_leaders: &'a [ReplicaId],
 }
 
 /// Returns the next step, if one can be taken now. `progress_of` returns a replica's match index and whether it is
@@ -47,6 +49,10 @@ pub(crate) fn next_step(
         replica == view.replica
             || progress_of(replica).is_some_and(|(matched, is_live)| is_live && matched >= index)
     };
+    let can_lead = |replica: ReplicaId| {
+        !view.unfit_leaders.contains(&replica)
+            && has_reached(replica, view.last.saturating_sub(MAX_TRANSFER_LAG))
+    };
     let transfer_target = || {
         let staying = desired.voters.intersection(&members.voters).copied();
         let preferred = std::iter::once(desired.leader)
@@ -54,7 +60,7 @@ pub(crate) fn next_step(
             .chain(members.voters.iter().copied());
         preferred
             .filter(|replica| *replica != view.replica && members.voters.contains(replica))
-            .find(|replica| has_reached(*replica, view.last.saturating_sub(MAX_TRANSFER_LAG)))
+            .find(|replica| can_lead(*replica))
     };
     if members.is_joint() {
         // Joint consensus must be left first, even if the desired membership has changed since.
@@ -103,7 +109,7 @@ pub(crate) fn next_step(
         return Some(Step::Change(MembershipChange::Remove(*extra)));
     }
     let keeps_leadership = desired.leader == view.replica || !desired.voters.contains(&desired.leader);
-    if !keeps_leadership && has_reached(desired.leader, view.last.saturating_sub(MAX_TRANSFER_LAG)) {
+    if !keeps_leadership && can_lead(desired.leader) {
         return Some(Step::TransferLeader(desired.leader));
     }
     None

@@ -1,6 +1,7 @@
 //! One replica of a Raft group, built on the `raft` crate's `RawNode`.
 
 mod committed_queue;
+mod damage;
 mod guard;
 mod leadership;
 mod lease;
@@ -164,6 +165,7 @@ pub(crate) struct Group<L: OrderedStore> {
     /// The installed snapshot, until Raft is told about it.
     installed: Option<EntryId>,
     quiescence: quiescence::Quiescence,
+    damage: damage::Damage,
     halt: Option<Halt>,
 }
 
@@ -244,6 +246,7 @@ impl<L: OrderedStore> Group<L> {
             installing: None,
             installed: None,
             quiescence: quiescence::Quiescence::default(),
+            damage: damage::Damage::default(),
             halt: None,
         };
         if campaigns_immediately && group.is_sole_voter() {
@@ -336,7 +339,7 @@ impl<L: OrderedStore> Group<L> {
     /// Whether the replica has usable state, and so could be the survivor of a forced failover.
     pub(crate) fn has_data(&self) -> bool {
         let is_whole = matches!(self.halt, None | Some(Halt::Superseded));
-        is_whole && self.installing.is_none() && self.last().index > 0
+        is_whole && !self.is_stalled() && self.installing.is_none() && self.last().index > 0
     }
 
     /// The last known leader.
@@ -362,6 +365,11 @@ impl<L: OrderedStore> Group<L> {
             return;
         }
         self.tick_quiescence(timing);
+        if self.leadership.is_none() && !self.may_campaign() {
+            // Raft rejects votes until an election timeout has passed.
+            self.raft.raft.election_elapsed += 1;
+            return;
+        }
         // The `raft` crate randomizes the election timeout itself. Overwrite it with a seeded value before each tick.
         let timeout = self.election_timeout(u64::from(timing.election_ticks));
         self.raft
@@ -386,7 +394,11 @@ impl<L: OrderedStore> Group<L> {
     ///
     /// When a leader fails, its followers campaign in turn, one tick apart, so the first wins soon after the leader's
     /// lease has expired. The order depends on the group, which spreads the new leaders. Later attempts are random.
+    /// A stalled replica comes last. It must still campaign, because it may be the only one with all committed entries.
     fn election_timeout(&self, election: u64) -> u64 {
+        if self.is_stalled() && self.leader().is_some() {
+            return 2 * election;
+        }
         let voters = self.config.members.voters.iter();
         let followers = voters.filter(|voter| Some(**voter) != self.leader());
         let position = followers.clone().position(|voter| *voter == self.replica());
@@ -508,11 +520,12 @@ impl<L: OrderedStore> Group<L> {
     /// Proposes an entry and returns its id. Returns `None` if this replica is not the leader, is transferring
     /// leadership, or has too many uncommitted entries.
     pub(crate) fn propose(&mut self, payload: &Payload) -> Option<EntryId> {
+        let can_apply = self.halt.is_none() && !self.is_stalled();
         let raft = &mut self.raft.raft;
         let may_propose = raft.state == StateRole::Leader
             && raft.lead_transferee.is_none()
             && raft.prs().get(raft.id).is_some();
-        if self.halt.is_some() || !may_propose {
+        if !can_apply || !may_propose {
             return None;
         }
         // `RawNode::propose` would create a message per entry and follower. `collect` sends a step's entries together.
@@ -600,13 +613,15 @@ impl<L: OrderedStore> Group<L> {
         if !term_started || is_transferring {
             return None;
         }
-        if stopping.includes_self
-            && !has_pending
+        // A stalled leader never applies a pending change.
+        if (stopping.includes_self || self.damage_of(self.replica()).is_some())
+            && (!has_pending || self.is_stalled())
             && let Some(successor) = self.successor(stopping)
         {
             return Some(Step::TransferLeader(successor));
         }
-        let desired = self.desired.clone()?;
+        let desired = self.desired.clone().filter(|_| !self.is_stalled())?;
+        let unfit_leaders = &self.unfit_leaders();
         let leadership = self.leadership.as_mut()?;
         let catch_up_index = leadership.catch_up_index(desired.epoch, last);
         let view = membership::View {
@@ -615,6 +630,7 @@ impl<L: OrderedStore> Group<L> {
             has_pending,
             last,
             catch_up_index,
+            unfit_leaders,
         };
         let progress = self.raft.raft.prs();
         let progress_of = |replica: ReplicaId| {

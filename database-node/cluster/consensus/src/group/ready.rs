@@ -30,7 +30,7 @@ impl<L: OrderedStore> Group<L> {
         {
             self.reset_log_to_snapshot(at, number, io)?;
         }
-        while self.halt.is_none() && self.installing.is_none() && self.has_ready() {
+        while self.halt.is_none() && self.installing.is_none() && !self.is_closing() && self.has_ready() {
             self.take_ready(now, number, io)?;
             self.dispatch_committed(&mut committed, &mut budget)?;
             self.refresh();
@@ -83,8 +83,9 @@ impl<L: OrderedStore> Group<L> {
             *budget = budget.saturating_sub(payload_size(entry));
             if let Some(entry) = self.committed_queue.pop() {
                 self.dispatched = entry.index;
-                let entry = self.decode_committed(entry)?;
-                committed.push(entry);
+                if !self.skip_if_stalled(&entry) {
+                    committed.push(self.decode_committed(entry)?);
+                }
             }
         }
         Ok(())
@@ -100,7 +101,7 @@ impl<L: OrderedStore> Group<L> {
         else {
             return Ok(());
         };
-        if self.pending_readies.iter().any(|pending| pending.commit >= index) {
+        if self.is_closing() || self.pending_readies.iter().any(|pending| pending.commit >= index) {
             return Ok(());
         }
         let committed = self.committed();

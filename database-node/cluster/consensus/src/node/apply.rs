@@ -309,7 +309,7 @@ impl<L: OrderedStore> Node<L> {
         })
     }
 
-    fn stop(&mut self, id: GroupId, halt: Halt) {
+    pub(super) fn stop(&mut self, id: GroupId, halt: Halt) {
         if let Some(group) = self.groups.get_mut(&id) {
             group.stop(halt);
             self.dirty.mark(id);
@@ -531,7 +531,10 @@ impl<L: OrderedStore> Node<L> {
         let must_compact = self.must_compact_adoption(id);
         let log_bytes = self.apply.bytes_after(id, group.log().truncated().index);
         let is_large = log_bytes >= 2 * TAIL_BYTES;
-        if group.is_installing() || !(is_long || is_large || must_shrink || must_compact) {
+        if group.is_installing()
+            || group.is_stalled()
+            || !(is_long || is_large || must_shrink || must_compact)
+        {
             return;
         }
         let up_to = match id {
@@ -563,6 +566,11 @@ impl<L: OrderedStore> Node<L> {
                 .is_some_and(|free| log_bytes < free / 2);
         let may_retain = has_space || group.log().len() < MAX_LOG_GROWTH * usual_length;
         if self.is_log_needed_for_handover(id) && (may_retain || !has(SeededBug::DonorLogCompacted)) {
+            return;
+        }
+        // A lagging replica may be the last intact one, and cannot get a snapshot of this one.
+        let is_bounded = has_space && group.log().len() < MAX_LOG_GROWTH * usual_length;
+        if group.is_unreadable() && is_bounded && !must_compact && group.config().members.all().count() > 1 {
             return;
         }
         let retained = self.needed_by_transfers(id).filter(|_| may_retain);

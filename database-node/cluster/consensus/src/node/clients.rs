@@ -24,6 +24,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// Retryable, because the local meta state may be stale.
 const AWAITS_UPGRADE: Refusal =
     Refusal::Busy("the cluster accepts no changes until all its nodes are upgraded");
+const STALLED: Refusal = Refusal::Busy("the replica is damaged, and waits to be rebuilt");
 
 /// The requests that await a response.
 #[derive(Default)]
@@ -151,6 +152,9 @@ impl<L: OrderedStore> Node<L> {
         if group.leadership().is_none() {
             let leader = group.leader().map(|replica| replica.node());
             return Err(Refusal::NotLeader { leader });
+        }
+        if group.is_stalled() {
+            return Err(STALLED);
         }
         Ok(group)
     }
@@ -433,6 +437,9 @@ impl<L: OrderedStore> Node<L> {
         let group = self.groups.get(&id).ok_or(Refusal::UnknownGroup(id))?;
         if let Some(halt) = group.halt() {
             return Err(halted_refusal(halt));
+        }
+        if group.is_stalled() {
+            return Err(STALLED);
         }
         if self.is_unconfirmed(id) {
             return Err(Refusal::Busy("the group's forced failover is not confirmed yet"));

@@ -360,7 +360,10 @@ impl<L: OrderedStore> Node<L> {
             transfers.flat_map(|(number, transfer)| transfer.groups().map(|id| (*number, transfer, id)));
         let reports = groups.filter_map(|(number, transfer, id)| {
             let group = self.groups.get(&id).filter(|group| {
-                group.halt().is_none() && !group.is_installing() && self.handovers.shards.contains_key(&id)
+                group.halt().is_none()
+                    && !group.is_installing()
+                    && !group.is_stalled()
+                    && self.handovers.shards.contains_key(&id)
             })?;
             Some(SlotReport {
                 transfer: number,

@@ -327,6 +327,12 @@ pub enum Event {
         /// The cause.
         halt: Halt,
     },
+    /// This node has found damaged state, for this reason, and had none before.
+    DamageFound(String),
+    /// The repair cannot continue, because this group has no intact replica on another node.
+    NoIntactCopy(GroupId),
+    /// A damaged replica's state was rebuilt.
+    Rebuilt(GroupId),
     /// A local replica became the sole voter in a forced failover.
     Forced {
         group: GroupId,

@@ -33,6 +33,7 @@ pub struct LeaseState {
     pub(super) applied: u64,
     /// When the leader lease expires; `None` if the replica holds none.
     pub(super) lease_expiry: Option<Instant>,
+    pub(super) is_unreadable: bool,
 }
 
 impl LeaseState {
@@ -40,6 +41,12 @@ impl LeaseState {
     #[must_use]
     pub fn leader(&self) -> Option<(NodeId, u64)> {
         self.leader.map(|leader| (leader, self.term))
+    }
+
+    /// Whether the replica is damaged, so that reads should prefer another one.
+    #[must_use]
+    pub const fn is_unreadable(&self) -> bool {
+        self.is_unreadable
     }
 
     /// The commit position. The replica's state never exceeds it, because it is published before the entries are
@@ -123,6 +130,7 @@ impl<L: OrderedStore> Node<L> {
         let group = self.groups.get(&id)?;
         let is_unavailable = group.halt().is_some()
             || group.is_installing()
+            || group.is_stalled()
             || self.apply.is_forcing(id)
             || self.is_unconfirmed(id)
             || !self.is_meta_current();
@@ -133,6 +141,7 @@ impl<L: OrderedStore> Node<L> {
             committed: group.committed(),
             applied: group.applied(),
             lease_expiry: self.lease_expiry(now, id, group),
+            is_unreadable: group.is_unreadable(),
         })
     }
 

@@ -12,6 +12,7 @@
 //! - `promises`: starts a leader's clock, and closes timestamps for readers
 //! - `snapshots`: snapshot transfers; `throttle`: their rate limit
 //! - `handover`: passes slots between groups, for splits and merges; `repack`: rewrites a shard's segments
+//! - `repair`: rebuilds the replicas whose state is damaged
 //! - `checkpoint`: the stored form of the meta state
 //! - `usage`: sizes and free space, for the planner
 //! - `reports`: status reports to the supervisor; `supervisor`: the meta leader's reconcile loop
@@ -32,6 +33,7 @@ mod promises;
 mod proposal;
 mod quiescence;
 mod repack;
+mod repair;
 mod replicas;
 mod reports;
 mod snapshots;
@@ -74,6 +76,7 @@ use promises::Promises;
 pub use proposal::MAX_COMMAND;
 use quiescence::QuiescenceState;
 use repack::Repacks;
+use repair::Repairs;
 use replicas::Inventory;
 use reports::Reporting;
 use snapshots::Snapshots;
@@ -109,6 +112,7 @@ pub struct Node<L: OrderedStore> {
     snapshots: Snapshots,
     handovers: Handovers,
     repacks: Repacks,
+    repairs: Repairs,
     throttle: Throttle,
     usage: UsageReporter,
     reporting: Reporting,
@@ -138,6 +142,7 @@ impl<L: OrderedStore> Node<L> {
             join_state: JoinState::new(identity),
             shutdown: ShutdownState::default(),
             handovers: Handovers::recover(&recovered, now.monotonic),
+            repairs: Repairs::new(recovered.damage.clone()),
             inventory: Inventory::new(recovered),
             apply: ApplyState::default(),
             quiescence: QuiescenceState::new(settings.seed),

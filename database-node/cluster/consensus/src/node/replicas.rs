@@ -29,7 +29,7 @@ const TAIL_BYTES: u64 = 64 << 20;
 pub(super) struct Inventory {
     /// What the applier found at startup, used to open the replicas and resume snapshot transfers.
     recovered: RecoveredState,
-    /// Replicas with a log but no state. The log may suffice to rebuild the state.
+    /// Replicas with a log but no state. The log may suffice to rebuild the state, or they are opened as stalled.
     stateless: BTreeMap<GroupId, LogRecord>,
     /// Replicas that the applier is destroying.
     destroying: BTreeSet<GroupId>,
@@ -142,7 +142,7 @@ impl<L: OrderedStore> Node<L> {
         Ok(())
     }
 
-    fn open_replica(
+    pub(super) fn open_replica(
         &mut self,
         now: Now,
         id: GroupId,
@@ -196,6 +196,7 @@ impl<L: OrderedStore> Node<L> {
         match Group::open(opening, &self.settings.timing) {
             Ok(group) => {
                 self.groups.insert(id, group);
+                self.restore_damage_levels(id);
                 self.quiescence.opened(id);
                 self.dirty.mark(id);
             }
@@ -382,12 +383,14 @@ impl<L: OrderedStore> Node<L> {
             (Some(local), Some(replica)) if replica == local.replica => {
                 let forced = record.forced.filter(|forced| forced.replica == replica);
                 if forced.is_some() && record.is_previous_incarnation(local.incarnation) {
+                    self.halt_if_stalled(id);
                     self.lease_changes.mark_changed(id);
                     self.apply.force(id, record.incarnation, forced);
                     self.dirty.mark(id);
                 }
                 if self.inventory.stateless.contains_key(&id) {
                     self.rebuild_initial_state(now, id, record);
+                    self.open_stalled(now, id, record);
                 }
             }
             (Some(_), Some(_)) | (None, None) => {}
@@ -399,6 +402,7 @@ impl<L: OrderedStore> Node<L> {
     fn supersede(&mut self, id: GroupId) {
         // It may have been waiting to be forced into an incarnation that has since been abandoned.
         self.apply.cancel_force(id);
+        self.halt_if_stalled(id);
         if let Some(group) = self.groups.get_mut(&id).filter(|group| group.halt().is_none()) {
             group.stop(Halt::Superseded);
             self.dirty.mark(id);
@@ -467,6 +471,39 @@ impl<L: OrderedStore> Node<L> {
         }
     }
 
+    /// Opens a replica without its state, so that it votes and stores entries until it is rebuilt.
+    fn open_stalled(&mut self, now: Now, id: GroupId, record: &GroupRecord) {
+        let is_usable = |log: &LogRecord| log.truncated.index > 0 && log.incarnation == record.incarnation;
+        if !self.supports_repair()
+            || record.unconfirmed().is_some()
+            || !self.inventory.stateless.get(&id).is_some_and(is_usable)
+        {
+            return;
+        }
+        let Some(stored) = self.inventory.stateless.remove(&id) else {
+            return;
+        };
+        let (committed, config) = (
+            stored.commit.max(stored.truncated.index),
+            empty_config(stored.incarnation),
+        );
+        let log = match GroupLog::open(Arc::clone(&self.log), id, stored, Members::default(), committed) {
+            Ok(log) => log,
+            Err(error) => return self.log_failed(&error),
+        };
+        let committed = committed.min(log.last().index);
+        self.open_group(now, id, log, config, committed, false);
+        if let Some(group) = self.groups.get_mut(&id) {
+            group.rewind_applied(0);
+        }
+        let failure = self.inventory.recovered.failed.remove(&id);
+        let reason = failure.map_or_else(
+            || "the replica's state is missing".to_owned(),
+            |error| error.to_string(),
+        );
+        self.fail_state(id, reason);
+    }
+
     /// Removes a replica. If `fork` is given, its writes after that index are saved as lost writes.
     pub(super) fn remove_replica(&mut self, id: GroupId, fork: Option<u64>) {
         self.lease_changes.mark_changed(id);
@@ -513,11 +550,18 @@ impl<L: OrderedStore> Node<L> {
         self.apply.removed(id);
         self.handovers.remove(id);
         self.repacks.remove(id);
+        self.repairs.remove(id);
         self.promises.remove(id);
         self.quiescence.removed(id);
         if id != META {
             self.inventory.destroying.insert(id);
             self.run(Task::Destroy { group: id });
+        }
+    }
+
+    pub(super) fn repeat_destroys(&mut self) {
+        for group in self.inventory.destroying.clone() {
+            self.run(Task::Destroy { group });
         }
     }
 
@@ -532,7 +576,8 @@ impl<L: OrderedStore> Node<L> {
             return;
         };
         // Wait for a snapshot installation, because it resets the log.
-        let is_ready = |group: &&Group<L>| group.is_persisted() && !group.is_installing();
+        let is_ready =
+            |group: &&Group<L>| group.is_persisted() && !group.is_installing() && !group.is_stalled();
         let Some(group) = self.groups.get(&id).filter(is_ready) else {
             return;
         };

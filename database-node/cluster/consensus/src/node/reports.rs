@@ -167,7 +167,7 @@ fn report_of<L: OrderedStore>(id: GroupId, group: &Group<L>) -> ReplicaReport {
         last: group.last(),
         applied: group.applied(),
         config: group.config().clone(),
-        is_installing: group.is_installing(),
+        is_installing: group.is_installing() || group.is_stalled(),
         fork: group.record().fork,
         is_superseded,
         halted: group.halt().filter(|_| !is_superseded).map(ToString::to_string),

@@ -146,6 +146,7 @@ impl<L: OrderedStore> Node<L> {
             .next()
             .is_some()
             || self.is_repacking()
+            || self.is_verifying()
             || self
                 .meta()
                 .is_some_and(|meta| !meta.rebalancing().moves.is_empty())

@@ -23,6 +23,8 @@ pub use failure::{Failure, RetryReason};
 
 /// How long a request is retried.
 pub const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long a request that meets damaged data is retried. Within it, every replica gets a read, and the leadership moves.
+const DAMAGE_TIMEOUT: Duration = Duration::from_secs(3);
 const INITIAL_BACKOFF: Duration = Duration::from_millis(5);
 /// The longest delay between two attempts.
 pub const MAX_BACKOFF: Duration = Duration::from_millis(250);
@@ -127,6 +129,8 @@ pub struct Route {
     redirect: Option<NodeId>,
     guesses: usize,
     forwards: usize,
+    /// Whether an attempt has met damaged data. A read then tries the replicas in turn.
+    has_met_damage: bool,
 }
 
 /// The id that makes a forwarded write safe to retry when its target fails before responding.
@@ -154,6 +158,7 @@ impl Route {
             redirect: None,
             guesses: 0,
             forwards: 0,
+            has_met_damage: false,
         }
     }
 
@@ -180,6 +185,7 @@ impl Route {
         new_id: impl FnOnce() -> RequestId,
     ) -> Attempt {
         let target = match (has_replica, self.access) {
+            (_, Access::Read) if self.has_met_damage => self.next_replica(meta),
             (true, Access::Read) => self.redirect.take(),
             // If no leader is cached, the local replica names one.
             (true, _) => cache.leader,
@@ -219,6 +225,15 @@ impl Route {
         nodes.get((self.guesses - 1).checked_rem(nodes.len())?).copied()
     }
 
+    /// The replica after the last target. A redirect is not followed, because the leader may be the damaged one.
+    fn next_replica(&self, meta: &Meta) -> Option<NodeId> {
+        let mut nodes = meta.group(self.group)?.replicas.keys().copied();
+        nodes
+            .clone()
+            .find(|node| *node > self.target)
+            .or_else(|| nodes.next())
+    }
+
     fn id(&self) -> Option<RequestId> {
         match (self.access, self.generated_id) {
             (Access::Write(Some(id)), _) | (_, GeneratedId::Assigned(id)) => Some(id),
@@ -235,7 +250,7 @@ impl Route {
 
     /// Records that the last attempt succeeded.
     pub fn succeeded(&self, cache: &mut LeaderCache) {
-        if self.access != Access::Read || self.target != self.node {
+        if self.access != Access::Read || (self.target != self.node && !self.has_met_damage) {
             cache.leader = Some(self.target);
         }
     }
@@ -260,6 +275,11 @@ impl Route {
             cache.leader = None;
         }
         match failure {
+            Failure::Rejected(Error::Corrupt(_))
+                if self.access != Access::NonIdempotent && elapsed < DAMAGE_TIMEOUT.min(self.timeout) =>
+            {
+                self.has_met_damage = true;
+            }
             Failure::Rejected(error) => return self.backoff_after_rejection(error),
             Failure::SessionEnded => return Err(failure),
             Failure::Ambiguous(_) if !self.is_repeatable() && !has(SeededBug::RetryWithoutId) => {

@@ -350,3 +350,25 @@ fn refusals_keep_their_meaning() {
     ));
     assert!(matches!(Failure::from(Refusal::DiskFull), Failure::Rejected(_)));
 }
+
+fn corrupt() -> Failure {
+    Failure::Rejected(Error::Corrupt("checksum mismatch".to_owned()))
+}
+
+#[test]
+fn read_that_meets_damage_tries_every_replica() {
+    let mut request = Request::on_follower(Access::Read);
+    let failures = [corrupt(), corrupt(), retryable(), redirect(2), corrupt()];
+    let targets = failures.map(|failure| request.retry(failure).target);
+    assert_eq!(targets, [LOCAL, 1, 2, 3, 1].map(node));
+    assert_eq!(request.time_out(corrupt()), corrupt());
+}
+
+#[test]
+fn write_that_meets_damage_is_retried_on_the_leader_unless_it_may_be_partly_done() {
+    let mut request = Request::on_follower(Access::Write(None));
+    assert_eq!([(); 2].map(|()| request.retry(corrupt()).target), [node(2); 2]);
+    let mut request = Request::on_follower(Access::NonIdempotent);
+    request.attempt();
+    assert_eq!(request.fail(corrupt()), Err(corrupt()));
+}

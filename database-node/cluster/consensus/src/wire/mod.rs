@@ -2,6 +2,7 @@
 
 pub mod payload;
 pub mod raft;
+pub mod repair;
 #[cfg(test)]
 mod tests;
 
@@ -19,6 +20,7 @@ use crate::ids::{EntryId, Incarnation, NodeId, ReplicaId};
 use crate::membership::{DesiredMembership, GroupConfig, Role};
 use crate::timing::Instant;
 use raft::RaftMessage;
+use repair::RepairMessage;
 
 /// The version of the wire format.
 pub const WIRE_VERSION: u8 = 1;
@@ -121,6 +123,8 @@ pub enum Message {
     Segments(Vec<SegmentReport>),
     /// A voter's progress in a repack, for the group's leader.
     RepackAck(RepackAck),
+    /// A step in the repair of damaged replicas.
+    Repair(RepairMessage),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -285,7 +289,7 @@ pub struct ReplicaReport {
     pub applied: u64,
     /// Its current configuration.
     pub config: GroupConfig,
-    /// Whether it is installing a snapshot.
+    /// Whether it is installing a snapshot, or has stalled and needs one.
     pub is_installing: bool,
     /// Its last log entry when it was forced, if it ever was.
     pub fork: Option<EntryId>,

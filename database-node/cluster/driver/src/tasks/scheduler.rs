@@ -135,6 +135,10 @@ impl<S: OrderedStore> Scheduler<S> {
         }
     }
 
+    pub(super) fn poll_damage(&mut self) {
+        self.results.extend(self.applier.poll_damage());
+    }
+
     /// Removes and returns the results of finished tasks.
     pub(super) fn results(&mut self) -> impl Iterator<Item = TaskResult> {
         self.results.drain(..)

@@ -1,5 +1,6 @@
 //! Free space monitoring.
 
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -77,6 +78,12 @@ impl DiskSpaceMonitor {
     pub(crate) fn usable(&self) -> Option<u64> {
         let (free, reserve) = self.measure().ok()?;
         Some(free.saturating_sub(reserve))
+    }
+
+    /// The current directories of the stores.
+    pub(super) fn directories(&self) -> Vec<PathBuf> {
+        let stores = self.0.stores.iter().filter_map(Weak::upgrade);
+        stores.map(|store| store.inner().path().to_owned()).collect()
     }
 
     pub(crate) fn set_releasing(&self, bytes: u64) {

@@ -94,7 +94,7 @@ impl HeldFiles {
 }
 
 /// Runs until it is aborted.
-pub(crate) async fn release_files(directories: [PathBuf; 2], disk_space: DiskSpaceMonitor) {
+pub(crate) async fn release_files(disk_space: DiskSpaceMonitor) {
     let (mut files, mut scanned) = (HeldFiles::default(), Instant::now());
     let max_files = held_files(open_files::limit()) as usize;
     loop {
@@ -104,7 +104,7 @@ pub(crate) async fn release_files(directories: [PathBuf; 2], disk_space: DiskSpa
             STEP_INTERVAL
         })
         .await;
-        let (directories, disk_space) = (directories.clone(), disk_space.clone());
+        let disk_space = disk_space.clone();
         let step = spawn_blocking(move || {
             files.free_step();
             disk_space.set_releasing(files.deleted_bytes());
@@ -114,7 +114,11 @@ pub(crate) async fn release_files(directories: [PathBuf; 2], disk_space: DiskSpa
                     .unwrap_or(0)
                     .saturating_sub(files.deleted_bytes());
                 let max_bytes = free / FREE_SPACE_DIVISOR;
-                if free < MIN_FREE_BYTES || files.scan(&directories, max_files, max_bytes).is_err() {
+                if free < MIN_FREE_BYTES
+                    || files
+                        .scan(&disk_space.directories(), max_files, max_bytes)
+                        .is_err()
+                {
                     files = HeldFiles::default();
                 }
                 disk_space.set_releasing(files.deleted_bytes());

@@ -33,6 +33,7 @@ use crate::options::{ADDRESS, Options, Startup};
 use crate::resources::calibration::kernel_id;
 use crate::resources::disk_space::{DiskSpaceMonitor, watch_disk_space};
 use crate::resources::file_release::release_files;
+use crate::resources::quarantine::release_quarantine;
 use crate::resources::table_files::{maintain_files, maintain_log};
 use crate::resources::usage::measure_usage;
 use crate::services::Services;
@@ -166,16 +167,19 @@ impl PendingMember {
                 disk_space.clone(),
                 Arc::clone(&backups),
             )),
-            tokio::spawn(release_files(
-                [directory.state(), directory.log()].map(|store| store.inner().path().to_owned()),
-                disk_space.clone(),
-            )),
+            tokio::spawn(release_files(disk_space.clone())),
             tokio::spawn(measure_usage(
                 client.handle.clone(),
                 disk_space.clone(),
                 Arc::downgrade(directory.state()),
             )),
         ];
+        if let Some(quarantine) = directory.quarantine() {
+            tasks.push(tokio::spawn(release_quarantine(
+                client.handle.clone(),
+                quarantine,
+            )));
+        }
         if let Some(issuer) = &issuer {
             let (renewal_client, issuer) = (client.clone(), Arc::clone(issuer));
             tasks.push(tokio::spawn(renew(
@@ -304,6 +308,13 @@ fn log_event(event: Event) {
         Event::CannotJoin(reason) => tracing::error!(reason, "cannot join the cluster"),
         Event::BecameLeader { group, term, .. } => tracing::info!(%group, term, "became leader"),
         Event::Halted { group, halt } => tracing::error!(%group, %halt, "replica halted"),
+        Event::DamageFound(reason) => {
+            tracing::error!(reason, "found damaged data; repairing it from other replicas");
+        }
+        Event::NoIntactCopy(group) => {
+            tracing::error!(%group, "no other replica is intact; keeping the damaged files and serving the rest");
+        }
+        Event::Rebuilt(group) => tracing::info!(%group, "rebuilt a damaged replica"),
         Event::Forced {
             group, incarnation, ..
         } => {

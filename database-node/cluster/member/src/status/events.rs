@@ -11,6 +11,9 @@ pub struct EventCounters {
     pub leaderships: u64,
     /// Local replicas that halted.
     pub halted: u64,
+    /// Times the node found damaged data while it had no other.
+    pub damage_found: u64,
+    pub replicas_rebuilt: u64,
     /// Forced failovers that made the local replica a group's only voter.
     pub forced: u64,
     /// Unreplicated entries lost when a local replica was removed.
@@ -25,6 +28,8 @@ pub struct EventCounters {
 pub(crate) struct AtomicCounters {
     leaderships: AtomicU64,
     halted: AtomicU64,
+    damage_found: AtomicU64,
+    replicas_rebuilt: AtomicU64,
     forced: AtomicU64,
     entries_lost: AtomicU64,
     snapshots_installed: AtomicU64,
@@ -36,6 +41,8 @@ impl AtomicCounters {
         let (counter, increment) = match event {
             Event::BecameLeader { .. } => (&self.leaderships, 1),
             Event::Halted { .. } => (&self.halted, 1),
+            Event::DamageFound(_) => (&self.damage_found, 1),
+            Event::Rebuilt(_) => (&self.replicas_rebuilt, 1),
             Event::Forced { .. } => (&self.forced, 1),
             Event::Removed { lost, .. } => (&self.entries_lost, *lost),
             Event::Installed { .. } => (&self.snapshots_installed, 1),
@@ -50,6 +57,8 @@ impl AtomicCounters {
         EventCounters {
             leaderships: read(&self.leaderships),
             halted: read(&self.halted),
+            damage_found: read(&self.damage_found),
+            replicas_rebuilt: read(&self.replicas_rebuilt),
             forced: read(&self.forced),
             entries_lost: read(&self.entries_lost),
             snapshots_installed: read(&self.snapshots_installed),

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use pliantdb_cluster::meta::{Failover, Guarantee, NodeState, Switch};
+use pliantdb_cluster::wire::repair::DamageReport;
 use pliantdb_cluster::{META, Meta, Mode, NodeId};
 use pliantdb_core::admin::health::Health;
 use pliantdb_core::{DatabaseName, GroupId};
@@ -71,6 +72,8 @@ pub struct NodeStatus {
     pub lag: Option<u64>,
     /// Halted replicas, by group, with the reason.
     pub halted: Vec<(GroupId, String)>,
+    /// Its damaged replicas, and their repair.
+    pub damage: Option<DamageReport>,
 }
 
 /// The replication state of one shard of a database.
@@ -120,6 +123,7 @@ pub(crate) fn status(meta: &Meta, own: Option<NodeId>, reports: Option<&[NodeRep
                 .iter()
                 .filter_map(|replica| Some((replica.group, replica.halted.clone()?)))
                 .collect(),
+            damage: None,
         }
     });
     let databases = meta.shards().filter_map(|(group, record, _)| {

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use pliantdb_cluster::wire::Message;
 use pliantdb_cluster::wire::raft::Body;
+use pliantdb_cluster::wire::repair::RepairMessage;
 use pliantdb_core::sync::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
@@ -239,6 +240,13 @@ fn estimated_size(message: &Message) -> usize {
                 .iter()
                 .map(|report| FIXED + size_of_val(report.segments.boundaries.as_slice()))
                 .sum(),
+            Message::Repair(RepairMessage::Damage(Some(report))) => {
+                report.reason.len() + size_of_val(report.replicas.as_slice())
+            }
+            Message::Repair(RepairMessage::DiscardRequest { replicas, .. }) => {
+                size_of_val(replicas.as_slice())
+            }
+            Message::Repair(RepairMessage::DiscardResponse { copies, .. }) => size_of_val(copies.as_slice()),
             Message::Report(report) => report.replicas.len() * FIXED,
             Message::Join(join) => {
                 let attributes = join.attributes.iter();

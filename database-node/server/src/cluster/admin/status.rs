@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::SignedDuration;
 use pliantdb_cluster::wire::MESSAGE_LEVEL;
+use pliantdb_cluster::wire::repair::{DamageReport, RepairPhase};
 use pliantdb_cluster::{Mode, NodeId, meta};
 use pliantdb_cluster_member::{ADDRESS, DatabaseStatus, Status};
-use pliantdb_core::admin;
+use pliantdb_core::admin::damage::{Damage, RepairState};
+use pliantdb_core::{DatabaseName, GroupId, admin};
 
 use super::{FINGERPRINT, HTTP, QUIC, SCHEMAS, VERSION};
 
@@ -19,6 +21,28 @@ impl Names {
 
     fn all<'a>(&self, nodes: impl IntoIterator<Item = &'a NodeId>) -> Vec<String> {
         nodes.into_iter().map(|node| self.of(*node)).collect()
+    }
+}
+
+fn damage(report: DamageReport, databases: &BTreeMap<GroupId, DatabaseName>) -> Damage {
+    let (repair, blocked_by) = match report.phase {
+        RepairPhase::AwaitsUpgrade => (RepairState::AwaitsUpgrade, None),
+        RepairPhase::AwaitsReplicas(group) => (RepairState::AwaitsReplicas, databases.get(&group)),
+        RepairPhase::NoIntactCopy(group) => (RepairState::NoIntactCopy, databases.get(&group)),
+        RepairPhase::SoleCopy(group) => (RepairState::SoleCopy, databases.get(&group)),
+        RepairPhase::Verifying => (RepairState::Verifying, None),
+        RepairPhase::Rebuilding => (RepairState::Rebuilding, None),
+    };
+    let names: BTreeSet<_> = report
+        .replicas
+        .iter()
+        .filter_map(|(group, _)| databases.get(group))
+        .collect();
+    Damage {
+        databases: names.into_iter().cloned().collect(),
+        reason: report.reason,
+        repair,
+        blocked_by: blocked_by.cloned(),
     }
 }
 
@@ -80,6 +104,7 @@ pub(super) fn to_admin_status(status: Status, disk_full: bool) -> admin::Cluster
             leads: node.leads,
             holds: node.holds,
             lag: node.lag,
+            damage: node.damage.map(|report| damage(report, &databases)),
             halted: node
                 .halted
                 .into_iter()

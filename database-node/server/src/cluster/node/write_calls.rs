@@ -49,6 +49,8 @@ impl ClusterNode {
             Ok((output, position)) => Ok((output, position.or_else(|| replica.position()))),
             // Nothing was written.
             Err(Error::Closed) => Err(Failure::NotLeader(None)),
+            // Nothing was written either, and a healthier replica takes over the leadership.
+            Err(Error::Corrupt(_)) => Err(Failure::retryable("the leader's replica is damaged".to_owned())),
             Err(error) => Err(error.into()),
         }
     }

@@ -7,7 +7,7 @@
 //! 3. The local `replica` has the storage prepare an operation, and proposes it to the consensus driver. The driver
 //!    responds once the entry is synced on a quorum and applied.
 //!
-//! A read runs on the local replica after a `barrier`, or on the leader if that replica is missing or lags. Every
+//! A read runs on the local replica after a `barrier`, or on the leader if that replica is missing, lags or is damaged. Every
 //! step fails with a [`Failure`]. For a database with several `shards`, that module chooses the groups.
 
 mod barrier;
@@ -178,7 +178,17 @@ impl Router {
         let mut group = self.groups.get(choose(&catalog).ok_or_else(target::moved)?);
         let mut route = adjust(Route::new(self.node, group.id, access));
         loop {
-            let next = route.next(&self.leaders(&group), &catalog.meta, group.has_replica(), &new_id);
+            let leaders = self.leaders(&group);
+            // The leader is the healthiest voter.
+            let avoids_damage = access == Access::Read
+                && leaders.leader().is_some_and(|leader| leader != self.node)
+                && self.handle.is_unreadable(group.id);
+            let next = route.next(
+                &leaders,
+                &catalog.meta,
+                group.has_replica() && !avoids_damage,
+                &new_id,
+            );
             let failure = match attempt(Arc::clone(&group), next, &catalog).await {
                 Ok(output) => {
                     route.succeeded(&mut group.hints().leaders);
@@ -380,6 +390,7 @@ impl Router {
         {
             match local.get_within(&collection, &id, max_bytes).await {
                 Err(Error::Closed) if !self.executor.is_stopping() => {}
+                Err(Error::Corrupt(_)) => {}
                 found => return Ok((found?, self.replica(group).position())),
             }
         }

@@ -57,6 +57,8 @@ impl fmt::Debug for ClusterCollector {
 struct Sample {
     meta: Arc<Meta>,
     local: Vec<ReplicaReport>,
+    /// How many of the local replicas wait for their repair.
+    damaged: usize,
     is_meta_leader: bool,
     reports: Vec<(NodeId, Duration, Vec<ReplicaReport>)>,
 }
@@ -65,9 +67,11 @@ fn take_sample(cluster: &Cluster) -> Option<Sample> {
     let handle = cluster.member().handle();
     let sample = handle.inspect(|node| {
         let reports = node.overview();
+        let damage = node.damage_reports().find(|(id, _)| Some(*id) == node.id());
         Some(Sample {
             meta: node.shared_meta()?,
             local: node.replicas(),
+            damaged: damage.map_or(0, |(_, report)| report.replicas.len()),
             is_meta_leader: reports.is_some(),
             reports: reports
                 .into_iter()
@@ -184,6 +188,10 @@ fn counters(cluster: &Cluster, encoder: &mut DescriptorEncoder<'_>) -> Result<()
     counter("cluster_leaderships", help, None, events.leaderships)?;
     let help = "Times that a replica on this node halted";
     counter("cluster_halts", help, None, events.halted)?;
+    let help = "Times that this node found damaged data and began a repair";
+    counter("cluster_damage_found", help, None, events.damage_found)?;
+    let help = "Damaged replicas that this node rebuilt from other nodes";
+    counter("cluster_replicas_rebuilt", help, None, events.replicas_rebuilt)?;
     let help = "Forced failovers of a group to this node's replica. Each may have lost unreplicated writes";
     counter("cluster_forced_failovers", help, None, events.forced)?;
     let help = "Unreplicated log entries on this node that were lost in a forced failover";
@@ -218,6 +226,8 @@ fn replicas(sample: &Sample, encoder: &mut DescriptorEncoder<'_>) -> Result<(), 
     let halted = sample.local.iter().filter(|replica| replica.halted.is_some());
     let help = "Halted replicas on this node";
     gauge("cluster_replicas_halted", help, halted.count())?;
+    let help = "Replicas on this node that are damaged, or are being rebuilt";
+    gauge("cluster_replicas_damaged", help, sample.damaged)?;
     gauge("cluster_nodes", "Nodes in the cluster", sample.meta.nodes().len())?;
     let unsettled = sample.meta.groups().values().filter(|group| !group.is_settled());
     let help = "Groups whose leader or membership has not yet reached its target";

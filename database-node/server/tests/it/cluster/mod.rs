@@ -8,6 +8,7 @@ mod bootstrap;
 mod cli;
 mod consistency;
 mod constraints;
+mod damage;
 mod declared;
 mod default_mode;
 mod embedded;

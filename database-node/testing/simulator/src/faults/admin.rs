@@ -16,6 +16,10 @@ const TEMPORARY_DATABASE: &str = "passing";
 impl Faults {
     /// Switches the mode or the leader, or aborts the switch in progress.
     pub(super) fn switch_randomly(&mut self, world: &mut World) {
+        // A damaged leader of one-leader mode could be the only node with the latest state.
+        if world.has_damage() {
+            return;
+        }
         let Some((_, meta)) = Self::meta(world) else {
             return;
         };

@@ -19,7 +19,7 @@ impl Faults {
             group,
             to,
         } = observed;
-        if self.stopped || !self.started {
+        if self.stopped || !self.started || self.is_repair_at_risk(world) {
             return;
         }
         // Planned repacks are rare and short, so a permit would hardly ever close during one by chance.

@@ -52,7 +52,7 @@ pub(crate) fn is_cluster_settled(world: &World, clients: &Clients, faults: &Faul
             && has_finished_rebalancing(world, &meta)
             && repacks::have_ended(world, &meta)
     });
-    is_settled && clients.are_idle() && !faults.is_replacing()
+    is_settled && clients.are_idle() && !faults.is_replacing() && !world.has_damage()
 }
 
 /// Whether the last plan has ended, the planner finds no further move, and every satisfiable rule is satisfied.
@@ -146,6 +146,9 @@ fn describe(problem: &str, world: &World) -> String {
             "host {host} {node:?} applied meta up to {}",
             process.node.meta_applied()
         ));
+        let (files, reports) = (machine.state.damaged_files(), process.node.damage_reports());
+        details.extend(files.iter().map(|file| format!("  has {file:?}")));
+        details.extend(reports.map(|(node, report)| format!("  knows of node {node}: {report:?}")));
         for report in process.node.replicas() {
             let (members, epoch) = (&report.config.members, report.config.epoch);
             details.push(format!(

@@ -150,6 +150,26 @@ impl World {
         self.start_next_task(host);
     }
 
+    pub(super) fn poll_damage(&mut self, host: usize) {
+        match self
+            .process(host)
+            .and_then(|process| process.applier.poll_damage())
+        {
+            Some(pliantdb_cluster::applier::TaskResult::Failed { .. }) => self.crash(host),
+            Some(done) => self.step(host, Input::Done(done)),
+            None => {}
+        }
+    }
+
+    /// Whether a host has a damaged file, or a replica that waits for its repair.
+    pub(crate) fn has_damage(&self) -> bool {
+        self.hosts.iter().any(|machine| {
+            let mut processes = machine.process.iter();
+            !machine.state.damaged_files().is_empty()
+                || processes.any(|process| process.node.damage_reports().next().is_some())
+        })
+    }
+
     /// Whether a replica applied an entry in an earlier incarnation that the log up to `fork` lacks.
     pub(crate) fn has_applied_beyond(&self, group: GroupId, incarnation: Incarnation, fork: EntryId) -> bool {
         self.applied.iter().any(|((of, earlier, index), (term, ..))| {

@@ -366,6 +366,7 @@ impl World {
             return;
         }
         self.measure(host);
+        self.poll_damage(host);
         self.step(host, Input::Tick);
         if let Some(machine) = self.hosts.get(host) {
             self.moves.permits.ticked(machine, self.now);

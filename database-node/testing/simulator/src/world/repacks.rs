@@ -96,11 +96,11 @@ impl World {
                 self.repacks
                     .count_if(is_repacking, ShardingEvent::InstallDuringRepack);
             }
-            // The cluster would hide this by replacing the halted replica.
+            // The cluster would hide this by rebuilding the replica.
             TaskResult::Failed {
                 group: Some(group),
                 error: error @ StorageError::Store(StoreError::Corrupt { .. }),
-            } => {
+            } if self.hosts[host].state.damaged_files().is_empty() => {
                 self.report_violation(host, *group, &error.to_string());
             }
             _ => {}
@@ -152,6 +152,7 @@ impl World {
                 position.index
             )),
             None if matches!(step, Step::RepackBegun | Step::RepackCopying) => None,
+            None if !machine.state.damaged_files().is_empty() => None,
             None => check_replica(&machine.state, state).err(),
         };
         if let Some(problem) = problem {

@@ -2,6 +2,7 @@
 
 #![allow(clippy::panic, clippy::print_stdout, clippy::unwrap_used, reason = "tests")]
 
+mod damage;
 mod replay;
 mod scale;
 mod seeded_bugs;

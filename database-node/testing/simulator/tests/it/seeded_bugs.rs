@@ -77,4 +77,5 @@ seeded_bug_tests! {
     detects_outcomes_copied_to_one_output: OutcomesToFirstOutput in 150,
     detects_repack_that_keeps_its_inputs: RepackKeepsInputs in 150,
     detects_repack_after_permit_closes: RepackIgnoresClose in 150,
+    detects_discard_without_verification: DiscardUnverified in 60,
 }

@@ -69,6 +69,7 @@ impl Model {
             has_pending: false,
             last: self.last,
             catch_up_index: self.catch_up_index,
+            unfit_leaders: &[],
         };
         next_step(&view, desired, |replica| {
             let is_live = !self.behind.contains(&replica);
@@ -290,6 +291,7 @@ fn pending_change_blocks_the_next_step() {
         has_pending: true,
         last: 5,
         catch_up_index: 5,
+        unfit_leaders: &[],
     };
     assert_eq!(
         next_step(&view, &desired(&[1, 2, 3], &[], 1), |_| Some((5, true))),

@@ -44,6 +44,9 @@ impl<L: OrderedStore> Node<L> {
                 }
                 (Message::Segments(reports), Peer::Node(_)) => self.handle_segment_reports(reports),
                 (Message::RepackAck(ack), Peer::Node(node)) => self.handle_repack_ack(now, node, ack),
+                (Message::Repair(message), Peer::Node(node)) => {
+                    self.handle_repair_message(now, node, message);
+                }
                 (Message::Promised(group, report), Peer::Node(_)) => self.handle_promised(group, report),
                 (Message::Chunk(chunk), Peer::Node(node)) => self.handle_chunk(now, node, chunk),
                 (Message::Report(report), Peer::Node(node)) => self.handle_report(now, node, report),

@@ -62,6 +62,7 @@ impl<L: OrderedStore> Node<L> {
         self.advance_repacks(now);
         self.tick_handovers(now);
         self.tick_promises();
+        self.tick_repairs(now);
         // A move takes about ten rounds of reports and membership requests, so they run on every tick during one.
         let is_moving = self.meta().is_some_and(|meta| {
             !meta.rebalancing().moves.is_empty() || !meta.resharding().transfers.is_empty()
@@ -145,6 +146,7 @@ impl<L: OrderedStore> Node<L> {
         self.advance_reads(now, id);
         self.compact_log(id);
         self.process_force(now, id);
+        self.process_rebuild(now, id);
         self.process_quiescence(id);
         self.reporting.mark_changed(id);
     }

@@ -46,7 +46,7 @@ impl<L: OrderedStore> Node<L> {
                 if self.groups.contains_key(&group) {
                     self.handovers.set_shard(group, shard, 0, now.monotonic);
                 }
-                self.handle_installed(group, &position);
+                self.handle_installed(group, position);
             }
             TaskResult::HandedOver {
                 group,
@@ -59,25 +59,26 @@ impl<L: OrderedStore> Node<L> {
                 self.run(Task::Discard { group });
                 self.handle_destroyed(group);
             }
+            TaskResult::Abandoned { group } => self.handle_abandoned(group),
+            TaskResult::Verified { group, verified } => self.handle_verified(now, group, verified),
+            TaskResult::Assessed(assessment) => self.handle_assessment(now, assessment),
             TaskResult::Flushed { durable } => self.handle_flushed(&durable),
             TaskResult::Failed { group, error } => self.task_failed(group, &error),
         }
     }
 
     fn task_failed(&mut self, group: Option<GroupId>, error: &StorageError) {
-        let halt = Halt::State(error.to_string());
-        match group {
-            Some(id) => {
-                self.apply.failed(id);
-                // A halted replica must not make the sender retain its snapshot.
-                self.snapshots.cancel_fetch(id);
-                if let Some(group) = self.groups.get_mut(&id) {
-                    group.stop(halt);
-                    self.dirty.mark(id);
-                }
-            }
-            // After a failed flush, the entries simply stay in the log.
-            None => self.apply.flush_failed(),
+        // After a failed flush, the entries simply stay in the log.
+        let Some(id) = group else {
+            return self.apply.flush_failed();
+        };
+        self.apply.failed(id);
+        // The replica must not make the sender retain its snapshot.
+        self.snapshots.cancel_fetch(id);
+        match error {
+            // Another copy of the state would not help.
+            StorageError::UnknownApplyVersion { .. } => self.stop(id, Halt::State(error.to_string())),
+            _ => self.fail_state(id, error.to_string()),
         }
     }
 }

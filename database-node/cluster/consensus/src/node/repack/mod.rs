@@ -292,6 +292,7 @@ impl<L: OrderedStore> Node<L> {
         let is_applying = |group: &Group<L>| {
             group.halt().is_none()
                 && !group.is_installing()
+                && !group.is_stalled()
                 && group.config().members.voters.contains(&group.replica())
         };
         // A suspended repack needs no pacing.

@@ -1,5 +1,5 @@
 //! Snapshot transfer. The leader offers a snapshot to a replica that is too far behind, which fetches it chunk by
-//! chunk.
+//! chunk. A replica that is being rebuilt fetches one in the same way, from any other replica.
 //!
 //! This is the receiver; `offers` is the sender. Chunks are compressed and pipelined: `window` and
 //! `stream` hold the two ends of that pipeline.
@@ -19,7 +19,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::{Checkpoint, Event, Node};
 use crate::applier::Task;
 use crate::group::{Group, Halt};
-use crate::ids::{EntryId, NodeId};
+use crate::ids::{EntryId, NodeId, ReplicaId};
 use crate::log;
 use crate::meta::META;
 use crate::timing::{Instant, Now};
@@ -49,8 +49,9 @@ pub(super) struct Snapshots {
 
 struct IncomingSnapshot {
     from: NodeId,
-    /// The offer, which is passed to Raft once the snapshot is complete.
-    message: RaftMessage,
+    to: ReplicaId,
+    /// The leader's offer, which is passed to Raft once the snapshot is complete. A rebuild has none.
+    message: Option<RaftMessage>,
     snapshot: u128,
     /// The bytes received so far; only used for the meta group.
     bytes: Vec<u8>,
@@ -65,6 +66,26 @@ struct IncomingSnapshot {
     furthest: u32,
     received: u64,
     phase: Phase,
+}
+
+impl IncomingSnapshot {
+    fn new(now: Instant, (from, to): (NodeId, ReplicaId), snapshot: u128, phase: Phase) -> Self {
+        Self {
+            from,
+            to,
+            message: None,
+            snapshot,
+            bytes: Vec::new(),
+            window: Window::default(),
+            requested_at: now,
+            awaited_since: now,
+            last_contact: now,
+            advanced: None,
+            furthest: 0,
+            received: 0,
+            phase,
+        }
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -129,17 +150,21 @@ impl<L: OrderedStore> Node<L> {
         };
         let (id, snapshot) = (message.group, *snapshot);
         let group = self.groups.get(&id)?;
-        // An offer with nothing new goes straight to Raft, which responds with this replica's position.
         if group.is_installing() {
             return None;
         }
+        // An offer with nothing new goes straight to Raft, which responds with this replica's position.
         if at.index <= group.committed() {
             return Some(message);
+        }
+        // Its rebuild fetches a snapshot by itself.
+        if group.is_stalled() {
+            return None;
         }
         if let Some(fetching) = self.snapshots.fetching.get_mut(&id)
             && fetching.snapshot == snapshot
         {
-            fetching.message = message;
+            fetching.message = Some(message);
             return None;
         }
         let is_resumed = self.inventory.has_staged(id, snapshot);
@@ -152,34 +177,40 @@ impl<L: OrderedStore> Node<L> {
                 .snapshots
                 .fetching
                 .get(&id)
-                .is_some_and(|fetching| fetching.message.term < message.term)
+                .and_then(|fetching| fetching.message.as_ref())
+                .is_some_and(|offer| offer.term < message.term)
             {
                 self.abandon_fetch(id);
             }
             return None;
         };
         let staged = self.inventory.take_staged(id).filter(|_| is_resumed);
-        let fetching = IncomingSnapshot {
-            from: message.from.node(),
-            message,
-            snapshot,
-            bytes: Vec::new(),
-            window: Window::default(),
-            requested_at: now.monotonic,
-            awaited_since: now.monotonic,
-            last_contact: now.monotonic,
-            advanced: None,
-            furthest: 0,
-            received: 0,
-            phase,
-        };
+        let mut fetching =
+            IncomingSnapshot::new(now.monotonic, (message.from.node(), message.to), snapshot, phase);
+        fetching.message = Some(message);
         self.snapshots.fetching.insert(id, fetching);
         self.handle_chunk_staged(now, id, staged);
         None
     }
 
+    pub(super) fn fetch_for_rebuild(
+        &mut self,
+        now: Now,
+        id: GroupId,
+        ends: (NodeId, ReplicaId),
+        snapshot: u128,
+    ) {
+        if self.fetch_phase(now, id) == Some(Phase::Fetching) {
+            let fetching = IncomingSnapshot::new(now.monotonic, ends, snapshot, Phase::Fetching);
+            self.snapshots.fetching.insert(id, fetching);
+        }
+    }
+
     /// `None` if the node must not keep a transfer of this group.
     fn fetch_phase(&mut self, now: Now, id: GroupId) -> Option<Phase> {
+        if id != META && self.awaits_file_removal()(id) {
+            return None;
+        }
         if self.may_fetch(now, id) {
             return Some(Phase::Fetching);
         }
@@ -231,7 +262,7 @@ impl<L: OrderedStore> Node<L> {
         let window = &fetching.window;
         let fetch = Fetch {
             group: id,
-            to: fetching.message.to,
+            to: fetching.to,
             snapshot: fetching.snapshot,
             number: window.number,
             after: window.after.clone(),
@@ -340,9 +371,11 @@ impl<L: OrderedStore> Node<L> {
             return;
         };
         fetching.phase = Phase::Installing;
-        let message = fetching.message.clone();
+        let Some(message) = fetching.message.clone() else {
+            return self.install(id);
+        };
         let timing = &self.settings.timing;
-        if let Some(group) = self.groups.get_mut(&id) {
+        if let Some(group) = self.groups.get_mut(&id).filter(|group| !group.is_stalled()) {
             // The delayed offer must not count towards a lease.
             group.receive(now, timing, message, false);
             self.dirty.mark(id);
@@ -360,7 +393,7 @@ impl<L: OrderedStore> Node<L> {
         }
     }
 
-    /// Installs the fetched snapshot that Raft has accepted.
+    /// Installs the fetched snapshot that Raft has accepted, or that a rebuild needs.
     pub(super) fn install(&mut self, id: GroupId) {
         if id != META {
             self.handovers.discard_held(id);
@@ -395,7 +428,7 @@ impl<L: OrderedStore> Node<L> {
 
     /// Runs the next installation step, unless the replica was destroyed meanwhile.
     pub(super) fn continue_install(&mut self, group: GroupId, is_written: bool) {
-        if !self.groups.get(&group).is_some_and(Group::is_installing) {
+        if !self.groups.get(&group).is_some_and(Group::is_installing) && !self.is_rebuilding(group) {
             return;
         }
         self.run(if is_written {
@@ -405,8 +438,12 @@ impl<L: OrderedStore> Node<L> {
         });
     }
 
-    pub(super) fn handle_installed(&mut self, id: GroupId, position: &Position) {
+    pub(super) fn handle_installed(&mut self, id: GroupId, position: Position) {
         self.snapshots.fetching.remove(&id);
+        if self.is_rebuilding(id) {
+            self.run(Task::Discard { group: id });
+            return self.handle_rebuilt_state(id, position);
+        }
         let Some(group) = self.groups.get_mut(&id) else {
             return;
         };
@@ -414,7 +451,7 @@ impl<L: OrderedStore> Node<L> {
             index: position.index,
             term: position.term,
         };
-        match Self::position_config(position) {
+        match Self::position_config(&position) {
             Ok(config) => group.installed(config),
             Err(halt) => group.stop(halt),
         }

@@ -1,6 +1,6 @@
 //! The sender's side of a snapshot transfer: it takes snapshots, serves their chunks and withdraws them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use pliantdb_core::GroupId;
@@ -8,13 +8,14 @@ use pliantdb_storage::internal::group::{Chunk, Position};
 use pliantdb_storage::internal::store::OrderedStore;
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
-use super::{CHUNK_TIMEOUT, append_checksum};
+use super::{CHUNK_TIMEOUT, FETCH_TIMEOUT, append_checksum};
 use crate::applier::{ChunkRequest, Task};
 use crate::ids::{EntryId, NodeId, ReplicaId};
 use crate::meta::META;
 use crate::node::{FreeSpaceLevel, Node};
 
 use crate::timing::{Instant, Now};
+use crate::wire::repair::{Needed, RepairMessage};
 use crate::wire::{ChunkData, Fetch, FetchedChunk, Message, Peer};
 
 /// An offer is withdrawn after this long without a request.
@@ -39,6 +40,8 @@ pub(super) struct Offer {
     free_bytes: u64,
     /// When each replica last requested a chunk.
     last_request: BTreeMap<ReplicaId, Instant>,
+    /// The receivers that are being rebuilt. Their logs do not show when they have installed the snapshot.
+    rebuilding: BTreeSet<ReplicaId>,
 }
 
 impl<L: OrderedStore> Node<L> {
@@ -47,7 +50,7 @@ impl<L: OrderedStore> Node<L> {
         let Some(group) = self.groups.get(&id) else {
             return;
         };
-        if !group.log().take_snapshot_request() || group.is_installing() {
+        if !group.log().take_snapshot_request() || group.is_installing() || group.is_unreadable() {
             return;
         }
         if self
@@ -58,6 +61,44 @@ impl<L: OrderedStore> Node<L> {
         {
             return;
         }
+        self.take_snapshot(id);
+    }
+
+    /// Offers a snapshot to a replica that is being rebuilt, at once or when it has been taken.
+    pub(in crate::node) fn offer_for_rebuild(&mut self, now: Now, needed: Needed, to: ReplicaId) {
+        let id = needed.group;
+        let is_usable =
+            |offer: &Offer| !offer.is_taken || (!offer.is_released && offer.index >= needed.applied);
+        if !self.snapshots.offers.get(&id).is_some_and(is_usable) {
+            self.withdraw(id);
+            self.take_snapshot(id);
+        }
+        if let Some(offer) = self.snapshots.offers.get_mut(&id) {
+            offer.rebuilding.insert(to);
+            offer.last_request.insert(to, now.monotonic);
+        }
+        self.send_rebuild_offers(id);
+    }
+
+    fn send_rebuild_offers(&mut self, id: GroupId) {
+        let offer = self.snapshots.offers.get(&id).filter(|offer| offer.is_taken);
+        let Some((offer, incarnation)) = offer.zip(self.incarnation(id)) else {
+            return;
+        };
+        let (snapshot, index) = (offer.snapshot, offer.index);
+        for to in offer.rebuilding.clone() {
+            let offer = RepairMessage::SnapshotOffer {
+                group: id,
+                to,
+                incarnation,
+                snapshot,
+                index,
+            };
+            self.send_repair_message(to.node(), offer);
+        }
+    }
+
+    fn take_snapshot(&mut self, id: GroupId) {
         self.snapshots.streams.retain(|(group, _), _| *group != id);
         self.snapshots.taken_count += 1;
         let seed = self.settings.seed ^ self.snapshots.taken_count;
@@ -72,6 +113,7 @@ impl<L: OrderedStore> Node<L> {
                 since: self.ticker.last_tick(),
                 free_bytes: self.usage.measured().free_bytes.unwrap_or(0),
                 last_request: BTreeMap::new(),
+                rebuilding: BTreeSet::new(),
             },
         );
         match id {
@@ -122,6 +164,7 @@ impl<L: OrderedStore> Node<L> {
         if let (Ok(config), Some(group)) = (Self::position_config(position), self.groups.get_mut(&id)) {
             group.offer_snapshot(snapshot, at, &config.members);
         }
+        self.send_rebuild_offers(id);
     }
 
     /// Withdraws a group's offer and releases its snapshot.
@@ -275,7 +318,7 @@ impl<L: OrderedStore> Node<L> {
         }
         let offer = self.snapshots.offers.get(&group);
         if chunk.is_none() && offer.is_some_and(|offer| offer.snapshot == snapshot) {
-            // The snapshot no longer exists, so a new one must be taken.
+            // The snapshot no longer exists or is damaged, so a new one must be taken.
             self.withdraw(group);
         }
         let chunk = chunk.map(|chunk| ChunkData {
@@ -341,12 +384,18 @@ impl<L: OrderedStore> Node<L> {
                 offer.snapshot,
                 offer.index,
             );
-            let is_installed = |replica: &ReplicaId| group.matched(*replica) >= Some(index);
+            let is_installed = |(replica, at): (&ReplicaId, &Instant)| {
+                if offer.rebuilding.contains(replica) {
+                    now.monotonic.since(*at) > FETCH_TIMEOUT
+                } else {
+                    group.matched(*replica) >= Some(index)
+                }
+            };
             if id != META
                 && offer.is_taken
                 && !offer.is_released
                 && !offer.last_request.is_empty()
-                && offer.last_request.keys().all(is_installed)
+                && offer.last_request.iter().all(is_installed)
             {
                 offer.is_released = true;
                 group.withdraw_snapshot();

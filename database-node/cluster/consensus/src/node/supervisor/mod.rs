@@ -2,7 +2,7 @@
 //! group has settled. All durable state is in the meta group. A new supervisor rebuilds the rest from node reports.
 //!
 //! - `forced_failover`: recovers groups that cannot elect a leader
-//! - `promotion`: promotes another node before the leader of one-leader mode stops or fills its disk
+//! - `promotion`: promotes another node before the leader of one-leader mode stops, fills its disk or is repaired
 //! - `rebalancer`: plans and executes moves
 //! - `transfers`: drives splits and merges
 //! - `switch_hold`: a test hook that stops a mode switch at a phase
@@ -204,7 +204,7 @@ impl Supervisor {
         is_satisfied && leads && is_enough
     }
 
-    /// Whether a group has no quorum without `replica`.
+    /// Whether a group has no quorum without `replica`, and without the others that have no usable state.
     fn is_needed(&self, group: GroupId, replica: ReplicaId, record: &GroupRecord) -> bool {
         let reports = self
             .replicas
@@ -222,7 +222,12 @@ impl Supervisor {
                 &report.config.members
             };
             let votes = members.voters.contains(&replica) || members.outgoing.contains(&replica);
-            votes && !members.has_quorum(|other| other != replica)
+            let is_running = |other: ReplicaId| {
+                let report = self.replica(group, other, record.incarnation);
+                other != replica
+                    && report.is_some_and(|report| report.halted.is_none() && !report.is_installing)
+            };
+            votes && !members.has_quorum(is_running)
         })
     }
 
@@ -478,6 +483,7 @@ impl<L: OrderedStore> Node<L> {
         self.propose_apply_versions(now, &meta);
         self.promote_before_stop(now);
         self.promote_from_full_disk(now, &meta);
+        self.promote_from_damage(now, &meta);
         self.arm_failover(now, &meta);
         self.fail_over(now, &meta);
         self.propose_requested_force(now, &meta);

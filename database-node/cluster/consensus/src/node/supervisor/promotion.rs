@@ -1,5 +1,7 @@
 //! Planned promotion in one-leader mode. Automatic failover can lose writes, so a leader that is shutting down, or
-//! whose disk is nearly full, is replaced beforehand, without loss.
+//! whose disk is nearly full, is replaced beforehand, without loss. So is a leader whose replicas must be rebuilt.
+
+use std::collections::BTreeSet;
 
 use pliantdb_core::GroupId;
 use pliantdb_storage::internal::store::OrderedStore;
@@ -24,7 +26,10 @@ impl Supervisor {
     }
 
     fn lag_of(&self, group: GroupId, record: &GroupRecord, node: NodeId) -> Option<u64> {
-        let leader = self.leader(group, record)?;
+        // A stalled leader cannot change its group's members.
+        let leader = self
+            .leader(group, record)
+            .filter(|leader| !leader.is_installing)?;
         let replica = self.replica(group, *record.replicas.get(&node)?, record.incarnation)?;
         let is_healthy = replica.halted.is_none() && !replica.is_installing && !replica.is_superseded;
         let lag = leader.last.index.saturating_sub(replica.last.index);
@@ -32,8 +37,13 @@ impl Supervisor {
     }
 
     /// The eligible node that can replace the leader soonest without loss.
-    fn next_leader(&self, meta: &Meta, now: Instant, may_lead: impl Fn(NodeId) -> bool) -> Option<NodeId> {
-        let (leader, _) = meta.leased_leader()?;
+    fn next_leader(
+        &self,
+        meta: &Meta,
+        leader: NodeId,
+        now: Instant,
+        may_lead: impl Fn(NodeId) -> bool,
+    ) -> Option<NodeId> {
         let active = meta
             .nodes()
             .iter()
@@ -58,7 +68,7 @@ impl<L: OrderedStore> Node<L> {
         let local = self.id();
         if let Some((leader, _)) = self.meta().and_then(Meta::leased_leader)
             && self.shutdown.has_time(leader, local, now.monotonic)
-            && let Some(at) = self.propose_promotion(now, |_| true)
+            && let Some(at) = self.propose_promotion(now, leader, |_| true)
             && local == Some(leader)
         {
             self.shutdown.record_promotion(at);
@@ -75,11 +85,30 @@ impl<L: OrderedStore> Node<L> {
             && !self.is_shutting_down(leader)
             && let Some(candidates) = supervisor.majority_with_space(record, now.monotonic)
         {
-            self.propose_promotion(now, |node| candidates.contains(&node));
+            self.propose_promotion(now, leader, |node| candidates.contains(&node));
         }
     }
 
-    fn propose_promotion(&mut self, now: Now, is_candidate: impl Fn(NodeId) -> bool) -> Option<EntryId> {
+    /// Promotes an undamaged node if the leader of one-leader mode is damaged, under any failover policy. Its databases would
+    /// otherwise be unavailable while it rebuilds them.
+    pub(super) fn promote_from_damage(&mut self, now: Now, meta: &Meta) {
+        let damaged: BTreeSet<NodeId> = self.damage_reports().map(|(node, _)| node).collect();
+        if let Mode::OneLeader { leader } = meta.mode()
+            && damaged.contains(&leader)
+            && self.supports_repair()
+        {
+            self.propose_promotion(now, leader, |node| {
+                !damaged.contains(&node) && meta.one_leader_obstacle(node).is_none()
+            });
+        }
+    }
+
+    fn propose_promotion(
+        &mut self,
+        now: Now,
+        leader: NodeId,
+        is_candidate: impl Fn(NodeId) -> bool,
+    ) -> Option<EntryId> {
         // Act only once all entries of earlier terms are applied.
         if !self.groups.get(&META).is_some_and(Group::is_established_leader) {
             return None;
@@ -91,10 +120,9 @@ impl<L: OrderedStore> Node<L> {
             is_trusted && is_candidate(node) && !self.shutdown.is_stopping(node, local)
         };
         let (meta, supervisor) = (&self.meta.as_ref()?.meta, self.supervision.supervisor.as_mut()?);
-        let (leader, _) = meta.leased_leader()?;
         let is_settled = meta.switch().is_none() && meta.groups().values().all(GroupRecord::is_settled);
         let next = supervisor
-            .next_leader(meta, now.monotonic, may_lead)
+            .next_leader(meta, leader, now.monotonic, may_lead)
             .filter(|_| is_settled && supervisor.is_reachable(leader, now.monotonic))?;
         if !supervisor.may_propose(Proposal::Promote, now.monotonic) {
             return None;

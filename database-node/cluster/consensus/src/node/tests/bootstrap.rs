@@ -123,9 +123,12 @@ fn inherited_data_is_served_and_replicated() {
 fn lost_inherited_state_is_not_recreated_empty() {
     let mut cluster = bootstrapped(false);
     cluster.advance(300);
-    let report = cluster.node(0).replicas();
-    let report = report.iter().find(|report| report.group == GROUP).unwrap();
-    assert_eq!(report.halted.as_deref(), Some("the replica's state is missing"));
+    let (_, report) = cluster.node(0).damage_reports().next().unwrap();
+    assert_eq!(report.reason, "the replica's state is missing");
+    assert_eq!(
+        report.phase,
+        crate::wire::repair::RepairPhase::NoIntactCopy(GROUP)
+    );
     assert!(!cluster.finds(0, Freshness::Linearizable));
     let (_, applier) = cluster.hosts[0].process.as_ref().unwrap();
     assert!(applier.snapshot(GROUP).is_none());

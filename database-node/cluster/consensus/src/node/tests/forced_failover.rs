@@ -388,7 +388,7 @@ fn replica_superseded_during_install_resets_its_log() {
         let group = cluster.node_mut(follower).groups.get_mut(&GROUP).unwrap();
         group.accept_snapshot(at);
         assert!(group.is_installing());
-        cluster.node_mut(follower).handle_installed(GROUP, &position);
+        cluster.node_mut(follower).handle_installed(GROUP, position);
         assert!(
             cluster.node(follower).groups[&GROUP].is_installing(),
             "the log is not reset yet"

@@ -12,6 +12,7 @@ mod promises;
 mod quiescence;
 mod rebalancing;
 mod repack;
+mod repair;
 mod shutdown;
 mod snapshots;
 mod space;
@@ -74,6 +75,7 @@ struct Cluster {
     /// The versions of the commands applied since this was last cleared.
     versions: Vec<u16>,
     responses: BTreeMap<u64, NodeResponse>,
+    events: Vec<(usize, Event)>,
     /// The lease states that each host has published.
     lease_states: BTreeMap<(usize, GroupId), LeaseState>,
     tokens: u64,
@@ -105,6 +107,7 @@ impl Cluster {
             delivered: Vec::new(),
             versions: Vec::new(),
             responses: BTreeMap::new(),
+            events: Vec::new(),
             lease_states: BTreeMap::new(),
             tokens: 0,
             wall_offset_ms: 0,
@@ -258,8 +261,11 @@ impl Cluster {
                     Output::Reply { token, response } => {
                         self.responses.insert(token, response);
                     }
-                    Output::Event(_) => {}
+                    Output::Event(event) => self.events.push((host, event)),
                 }
+            }
+            if inputs.is_empty() {
+                inputs.extend(applier.poll_damage().map(Input::Done));
             }
         }
     }

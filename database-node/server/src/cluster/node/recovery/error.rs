@@ -19,11 +19,12 @@ impl From<Error> for RequestError {
     fn from(error: Error) -> Self {
         let reason = error.to_string();
         Self(match error {
-            // A node with a full disk compacts its logs, which may be enough.
+            // A node with a full disk compacts its logs, which may be enough. A damaged replica is replaced.
             Error::Unavailable(_)
             | Error::UnknownOutcome(_)
             | Error::Closed
             | Error::Busy
+            | Error::Corrupt(_)
             | Error::DiskFull(_) => CallError::Unavailable(reason),
             _ => CallError::Refused(reason),
         })

@@ -12,6 +12,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use futures::future::{join_all, try_join_all};
 use pliantdb_cluster::meta::{MAX_SHARDS, ShardMap};
 use pliantdb_cluster::routing::Failure;
+use pliantdb_cluster::wire::repair::DamageLevel;
 use pliantdb_cluster::{Meta, Mode, NodeId};
 use pliantdb_core::{Error, GroupId, Subslot, Timestamp, shorten};
 use pliantdb_storage::StorageError;
@@ -76,7 +77,11 @@ pub(super) fn seal_page(key: Option<&BackupKey>, page: BlockPage) -> Result<Seal
 }
 
 /// The replicas of each shard in the order to try them, so that every node reads about as many shards.
-fn choose_readers(meta: &Meta, map: &ShardMap, is_reachable: impl Fn(NodeId) -> bool) -> Vec<Vec<NodeId>> {
+fn choose_readers(
+    meta: &Meta,
+    map: &ShardMap,
+    is_usable: impl Fn(NodeId, GroupId) -> bool,
+) -> Vec<Vec<NodeId>> {
     // A shard's leader sees the write latency, and yields to it. The leader of all databases is spared instead.
     let prefers_leader = meta.mode() == Mode::Quorum;
     let mut parts = BTreeMap::<NodeId, usize>::new();
@@ -90,7 +95,7 @@ fn choose_readers(meta: &Meta, map: &ShardMap, is_reachable: impl Fn(NodeId) -> 
             .collect();
         nodes.sort_by_cached_key(|node| {
             (
-                !is_reachable(*node),
+                !is_usable(*node, group),
                 parts.get(node).copied(),
                 (*node == record.leader) != prefers_leader,
             )
@@ -107,8 +112,11 @@ impl ClusterNode {
     pub(super) async fn open_export(&self, request: OpenExport) -> Handled<(Export, Vec<u8>)> {
         let source = self.source(request.database).await?;
         let key = self.open_key(request.key.as_ref()).await?;
-        let readers = choose_readers(&source.catalog.meta, &source.map, |node| {
-            node == self.router.node || self.router.peers.is_connected(node)
+        let damage = self.member().damage().await;
+        let readers = choose_readers(&source.catalog.meta, &source.map, |node, group| {
+            let mut damaged = damage.get(&node).into_iter().flat_map(|report| &report.replicas);
+            (node == self.router.node || self.router.peers.is_connected(node))
+                && !damaged.any(|(other, level)| *other == group && *level >= DamageLevel::Unreadable)
         });
         let shards = source.map.ranges().into_iter().zip(readers);
         let opened =
@@ -230,9 +238,14 @@ impl ClusterNode {
                 "slot is {slot}; choose a slot of one of the export's parts"
             ))
         })?;
-        let page = self
+        let page = match self
             .call_node(node, rpc::ReadExportPart { number, slot, after })
-            .await?;
+            .await
+        {
+            // The next export reads another replica.
+            Err(Failure::Rejected(Error::Corrupt(reason))) => return Err(CallError::Gone(reason).into()),
+            page => page?,
+        };
         let SealedPage { sealed, bytes, next } = page.ok_or_else(expired)?;
         Ok((ExportPage { next, bytes }, sealed))
     }

@@ -104,5 +104,6 @@ fn node(name: &str, leads: bool) -> NodeStatus {
         holds: 1,
         lag: Some(0),
         halted: Vec::new(),
+        damage: None,
     }
 }

@@ -93,7 +93,7 @@ pub(super) fn degraded(
 
 pub(super) fn node_failures(observed: &Observed) -> Option<String> {
     let halted = plan::cluster_status(&observed.nodes)
-        .map(members::halted)
+        .map(|status| [members::halted(status), members::damaged(status)].concat())
         .unwrap_or_default();
     let foreign = observed.nodes.iter().filter_map(|(node, node_report)| match node_report {
         NodeReport::ForeignCluster(cluster) => Some(format!(

@@ -157,6 +157,12 @@ pub fn halted(status: &ClusterStatus) -> Vec<String> {
         .collect()
 }
 
+/// Describes each node's damaged replicas.
+pub fn damaged(status: &ClusterStatus) -> Vec<String> {
+    let describe = |node: &NodeStatus| Some(format!("{}: {}", node.name, node.damage.as_ref()?));
+    status.nodes.iter().filter_map(describe).collect()
+}
+
 /// The pods whose role labels, which the Services select on, need changing, with the changes. Without a single leader,
 /// every pod gets both labels.
 pub fn mislabelled<'a>(

@@ -1,0 +1,92 @@
+//! The messages with which a node repairs its damaged replicas.
+
+use pliantdb_core::GroupId;
+use serde::{Deserialize, Serialize};
+
+use crate::ids::{Incarnation, ReplicaId};
+
+/// The order of variants and fields is the encoding.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RepairMessage {
+    /// The sender's damage, or its end. A damaged node repeats it to all others.
+    Damage(Option<DamageReport>),
+    /// Requests permission to discard the sender's replicas.
+    DiscardRequest {
+        round: u128,
+        /// The repair's first round. A verification counts only if it began during this repair.
+        repair: u128,
+        replicas: Vec<Needed>,
+    },
+    /// The requested groups of which the sender has a replica that it is not discarding.
+    DiscardResponse {
+        round: u128,
+        copies: Vec<(GroupId, PeerCopy)>,
+    },
+    /// Requests a snapshot for a discarded replica.
+    SnapshotRequest { needed: Needed, to: ReplicaId },
+    /// A snapshot that can be fetched like one that a leader has offered.
+    SnapshotOffer {
+        group: GroupId,
+        to: ReplicaId,
+        incarnation: Incarnation,
+        snapshot: u128,
+        /// The last entry that it contains.
+        index: u64,
+    },
+}
+
+/// The state that a replica needs for its rebuild.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Needed {
+    pub group: GroupId,
+    pub incarnation: Incarnation,
+    /// The replica's log starts after this entry, so the state must have applied it.
+    pub applied: u64,
+}
+
+/// What another node has of a group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PeerCopy {
+    /// It may be damaged, or too old.
+    Unverified,
+    /// Its node has read all of it, and the requester can be rebuilt from it.
+    Verified,
+}
+
+/// How badly a replica is damaged, in ascending order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum DamageLevel {
+    /// Its keys overlap a damaged file, but no read of it has failed.
+    Overlapping,
+    /// A read has failed.
+    Unreadable,
+    /// It cannot apply entries.
+    Stalled,
+    /// Its state is being discarded or fetched.
+    Rebuilding,
+}
+
+/// The damage of one node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DamageReport {
+    /// The first error.
+    pub reason: String,
+    pub phase: RepairPhase,
+    pub replicas: Vec<(GroupId, DamageLevel)>,
+}
+
+/// What a node's repair is waiting for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RepairPhase {
+    /// Some nodes do not know these messages yet.
+    AwaitsUpgrade,
+    /// Too few other replicas of this group are available.
+    AwaitsReplicas(GroupId),
+    /// No replica of this group is intact.
+    NoIntactCopy(GroupId),
+    /// This group's only replica seems intact, but shares a file with damaged data.
+    SoleCopy(GroupId),
+    /// Other nodes are verifying their replicas.
+    Verifying,
+    Rebuilding,
+}
