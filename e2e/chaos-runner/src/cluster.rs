@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use load::Failure;
-use pliantdb_testkit::cluster::{Join, MemberConfig, Mode, is_settled};
+use pliantdb_testkit::cluster::{Join, MemberConfig, Mode, is_settled, nodes};
 
 use crate::builds::Builds;
 use crate::nemesis::progress;
@@ -232,13 +232,15 @@ impl Cluster {
         Err(last.unwrap_or_else(|| "the cluster has no nodes".into()))
     }
 
-    /// Whether every node reports that no mode switch or membership change is in progress.
+    /// Whether every node reports that no mode switch, membership change or repair is in progress.
     #[must_use]
     pub fn is_settled(&self) -> bool {
         let is_settled = |node| {
             self.control(node, &self.builds.program)
                 .status()
-                .is_ok_and(|status| is_settled(&status))
+                .is_ok_and(|status| {
+                    is_settled(&status) && nodes(&status).all(|node| node["damage"].is_null())
+                })
         };
         self.nodes.len() == 1 || (0..self.nodes.len()).all(is_settled)
     }
@@ -303,6 +305,12 @@ impl Cluster {
                 self.launch(*node)?;
                 ended
             }
+            Fault::Corrupt { node, bit } => {
+                let (damaged, _) = self.node(*node)?;
+                let result = damaged.terminate().and_then(|()| damaged.disk.flip_bit(*bit));
+                self.launch(*node)?;
+                result
+            }
             // Admin requests may be rejected: the node may be down, or too few nodes may remain.
             Fault::Promote(node) => {
                 let name = Host::Node(*node).to_string();
@@ -349,7 +357,11 @@ impl Cluster {
             }
             Fault::Clock { node, .. } => self.node(*node)?.0.wall_clock.set_offset(0),
             Fault::Wipe(_) => self.rejoin_wiped(),
-            Fault::Restart { .. } | Fault::Promote(_) | Fault::Split | Fault::Merge => Ok(()),
+            Fault::Restart { .. }
+            | Fault::Corrupt { .. }
+            | Fault::Promote(_)
+            | Fault::Split
+            | Fault::Merge => Ok(()),
             Fault::Drain(node) => {
                 let name = Host::Node(*node).to_string();
                 self.on_any_node(|control| control.undrain(&name))

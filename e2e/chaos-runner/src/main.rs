@@ -54,8 +54,8 @@ struct Arguments {
     /// Number of reading and writing clients, spread over all protocols and nodes.
     #[arg(long, default_value_t = 6)]
     writers: u32,
-    /// Faults to inject: kill, stop, cut, slow, lossy, disk, clock, wipe, restart, and the admin operations promote,
-    /// switch, drain, split and merge. Defaults to all that a cluster of this size survives.
+    /// Faults to inject: kill, stop, cut, slow, lossy, disk, clock, wipe, restart, corrupt, and the admin operations promote,
+    /// switch, drain, split and merge. Defaults to all that a cluster of this size survives, except corrupt.
     #[arg(long, value_delimiter = ',', value_name = "KIND,…")]
     faults: Option<Vec<Kind>>,
     /// Perform rolling restarts instead of injecting faults. No operation may fail.
@@ -150,6 +150,8 @@ fn plan_config(arguments: &Arguments, seed: u64) -> PlanConfig {
     let nodes = 0..arguments.nodes;
     let all = || {
         let kinds = Kind::ALL.iter().map(|(_, kind)| *kind);
+        // A wipe could destroy the last intact replica.
+        let kinds = kinds.filter(|kind| *kind != Kind::Corrupt);
         let kinds = kinds.filter(|kind| arguments.nodes >= kind.min_nodes());
         // Quorum mode has no single leader to promote.
         let kinds = kinds.filter(|kind| arguments.mode == Mode::OneLeader || *kind != Kind::Promote);

@@ -59,11 +59,13 @@ pub enum Kind {
     Split,
     /// Lets the planner merge shards.
     Merge,
+    /// Flips a bit in a table file.
+    Corrupt,
 }
 
 impl Kind {
     /// All kinds, with their command-line names.
-    pub const ALL: [(&'static str, Self); 14] = [
+    pub const ALL: [(&'static str, Self); 15] = [
         ("kill", Self::Kill),
         ("stop", Self::Stop),
         ("cut", Self::Cut),
@@ -78,6 +80,7 @@ impl Kind {
         ("drain", Self::Drain),
         ("split", Self::Split),
         ("merge", Self::Merge),
+        ("corrupt", Self::Corrupt),
     ];
 
     /// The smallest cluster that supports this kind.
@@ -85,7 +88,7 @@ impl Kind {
     pub fn min_nodes(self) -> usize {
         match self {
             Self::Wipe | Self::Promote => 2,
-            Self::Switch | Self::Drain | Self::Split | Self::Merge => 3,
+            Self::Switch | Self::Drain | Self::Split | Self::Merge | Self::Corrupt => 3,
             _ => 1,
         }
     }
@@ -171,6 +174,13 @@ pub enum Fault {
     Split,
     /// Lowers the minimum number of shards. The merges follow, and may overlap later rounds.
     Merge,
+    /// SIGTERM, which flushes the state store, a flipped bit in one of its tables, and a restart.
+    Corrupt {
+        /// The node's index.
+        node: usize,
+        /// A random number that selects the bit.
+        bit: u64,
+    },
 }
 
 impl Fault {
@@ -188,7 +198,7 @@ impl Fault {
     pub fn node(&self) -> Option<usize> {
         match self {
             Self::Kill(node) | Self::Stop(node) | Self::Wipe(node) => Some(*node),
-            Self::Promote(node) | Self::Drain(node) => Some(*node),
+            Self::Promote(node) | Self::Drain(node) | Self::Corrupt { node, .. } => Some(*node),
             Self::Disk { node, .. } | Self::Clock { node, .. } | Self::Restart { node, .. } => Some(*node),
             Self::Cut(_)
             | Self::Slow { .. }
@@ -245,6 +255,7 @@ impl fmt::Display for Fault {
             Self::Drain(_) => write!(f, "drain {node}"),
             Self::Split => f.write_str("split"),
             Self::Merge => f.write_str("merge"),
+            Self::Corrupt { .. } => write!(f, "corrupt {node}"),
         }
     }
 }
@@ -519,10 +530,15 @@ fn step(rng: &mut Rng, kind: Kind, nodes: usize) -> Step {
         Kind::Drain => Fault::Drain(node),
         Kind::Split => Fault::Split,
         Kind::Merge => Fault::Merge,
+        // Damage can stay unnoticed. If only two nodes get it, every shard keeps an intact replica.
+        Kind::Corrupt => Fault::Corrupt {
+            node: node % 2,
+            bit: rng.next_u64(),
+        },
     };
     // Mix durations below and above the system's timeouts.
     let duration = match kind {
-        Kind::Restart => RESTART_DURATION,
+        Kind::Restart | Kind::Corrupt => RESTART_DURATION,
         Kind::Split | Kind::Merge => Duration::ZERO,
         Kind::Kill if rng.percent(40) => rng.millis(0, 300),
         _ if rng.percent(30) => rng.millis(300, 2000),
@@ -624,8 +640,8 @@ mod tests {
             }
         }
         assert_eq!(links.len(), 12, "{links:?}");
-        // Eight kinds on each of three nodes, three kinds on links, the switch, the split and the merge.
-        assert_eq!(seen.len(), 8 * 3 + 6, "{seen:?}");
+        // Eight kinds on each of three nodes, corruption on two, three kinds on links, the switch, the split and the merge.
+        assert_eq!(seen.len(), 8 * 3 + 2 + 6, "{seen:?}");
     }
 
     #[test]

@@ -76,6 +76,39 @@ impl Disk {
         Ok(used.trim().parse()?)
     }
 
+    /// Flips one bit in the state store's tables. `number` selects it.
+    ///
+    /// # Errors
+    /// If there is no table, or it cannot be changed.
+    pub fn flip_bit(&self, number: u64) -> Result<(), Failure> {
+        let list = |path: PathBuf| {
+            std::fs::read_dir(path)
+                .into_iter()
+                .flatten()
+                .flatten()
+                .map(|entry| entry.path())
+        };
+        // A repair can move the store to `state.1`.
+        let stores = list(self.data()).filter(|path| path.file_stem() == Some("state".as_ref()));
+        let files = stores.flat_map(list);
+        let mut tables: Vec<PathBuf> = files
+            .filter(|file| file.extension() == Some("sst".as_ref()))
+            .collect();
+        tables.sort_unstable();
+        let (table, bit) = (
+            usize::try_from(number >> 48)?,
+            usize::try_from(number & 0xffff_ffff)?,
+        );
+        let table = table
+            .checked_rem(tables.len())
+            .and_then(|index| tables.get(index));
+        let table = table.ok_or("the state store has no table")?;
+        let mut bytes = std::fs::read(table)?;
+        let at = (bit / 8) % bytes.len().max(1);
+        *bytes.get_mut(at).ok_or("the table is empty")? ^= 1 << (bit % 8);
+        Ok(std::fs::write(table, bytes)?)
+    }
+
     /// Deletes the data directory.
     ///
     /// # Errors
