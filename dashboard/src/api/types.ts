@@ -40,6 +40,7 @@ export interface NodeStatus {
   silentSeconds: number | null;
   lag: number | null;
   halted: { database: string | null; reason: string }[];
+  damage?: { databases: string[]; reason: string } | null;
 }
 
 export interface Shard {

@@ -19,6 +19,7 @@ export function nodeHealth(node: NodeStatus): Health {
   if (node.silentSeconds === null) return { tone: "neutral", label: "Unknown" };
   if (isUnreachable(node)) return { tone: "bad", label: `Unreachable for ${duration(node.silentSeconds)}` };
   if (node.halted.length) return { tone: "bad", label: `${count(node.halted.length, "replica")} halted` };
+  if (node.damage) return { tone: "bad", label: "Damaged data" };
   return node.state === "Draining" ? { tone: "warning", label: "Draining" } : { tone: "good", label: "Up" };
 }
 
@@ -41,6 +42,7 @@ export function clusterHealth({ status, shards }: Cluster): Health {
   if (leaderless) return { tone: "bad", label: `${count(leaderless, "shard")} without a leader` };
   if (status.diskFull) return { tone: "bad", label: "Disk full" };
   if (status.nodes.some((node) => node.halted.length)) return { tone: "bad", label: "Halted replicas" };
+  if (status.nodes.some((node) => node.damage)) return { tone: "bad", label: "Damaged data" };
   if (unreachable) return { tone: "warning", label: `${count(unreachable, "node")} unreachable` };
   return status.switch ? { tone: "info", label: "Switching" } : { tone: "good", label: "Healthy" };
 }

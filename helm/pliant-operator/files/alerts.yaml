@@ -233,6 +233,30 @@ groups:
           description: A flush or compaction failed on {{ $labels.pod }} of ${cluster} in the last hour.
           runbook_url: storage-errors.md
 
+      - alert: PliantDBDamageFound
+        expr: |
+          sum by (cluster_namespace, cluster_name, pod) (
+            pliantdb_cluster_damage_found_total{job="${podJob}"} > 0
+            and (
+              increase(pliantdb_cluster_damage_found_total{job="${podJob}"}[1h]) > 0
+              or pliantdb_uptime_seconds{job="${podJob}"} < 3600
+            )
+          )
+        labels: {severity: warning}
+        annotations:
+          summary: A node has found damaged data.
+          description: '{{ $labels.pod }} of ${cluster} found damaged data in the last hour. Its disk may be failing.'
+          runbook_url: storage-errors.md#damaged-data
+
+      - alert: PliantDBDamageNotRepaired
+        expr: max by (cluster_namespace, cluster_name, pod) (pliantdb_cluster_replicas_damaged{job="${podJob}"}) > 0
+        for: 30m
+        labels: {severity: critical}
+        annotations:
+          summary: Damaged data has not been repaired.
+          description: '{{ $labels.pod }} of ${cluster} has had damaged replicas for 30 minutes. The Degraded condition has the reason.'
+          runbook_url: storage-errors.md#damaged-data
+
       - alert: PliantDBCertificateExpiring
         expr: |
           min by (cluster_namespace, cluster_name) (pliantdb_cluster_certificate_expires_seconds{job="${podJob}"})

@@ -119,6 +119,19 @@
       pliantdb_cluster_replicas_halted: 1x14
   firing: {4m: [], 10m: [PliantDBReplicationLag a/db node=db-2, PliantDBReplicaHalted a/db pod=db-1]}
 
+- name: one node repairs its damage, and another cannot
+  targets:
+    - cluster: a/db
+      pod: db-0
+      pliantdb_cluster_damage_found_total: 0 1x39
+      pliantdb_cluster_replicas_damaged: 0 2x3 0x35
+    - cluster: a/db
+      pod: db-1
+      pliantdb_cluster_replicas_damaged: 1x40
+  firing:
+    20m: [PliantDBDamageFound a/db pod=db-0]
+    35m: [PliantDBDamageFound a/db pod=db-0, PliantDBDamageNotRepaired a/db pod=db-1]
+
 - name: events fire for an hour, including those before a process's first scrape
   targets:
     - cluster: a/running
