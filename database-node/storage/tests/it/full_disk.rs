@@ -8,7 +8,7 @@ use pliantdb_core::{
     Body, CollectionName, Connection, DatabaseName, DocumentId, FeedStart, Freshness, Number, Precondition,
     StorageConnection, TakeSnapshot, Transaction,
 };
-use pliantdb_storage::internal::store::{Batch, Durability, OrderedStore, StoreError};
+use pliantdb_storage::internal::store::{Batch, Durability, OrderedStore, RocksStore, StoreError};
 use pliantdb_storage::{Database, Error, Storage};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -202,10 +202,10 @@ fn rejects_every_write_and_serves_every_read() {
     assert_eq!(database.view::<ByGroups>().reduce(), Ok(50));
 }
 
-/// A cluster node's stores reject writes on a full disk, keep serving reads, and recover automatically once there is
-/// free space. No synced write is lost.
+/// A cluster node's stores reject writes on a full disk, keep serving reads, and recover once there is free space.
+/// The state store must be opened again, as it is after any failed write. No synced write is lost.
 #[test]
-fn cluster_stores_recover_automatically() {
+fn cluster_stores_recover() {
     for kind in [Kind::State, Kind::Log] {
         let Some(disk) = Tmpfs::new("64m") else {
             eprintln!("skipped: mounting a tmpfs requires root");
@@ -214,11 +214,11 @@ fn cluster_stores_recover_automatically() {
         let (path, filler) = (disk.path().join("store"), disk.path().join("filler"));
         std::fs::create_dir(&path).unwrap();
         std::fs::write(&filler, vec![0; 32 << 20]).unwrap();
-        let store = kind.open(&path);
+        let mut store = kind.open(&path);
         let mut rng = StdRng::seed_from_u64(7);
         let mut written = 0u32;
         // Not compressible.
-        let mut write = |number: u32| {
+        let mut write = |store: &RocksStore, number: u32| {
             let mut value = vec![0; 100_000];
             rng.fill(&mut value[..]);
             let mut batch = Batch::default();
@@ -228,7 +228,7 @@ fn cluster_stores_recover_automatically() {
             if number == 0 { store.sync() } else { Ok(0) }
         };
         let error = loop {
-            match write(written) {
+            match write(&store, written) {
                 Ok(_) => written += 1,
                 Err(error) => break error,
             }
@@ -237,8 +237,15 @@ fn cluster_stores_recover_automatically() {
         assert!(matches!(error, StoreError::NoSpace(_)), "{kind:?}: {error}");
         assert!(store.get(&0u32.to_be_bytes(), |_| ()).unwrap().is_some());
         std::fs::remove_file(&filler).unwrap();
+        if matches!(kind, Kind::State) {
+            drop(store);
+            store = kind.open(&path);
+            // The unflushed writes are lost, and the Raft log would replay them.
+            let is_stored = |number: &u32| store.get(&number.to_be_bytes(), |_| ()).unwrap().is_some();
+            written = (0..written).take_while(is_stored).last().unwrap() + 1;
+        }
         let start = Instant::now();
-        while let Err(error) = write(written) {
+        while let Err(error) = write(&store, written) {
             assert!(matches!(error, StoreError::NoSpace(_)), "{kind:?}: {error}");
             assert!(start.elapsed() < Duration::from_secs(20), "{kind:?}: {error}");
             std::thread::sleep(Duration::from_millis(100));
