@@ -73,6 +73,10 @@ impl<L: OrderedStore> Node<L> {
         let is_new = |report: &ReplicaReport| self.reporting.acked.get(&report.group) != Some(report);
         let replicas: Vec<ReplicaReport> = changed.chain(self.stateless()).filter(is_new).collect();
         self.reporting.changed = replicas.iter().map(|report| report.group).collect();
+        // If the acknowledgement is lost, and a rebuilt replica returns to its earlier state, that must be reported again.
+        for report in &replicas {
+            self.reporting.acked.remove(&report.group);
+        }
         if self.reporting.sent.len() >= MAX_UNACKED {
             self.reporting.sent.pop_first();
         }

@@ -25,3 +25,9 @@ fn damaged_replicas_are_repaired_and_lose_nothing() {
         "{files} files, {rebuilds} rebuilds"
     );
 }
+
+#[test]
+fn merge_follows_a_rebuild_whose_report_was_not_acknowledged() {
+    let report = run(&Scenario::damage(561), None, false);
+    assert!(report.violations.is_empty(), "{:#?}", report.violations);
+}
