@@ -80,8 +80,12 @@ impl Health {
             return;
         }
         let db = self.db.get().cloned().unwrap_or_default();
-        // RocksDB's own thread must not become the database's last owner.
-        thread::spawn(move || db.upgrade().inspect(|db| db.cancel_all_background_work(false)));
+        // RocksDB's own thread must not become the database's last owner, as it could by dropping this thread's result.
+        thread::spawn(move || {
+            if let Some(db) = db.upgrade() {
+                db.cancel_all_background_work(false);
+            }
+        });
     }
 }
 
