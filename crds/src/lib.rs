@@ -29,6 +29,7 @@ pub use backup_schedule::{
     ArchiveGap, BackupRetention, Continuous, PliantBackupSchedule, PliantBackupScheduleSpec,
     PliantBackupScheduleStatus, RecoverableRange, SCHEDULE_LABEL,
 };
+pub use cluster::integrity::{RepairSummary, ScrubSummary};
 pub use cluster::maintenance::{
     Apply, ApplyPolicy, Decision, Exclusion, Maintenance, MaintenanceWindow, OperationKind,
 };

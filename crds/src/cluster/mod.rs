@@ -1,5 +1,6 @@
 //! `PliantCluster`: a database cluster that the operator runs.
 
+pub(crate) mod integrity;
 pub(crate) mod maintenance;
 pub(crate) mod mode;
 pub(crate) mod node_features;

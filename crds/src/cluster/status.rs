@@ -7,7 +7,9 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{Mode, OperationKind, Quantity, RebalanceSummary, RestoreStatus, RolesStatus};
+use crate::{
+    Mode, OperationKind, Quantity, RebalanceSummary, RepairSummary, RestoreStatus, RolesStatus, ScrubSummary,
+};
 
 /// The observed state of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
@@ -67,6 +69,15 @@ pub struct PliantClusterStatus {
     /// The state of rebalancing, in Quorum mode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rebalance: Option<RebalanceSummary>,
+
+    /// The last scrub, which verifies the checksums of all replicas and compares their contents.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_scrub: Option<ScrubSummary>,
+
+    /// The last 16 repairs of damaged data, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["number"]))]
+    pub repairs: Vec<RepairSummary>,
 
     /// Operations that wait for a maintenance window or for approval. A rebalancing plan is listed until it ends.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -257,6 +257,26 @@ groups:
           description: '{{ $labels.pod }} of ${cluster} has had damaged replicas for 30 minutes. The Degraded condition has the reason.'
           runbook_url: storage-errors.md#damaged-data
 
+      - alert: PliantDBScrubFoundDamage
+        expr: min by (cluster_namespace, cluster_name) (pliantdb_cluster_scrub_replicas_unrepaired{job="${podJob}"}) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: A scrub could not repair every replica.
+          description: 'The last scrub of ${cluster} left {{ $value }} replicas damaged or in disagreement. status.lastScrub names them.'
+          runbook_url: storage-errors.md#scrubs
+
+      - alert: PliantDBScrubOverdue
+        expr: |
+          time() - max by (cluster_namespace, cluster_name) (pliantdb_cluster_scrub_finished_timestamp_seconds{job="${podJob}"} != 0)
+          > 35 * 86400
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: No scrub has finished for five weeks.
+          description: 'No scrub of ${cluster} has finished for five weeks, so damage to data that is not read stays unnoticed.'
+          runbook_url: storage-errors.md#scrubs
+
       - alert: PliantDBCertificateExpiring
         expr: |
           min by (cluster_namespace, cluster_name) (pliantdb_cluster_certificate_expires_seconds{job="${podJob}"})

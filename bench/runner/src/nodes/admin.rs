@@ -1,4 +1,4 @@
-//! The admin API of one node, for rebalancing and shards.
+//! The admin API of one node, for rebalancing, shards and scrubs.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -40,6 +40,27 @@ impl Admin {
         Ok(serde_json::from_slice(
             &self.request("GET", "/rebalance", None).await?,
         )?)
+    }
+
+    /// Starts a scrub, and waits until the status shows it.
+    pub async fn start_scrub(&self) -> Result<(), Failure> {
+        self.request("POST", "/scrub", None).await?;
+        while !self.is_scrubbing().await? {
+            sleep(BACKOFF).await;
+        }
+        Ok(())
+    }
+
+    pub async fn is_scrubbing(&self) -> Result<bool, Failure> {
+        let status: Value = serde_json::from_slice(&self.request("GET", "", None).await?)?;
+        Ok(status["integrity"]["runningScrub"].is_object())
+    }
+
+    pub async fn await_scrub(&self) -> Result<(), Failure> {
+        while self.is_scrubbing().await? {
+            sleep(BACKOFF).await;
+        }
+        Ok(())
     }
 
     /// Sets manual approval and, if given, the bandwidth in bytes per second.

@@ -23,6 +23,7 @@ mod profile;
 mod rebalance;
 pub mod regression;
 mod rounds;
+mod scrub;
 mod shards;
 mod switch;
 mod throughput;
@@ -37,6 +38,7 @@ const USAGE: &str = "usage: benchmarks nodes quorum PLIANT-NODE GO-PROGRAMS POST
      benchmarks nodes documents|scale-out PLIANT-NODE GO-PROGRAMS MONGOD, \
      benchmarks nodes application PLIANT-NODE GO-PROGRAMS [MONGOD], \
      benchmarks nodes standalone-backup|sharded-backup PLIANT-NODE GO-PROGRAMS [MONGOD MONGO-TOOLS], \
+     benchmarks nodes scrub PLIANT-NODE GO-PROGRAMS, \
      benchmarks nodes regression PLIANT-NODE BASELINE-NODE, \
      benchmarks nodes windows PLIANT-NODE KUBECTL, \
      or benchmarks nodes one-leader|failover|switch|spread PLIANT-NODE";
@@ -60,6 +62,7 @@ pub fn run(arguments: &[&str]) -> Result<(), Failure> {
         ("application", &[node, go, mongod]) => {
             shards::application::run(&runtime, node, go, Some(mongod), directory)
         }
+        ("scrub", [node, go]) => scrub::run(&runtime, node, go, directory),
         ("scale-out", [node, go, mongod]) => shards::scale_out::run(&runtime, node, go, mongod, directory),
         ("standalone-backup", [node, go, peer @ ..]) => {
             backup::run(&runtime, backup::Layout::Standalone, node, go, peer, directory)

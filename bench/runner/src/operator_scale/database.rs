@@ -62,6 +62,7 @@ impl Database {
                 health: None,
                 restoring: Vec::new(),
                 upgrade_pending: None,
+                integrity: Default::default(),
             })
     }
 }

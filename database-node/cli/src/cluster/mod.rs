@@ -5,6 +5,7 @@ mod join;
 mod placement;
 pub(crate) mod poller;
 mod rebalance;
+mod scrub;
 mod shards;
 mod status;
 
@@ -95,6 +96,12 @@ enum ClusterCommand {
         #[command(flatten)]
         admin: AdminArgs,
     },
+    /// Verify the checksums of all replicas, compare their contents, and repair what is damaged
+    #[command(
+        after_help = "The cluster does this by itself once a week. A scrub that is running starts again. The command fails if a \
+             replica could not be checked or repaired."
+    )]
+    Scrub(scrub::ScrubArgs),
     /// Show, approve and configure the moves that keep the nodes evenly loaded
     #[command(subcommand)]
     Rebalance(rebalance::RebalanceCommand),
@@ -211,6 +218,7 @@ pub fn run(args: &ClusterArgs, out: Output) -> Result<(), Failure> {
     match &args.command {
         ClusterCommand::Status { admin } => status::show(&admin.connect()?, out),
         ClusterCommand::Shards(args) => shards::run(args, out),
+        ClusterCommand::Scrub(args) => scrub::run(args, out),
         ClusterCommand::Join(args) => join::run(args, out),
         ClusterCommand::Rebalance(command) => rebalance::run(command, out),
         ClusterCommand::Placement(command) => placement::run(command, out),

@@ -117,6 +117,23 @@ fn summary(status: &ClusterStatus, full_disks: &[String]) -> String {
                 .map(|damage| format!("damage       {}: {damage}", node.name)),
         );
     }
+    let integrity = &status.integrity;
+    lines.extend(
+        integrity
+            .repairs
+            .last()
+            .map(|repair| format!("last repair  {repair}")),
+    );
+    if let Some(scrub) = &integrity.last_scrub {
+        let finished = scrub.finished.as_deref().unwrap_or_default();
+        lines.push(format!("last scrub   {finished}: {scrub}"));
+    }
+    lines.extend(
+        integrity
+            .running_scrub
+            .iter()
+            .map(|scrub| format!("scrubbing    {scrub}")),
+    );
     if !status.restoring.is_empty() {
         let names = Vec::from_iter(status.restoring.iter().map(ToString::to_string));
         lines.push(format!("restoring    {}", names.join(", ")));

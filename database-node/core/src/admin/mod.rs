@@ -14,12 +14,13 @@
 //! | `GET` | `…/lost-writes` (`?after=PLACE`) | | [`LostWrites`] |
 //! | `DELETE` | `…/lost-writes?until=PLACE` | | |
 //!
-//! [`rebalance`], [`placement`] and [`shards`] describe further routes.
+//! [`rebalance`], [`placement`], [`shards`] and [`integrity`] describe further routes.
 
 pub mod boundaries;
 pub mod damage;
 pub mod display;
 pub mod health;
+pub mod integrity;
 pub mod placement;
 pub mod rebalance;
 pub mod repack;
@@ -87,6 +88,9 @@ pub struct ClusterStatus {
     /// Why the responding node serves no clients, if it waits for the upgrade of other nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upgrade_pending: Option<String>,
+    /// The scrubs and repairs.
+    #[serde(default)]
+    pub integrity: integrity::Integrity,
 }
 
 impl ClusterStatus {

@@ -5,8 +5,11 @@ use std::fmt;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 use std::str::FromStr;
+use std::time::Duration;
 
+use pliantdb_cluster::node::Limits;
 use pliantdb_cluster_transport::socket::canonical;
+use pliantdb_core::units::parse_positive_duration;
 
 use super::{ConfigError, Inputs, invalid_value};
 
@@ -41,6 +44,8 @@ pub struct Clustering {
     pub cluster: String,
     /// The source of the certificate for traffic between nodes.
     pub certificate: NodeCertificate,
+    /// How often all replicas are scrubbed, while this node is the meta leader.
+    pub scrub_interval: Duration,
 }
 
 /// How a new node becomes a member of a cluster.
@@ -155,10 +160,18 @@ pub(super) fn check(inputs: &Inputs) -> Result<Option<Clustering>, ConfigError> 
         name: node_name(inputs.node_name.as_deref())?,
         attributes: attributes(inputs)?,
         cluster: cluster_name(inputs.cluster_name.as_deref())?,
+        scrub_interval: scrub_interval(inputs.scrub_interval.as_deref())?,
         listen,
         bootstrap_mode,
         certificate,
     }))
+}
+
+fn scrub_interval(given: Option<&str>) -> Result<Duration, ConfigError> {
+    given.map_or(Ok(Limits::default().scrub_interval), |text| {
+        parse_positive_duration(text)
+            .map_err(|_| invalid_value("scrubInterval", text, "use a duration such as 24h or 168h"))
+    })
 }
 
 fn bootstrap_mode(inputs: &Inputs, certificate: &NodeCertificate) -> Result<BootstrapMode, ConfigError> {
@@ -208,6 +221,7 @@ fn first_given(inputs: &Inputs) -> Option<&'static str> {
         ("nodeName", inputs.node_name.is_some()),
         ("nodeAttributes", inputs.node_attributes.is_some()),
         ("awaitBootstrap", inputs.await_bootstrap == Some(true)),
+        ("scrubInterval", inputs.scrub_interval.is_some()),
         ("clusterName", inputs.cluster_name.is_some()),
         ("nodesCertificateFile", inputs.nodes_certificate_file.is_some()),
         ("nodesKeyFile", inputs.nodes_key_file.is_some()),

@@ -149,6 +149,10 @@ pub struct Inputs {
     #[arg(long, env = "PLIANT_NODE_NAME", value_name = "NAME")]
     pub node_name: Option<String>,
 
+    /// How often the cluster verifies and compares all replicas. Give every node the same value [default: 168h]
+    #[arg(long, env = "PLIANT_SCRUB_INTERVAL", value_name = "DURATION")]
+    pub scrub_interval: Option<String>,
+
     /// An attribute of the node, such as zone=berlin-1; can be repeated [default: none]
     #[arg(
         long,
@@ -232,6 +236,7 @@ impl Inputs {
             snapshot_lifetime: self.snapshot_lifetime.or(other.snapshot_lifetime),
             nodes_listen: self.nodes_listen.or(other.nodes_listen),
             advertise: self.advertise.or(other.advertise),
+            scrub_interval: self.scrub_interval.or(other.scrub_interval),
             node_name: self.node_name.or(other.node_name),
             node_attributes: self.node_attributes.or(other.node_attributes),
             join: self.join.or(other.join),

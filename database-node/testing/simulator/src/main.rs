@@ -69,6 +69,7 @@ struct Totals {
     snapshots: u64,
     damaged_files: u64,
     rebuilds: u64,
+    scrubs: u64,
     quiescences: u64,
     faults_while_quiescent: u64,
     clock_faults: u64,
@@ -185,6 +186,7 @@ fn work(arguments: &Arguments, began: Instant, next: &AtomicU64, totals: &Mutex<
         totals.snapshots += report.snapshots;
         totals.damaged_files += report.damaged_files;
         totals.rebuilds += report.rebuilds;
+        totals.scrubs += report.scrubs;
         totals.quiescences += report.quiescences;
         totals.faults_while_quiescent += report.faults_while_quiescent;
         totals.clock_faults += report.clock_faults;
@@ -241,6 +243,7 @@ fn print_summary(totals: &Totals, elapsed: Duration) {
             "snapshots": totals.snapshots,
             "damaged_files": totals.damaged_files,
             "rebuilds": totals.rebuilds,
+            "scrubs": totals.scrubs,
             "naps": totals.quiescences,
             "faults_asleep": totals.faults_while_quiescent,
             "clocks_turned": totals.clock_faults,

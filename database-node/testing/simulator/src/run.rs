@@ -47,6 +47,8 @@ pub struct RunReport {
     pub damaged_files: u64,
     /// The number of damaged replicas that were rebuilt in place.
     pub rebuilds: u64,
+    /// The number of scrubs that finished.
+    pub scrubs: u64,
     /// How often a group quiesced.
     pub quiescences: u64,
     /// The number of faults injected while a group was quiescent.
@@ -196,6 +198,7 @@ impl Run {
         let mut world = World::new(scenario.seed, scenario.nodes, scenario.drift_ppm);
         world.is_verbose = is_verbose;
         world.repack_step_bytes = scenario.repack_step_bytes;
+        world.scrubs = scenario.scrubs;
         // The repack must outlast the restart.
         world.send_rate = scenario.restarts_during_repacks.then_some(10_000);
         world.max_apply_version = match scenario.version {
@@ -282,6 +285,10 @@ impl Run {
                 .iter()
                 .filter(|emitted| matches!(emitted.event, Event::Rebuilt(_)))
                 .count() as u64,
+            scrubs: self
+                .meta()
+                .and_then(|meta| Some(meta.integrity().last_scrub.as_ref()?.number))
+                .unwrap_or(0),
             quiescences: self.quiescences.all,
             faults_while_quiescent: self.faults_while_quiescent,
             clock_faults: self.faults.clock_faults,

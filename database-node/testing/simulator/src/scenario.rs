@@ -73,6 +73,8 @@ pub struct Scenario {
     pub restarts_during_repacks: bool,
     /// Whether files of the state stores get damaged.
     pub has_damage: bool,
+    /// Whether one scrub follows another.
+    pub scrubs: bool,
 }
 
 impl Scenario {
@@ -111,6 +113,7 @@ impl Scenario {
             has_lagging_donor: false,
             restarts_during_repacks: false,
             has_damage: false,
+            scrubs: seed % 4 == 1,
         };
         // A move needs a node that has no replica.
         if nodes > 3 && scenario.version != Version::HeldBack && rng.random_bool(0.65) {

@@ -132,6 +132,20 @@
     20m: [PliantDBDamageFound a/db pod=db-0]
     35m: [PliantDBDamageFound a/db pod=db-0, PliantDBDamageNotRepaired a/db pod=db-1]
 
+- name: a scrub leaves two replicas in disagreement, and another cluster has no recent scrub
+  targets:
+    - cluster: a/db
+      pod: db-0
+      pliantdb_cluster_scrub_replicas_unrepaired: 2x70
+      pliantdb_cluster_scrub_finished_timestamp_seconds: 0x70
+    - cluster: a/old
+      pod: db-0
+      pliantdb_cluster_scrub_replicas_unrepaired: 0x70
+      pliantdb_cluster_scrub_finished_timestamp_seconds: -3024060x70
+  firing:
+    10m: [PliantDBScrubFoundDamage a/db]
+    65m: [PliantDBScrubFoundDamage a/db, PliantDBScrubOverdue a/old]
+
 - name: events fire for an hour, including those before a process's first scrape
   targets:
     - cluster: a/running

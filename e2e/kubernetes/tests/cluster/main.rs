@@ -9,6 +9,7 @@ mod cert_manager;
 mod certificates;
 mod control_plane;
 mod custom_image;
+mod damage;
 mod disruptions;
 mod drift;
 mod explain;

@@ -2589,6 +2589,43 @@ spec:
                 description: The image that the nodes run, or will run after their next restart.
                 nullable: true
                 type: string
+              lastScrub:
+                description: >-
+                  The last scrub, which verifies the checksums of all replicas and compares their
+                  contents.
+                nullable: true
+                properties:
+                  faultyReplicas:
+                    description: The number of replicas that were damaged, or differed from the others.
+                    format: int32
+                    type: integer
+                  finished:
+                    description: When it finished.
+                    format: date-time
+                    type: string
+                  message:
+                    description: What it checked, found and repaired.
+                    type: string
+                  number:
+                    description: Counts from 1.
+                    format: int64
+                    type: integer
+                  uncheckedReplicas:
+                    description: The number of replicas that were unavailable.
+                    format: int32
+                    type: integer
+                  unrepairedReplicas:
+                    description: The number of those that it could not repair.
+                    format: int32
+                    type: integer
+                required:
+                - faultyReplicas
+                - finished
+                - message
+                - number
+                - uncheckedReplicas
+                - unrepairedReplicas
+                type: object
               lastWindow:
                 description: The most recently closed maintenance window.
                 nullable: true
@@ -2970,6 +3007,30 @@ spec:
                 - message
                 - state
                 type: object
+              repairs:
+                description: The last 16 repairs of damaged data, oldest first.
+                items:
+                  description: A node has rebuilt its damaged replicas from other nodes.
+                  properties:
+                    message:
+                      description: What it found and rebuilt, and when.
+                      type: string
+                    node:
+                      description: The node that had the damage.
+                      type: string
+                    number:
+                      description: Counts from 1.
+                      format: int64
+                      type: integer
+                  required:
+                  - message
+                  - node
+                  - number
+                  type: object
+                type: array
+                x-kubernetes-list-map-keys:
+                - number
+                x-kubernetes-list-type: map
               restore:
                 description: The progress or result of spec.bootstrap.
                 nullable: true

@@ -65,8 +65,8 @@ fn changes(before: &[Condition], now: &[Condition]) -> Vec<Event> {
         .collect()
 }
 
-/// Events that the operator does not cause: windows opening and closing, and forced failovers.
-fn status_events(before: &PliantClusterStatus, now: &PliantClusterStatus) -> Vec<Event> {
+/// Events that the operator does not cause: windows opening and closing, forced failovers, repairs and scrubs.
+pub(crate) fn status_events(before: &PliantClusterStatus, now: &PliantClusterStatus) -> Vec<Event> {
     let mut events = Vec::new();
     if let Some(window) = now
         .last_window
@@ -110,7 +110,28 @@ fn status_events(before: &PliantClusterStatus, now: &PliantClusterStatus) -> Vec
         );
         events.push(event(EventType::Warning, "LossyFailover", "Failover", &note));
     }
+    events.extend(integrity_events(before, now));
     events
+}
+
+fn integrity_events(before: &PliantClusterStatus, now: &PliantClusterStatus) -> impl Iterator<Item = Event> {
+    let known = before.repairs.last().map(|repair| repair.number);
+    let repairs = now
+        .repairs
+        .iter()
+        .filter(move |repair| Some(repair.number) > known);
+    let repairs =
+        repairs.map(|repair| event(EventType::Warning, "DamageRepaired", "Repair", &repair.message));
+    let known = before.last_scrub.as_ref().map(|scrub| scrub.number);
+    let scrub = now.last_scrub.as_ref().filter(|scrub| Some(scrub.number) > known);
+    repairs.chain(scrub.map(|scrub| {
+        let (type_, reason) = match (scrub.faulty_replicas, scrub.unchecked_replicas) {
+            (0, 0) => (EventType::Normal, "ScrubFinished"),
+            (0, _) => (EventType::Warning, "ScrubIncomplete"),
+            _ => (EventType::Warning, "ScrubFoundDamage"),
+        };
+        event(type_, reason, "Scrub", &format!("the scrub {}", scrub.message))
+    }))
 }
 
 /// The event for a changed condition, or `None` if another condition's event covers the change.

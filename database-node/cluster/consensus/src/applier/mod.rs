@@ -5,6 +5,7 @@
 //! store on another thread, and then calls [`Applier::finish`].
 
 mod damage;
+mod scrubs;
 mod snapshots;
 mod task;
 
@@ -16,12 +17,13 @@ use pliantdb_core::{Error, GroupId, Request, Response};
 use pliantdb_storage::StorageError;
 use pliantdb_storage::internal::group::{
     Assessment, GroupSnapshot, GroupState, Handover, HandoverCommand, Installation, LogEntry, Position,
-    Receiver, Released, Shard, Staged, clean_up, hand_over, install, is_installing, released_to,
+    Receiver, Released, Scrub, Shard, Staged, clean_up, hand_over, install, is_installing, released_to,
 };
 use pliantdb_storage::internal::shard::Entry;
 use pliantdb_storage::internal::store::{OrderedStore, StoreError};
 
 use damage::DamageTracker;
+pub use scrubs::ScrubTask;
 pub use task::{ChunkRequest, Task, TaskResult};
 
 use crate::ids::EntryId;
@@ -106,6 +108,8 @@ impl<S: OrderedStore> StateObserver<S> for Box<dyn StateObserver<S>> {
     }
 }
 
+type SharedScrub<S> = Arc<Mutex<Scrub<S>>>;
+
 /// Runs tasks against the state machines of a node's shards.
 pub struct Applier<S: OrderedStore> {
     store: Arc<S>,
@@ -118,6 +122,8 @@ pub struct Applier<S: OrderedStore> {
     installing: BTreeMap<GroupId, Arc<Mutex<Option<Installation>>>>,
     /// The latest outgoing snapshot of each group, until it is released.
     snapshots: BTreeMap<GroupId, (u128, Arc<GroupSnapshot<S>>)>,
+    /// The scrubs in progress, by group and check id.
+    scrubs: BTreeMap<(GroupId, u64), SharedScrub<S>>,
     damage: DamageTracker,
     /// This node's clock skew, for [`SeededBug::ApplyWithWallClock`].
     #[cfg(feature = "mistakes")]
@@ -190,6 +196,7 @@ impl<S: OrderedStore> Applier<S> {
             receivers: BTreeMap::new(),
             installing: BTreeMap::new(),
             snapshots: BTreeMap::new(),
+            scrubs: BTreeMap::new(),
             damage,
             #[cfg(feature = "mistakes")]
             skew_ms: 0,
@@ -261,6 +268,7 @@ impl<S: OrderedStore> Applier<S> {
             Task::Discard { group } => return self.discard(group),
             Task::Destroy { group } => return self.destroy(group),
             Task::Verify { group, from, bytes } => return self.verify(group, from, bytes),
+            Task::Scrub { group, check, task } => return self.scrub(group, check, task),
             Task::Flush => return self.flush(),
         };
         Started::Finished(done)
@@ -339,6 +347,7 @@ impl<S: OrderedStore> Applier<S> {
             self.observer.closing(group);
         }
         self.states.remove(&group);
+        self.scrubs.retain(|(other, _), _| *other != group);
     }
 
     fn apply(&mut self, group: GroupId, entries: &[Entry]) -> TaskResult {

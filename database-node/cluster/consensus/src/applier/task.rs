@@ -6,11 +6,12 @@ use std::sync::Arc;
 use pliantdb_core::{Error, GroupId, Request, Response};
 use pliantdb_storage::StorageError;
 use pliantdb_storage::internal::group::{
-    Assessment, Chunk, HandoverCommand, LogEntry, Position, Released, Shard, Staged,
+    Assessment, Chunk, HandoverCommand, LogEntry, Position, Released, ScrubSlice, Shard, Staged,
 };
 use pliantdb_storage::internal::shard::{Entry, EntryResult, SegmentStatus};
 use pliantdb_storage::internal::store::Verified;
 
+use super::ScrubTask;
 use crate::ids::{EntryId, NodeId};
 
 /// A unit of work for the [`super::Applier`].
@@ -87,6 +88,12 @@ pub enum Task {
         /// The approximate size of the part.
         bytes: usize,
     },
+    /// A step in one check of a scrub.
+    Scrub {
+        group: GroupId,
+        check: u64,
+        task: ScrubTask,
+    },
     /// Makes all applied entries durable.
     Flush,
 }
@@ -126,6 +133,7 @@ impl Task {
             | Self::Discard { group }
             | Self::Abandon { group }
             | Self::Verify { group, .. }
+            | Self::Scrub { group, .. }
             | Self::Destroy { group } => Some(*group),
             Self::Flush => None,
         }
@@ -207,6 +215,12 @@ pub enum TaskResult {
         group: GroupId,
         /// `None` if that failed.
         verified: Option<Verified>,
+    },
+    /// A check has begun, or has read a slice.
+    Scrubbed {
+        group: GroupId,
+        check: u64,
+        slice: Result<ScrubSlice, StorageError>,
     },
     /// The store's damage may have changed ([`super::Applier::poll_damage`]).
     Assessed(Option<Assessment>),

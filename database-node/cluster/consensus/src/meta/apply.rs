@@ -90,6 +90,8 @@ impl Meta {
             }
             MetaCommand::Reshard(command) => self.apply_reshard(command, index).map(|()| MetaOutcome::Done),
             MetaCommand::Restore(command) => self.apply_restore(command).map(|()| MetaOutcome::Done),
+            // It changes no desired state.
+            MetaCommand::Integrity(command) => return self.apply_integrity(command),
             MetaCommand::ArmFailover { as_of } => {
                 if self.unarmed_since == Some(*as_of) && self.switch.is_none() {
                     self.unarmed_since = None;

@@ -6,7 +6,7 @@ use pliantdb_core::access::AccountsChange;
 use pliantdb_core::{DatabaseName, GroupId, Rejection, SlotCount};
 use serde::{Deserialize, Serialize};
 
-use super::{Failover, Layout, Mode, RebalanceCommand, ReshardCommand, RestoreCommand};
+use super::{Failover, IntegrityCommand, Layout, Mode, RebalanceCommand, ReshardCommand, RestoreCommand};
 use crate::ids::{EntryId, Epoch, NodeId, ReplicaId};
 
 /// A change to the meta group's state. Add new variants at the end: their order is the encoding.
@@ -105,6 +105,8 @@ pub enum MetaCommand {
     EnterDefaultMode,
     /// Records that the administrator chooses the mode from now on. From apply version 12.
     OverrideDefaultMode,
+    /// Starts a scrub, or records one or a repair. From apply version 12.
+    Integrity(IntegrityCommand),
 }
 
 /// The parameters of a forced failover.
@@ -162,6 +164,8 @@ pub enum MetaOutcome {
     Group(GroupId),
     /// The id of the switch that started.
     Switch(Epoch),
+    /// The number of the scrub that started.
+    Scrub(u64),
 }
 
 /// Why a command was rejected. A rejected command changes nothing.

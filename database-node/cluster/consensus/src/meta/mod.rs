@@ -11,6 +11,7 @@ mod command;
 mod default_mode;
 mod desired_state;
 mod filters;
+mod integrity;
 mod placement;
 mod rebalancing;
 mod recovery;
@@ -31,6 +32,7 @@ use serde::{Deserialize, Serialize};
 
 pub use admission::{ALLOWS_UNENCRYPTED, AUTHENTICATES, JOIN_REFUSED};
 pub use command::{Consent, Force, MetaCommand, MetaOutcome, MetaRejection};
+pub use integrity::{Finding, Integrity, IntegrityCommand, Repair, Scrub, ShardCheck, Verdict};
 pub use placement::{MACHINE, Policy, Rule, ZONE};
 pub use rebalancing::{
     KERNEL, MANAGED, Move, MoveEnd, MoveLimits, MoveRates, Permit, Plan, PlanEnd, PlannedNode,
@@ -82,6 +84,8 @@ pub struct Meta {
     /// Likewise, from apply version 12.
     #[serde(skip)]
     has_default_mode: bool,
+    #[serde(skip)]
+    integrity: Integrity,
 }
 
 /// The replication mode, which determines when a write is acknowledged.
@@ -228,6 +232,7 @@ impl Meta {
             resharding: Resharding::default(),
             recovery: Recovery::default(),
             has_default_mode: false,
+            integrity: Integrity::default(),
         };
         meta.add_group(META, None);
         meta

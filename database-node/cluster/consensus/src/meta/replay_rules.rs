@@ -6,6 +6,7 @@
 
 use pliantdb_core::{SEGMENTS_VERSION, SlotCount};
 
+use super::integrity::INTEGRITY_VERSION;
 use super::shards::MAX_WHOLE_SHARDS;
 use super::{
     MAX_SHARDED_SLOTS, MAX_SHARDS, Meta, MetaCommand, MetaRejection, ReshardCommand, RestoreCommand,
@@ -64,7 +65,10 @@ impl Meta {
     }
 
     /// Rejects a command that the cluster's apply version does not have yet.
-    pub(super) fn check_version(&self, command: &MetaCommand) -> Result<(), MetaRejection> {
+    ///
+    /// # Errors
+    /// [`MetaRejection::Invalid`], which names the nodes that are behind.
+    pub fn check_version(&self, command: &MetaCommand) -> Result<(), MetaRejection> {
         let version = match command {
             MetaCommand::CreateShardedDatabase { layout, .. }
                 if layout.shards() > self.most_shards(layout.slots()) =>
@@ -76,6 +80,7 @@ impl Meta {
             MetaCommand::Restore(_) => RECOVERY_VERSION,
             MetaCommand::CreateShardedDatabase { .. } | MetaCommand::Reshard(_) => SHARDING_VERSION,
             MetaCommand::Rebalance(_) => REBALANCING_VERSION,
+            MetaCommand::Integrity(_) => INTEGRITY_VERSION,
             _ => return Ok(()),
         };
         if self.apply_version >= version {

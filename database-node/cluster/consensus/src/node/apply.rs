@@ -246,7 +246,7 @@ impl<L: OrderedStore> Node<L> {
                 }
             }
             match &payload {
-                None | Some(Payload::Handover(_)) => {}
+                None | Some(Payload::Handover(_) | Payload::Check(_)) => {}
                 Some(Payload::Command(bytes)) => {
                     dispatched_bytes += bytes.len() as u64;
                     match postcard::from_bytes(bytes) {
@@ -284,6 +284,10 @@ impl<L: OrderedStore> Node<L> {
                 );
             } else {
                 entries.push(Entry { log, shard_command });
+                if let Some(Payload::Check(check)) = payload {
+                    self.dispatch_entries(id, std::mem::take(&mut entries));
+                    self.begin_check(now, id, check, at.index);
+                }
             }
         }
         self.apply

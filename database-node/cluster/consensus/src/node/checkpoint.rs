@@ -18,7 +18,7 @@ use crate::meta::{Meta, Resharding};
 /// Under apply version 1 it is encoded as its three fields. From version 2,
 /// the state of rebalancing follows, from version 3 that of resharding, from version 7 each `maxShards`, from
 /// version 8 the suspended moves, from version 10 the restores, from version 11 the groups that started packed, and
-/// from version 12 whether the mode is the default.
+/// from version 12 whether the mode is the default, and the scrubs and repairs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Checkpoint {
     pub(crate) at: EntryId,
@@ -31,7 +31,7 @@ impl Checkpoint {
     /// The version of its log record, which follows the apply version. An older build refuses the record instead of
     /// dropping the placement rules (version 2), taking one shard for a whole database (version 3), or breaking the promises
     /// of other leaders (version 4, from apply version 6). Version 5 adds `maxShards`, version 6 suspended moves,
-    /// version 7 restores, version 8 segments, and version 9 the default mode.
+    /// version 7 restores, version 8 segments, and version 9 the default mode and the scrubs.
     pub(crate) fn record_version(&self) -> u8 {
         self.states() + u8::from(self.meta.has_promises())
     }
@@ -81,7 +81,7 @@ impl Serialize for Checkpoint {
             fields.serialize_element(&self.meta.resharding().initially_packed)?;
         }
         if self.meta.supports_default_mode() {
-            fields.serialize_element(&self.meta.has_default_mode())?;
+            fields.serialize_element(&(self.meta.has_default_mode(), self.meta.integrity()))?;
         }
         fields.end()
     }
@@ -131,11 +131,9 @@ impl<'de> Visitor<'de> for CheckpointVisitor {
             );
         }
         if meta.supports_default_mode() {
-            meta.set_default_mode(
-                fields
-                    .next_element()?
-                    .ok_or_else(|| missing("has_default_mode"))?,
-            );
+            let (has_default_mode, integrity) = fields.next_element()?.ok_or_else(|| missing("integrity"))?;
+            meta.set_default_mode(has_default_mode);
+            meta.set_integrity(integrity);
         }
         let meta = Arc::new(meta);
         Ok(Checkpoint { at, config, meta })

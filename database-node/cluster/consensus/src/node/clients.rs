@@ -637,6 +637,7 @@ impl<L: OrderedStore> Node<L> {
                 | MetaCommand::ArmFailover { .. }
         ) || matches!(&command, MetaCommand::Rebalance(command) if command.is_internal())
             || matches!(&command, MetaCommand::Reshard(command) if command.is_internal())
+            || matches!(&command, MetaCommand::Integrity(command) if command.is_internal())
         {
             let reason = "this command is internal to the cluster and cannot be requested".to_owned();
             return self.refuse(token, Refusal::Invalid(reason));
@@ -649,6 +650,10 @@ impl<L: OrderedStore> Node<L> {
                 .meta()
                 .filter(|meta| !meta.supports_default_mode())
                 .map(|_| "the default mode needs apply version 12".to_owned()),
+            MetaCommand::Integrity(_) => self
+                .meta()
+                .and_then(|meta| meta.check_version(&command).err())
+                .map(|rejection| rejection.to_string()),
             MetaCommand::Reshard(ReshardCommand::Split { ref database, at }) => {
                 self.split_obstacle(now, database, at)
             }

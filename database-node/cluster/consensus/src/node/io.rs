@@ -52,6 +52,8 @@ pub struct Limits {
     pub repack_step_bytes: u32,
     /// The approximate bytes that a repack collects in table files before it ingests them, for every four outputs.
     pub repack_run_bytes: u32,
+    /// The time from the start of one scrub to that of the next.
+    pub scrub_interval: Duration,
     /// The node announces no higher apply version than this, which keeps a rollback possible. If the cluster's version
     /// has already risen, the node still applies it.
     pub max_apply_version: u16,
@@ -70,6 +72,7 @@ impl Default for Limits {
             chunk_bytes: 256 << 10,
             repack_step_bytes: pliantdb_storage::internal::shard::STEP_BYTES,
             repack_run_bytes: 32 << 20,
+            scrub_interval: Duration::from_secs(7 * 24 * 3600),
             max_apply_version: u16::MAX,
             writes_old_versions: false,
         }

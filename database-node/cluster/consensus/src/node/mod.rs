@@ -12,7 +12,7 @@
 //! - `promises`: starts a leader's clock, and closes timestamps for readers
 //! - `snapshots`: snapshot transfers; `throttle`: their rate limit
 //! - `handover`: passes slots between groups, for splits and merges; `repack`: rewrites a shard's segments
-//! - `repair`: rebuilds the replicas whose state is damaged
+//! - `repair`: checks the replicas, and rebuilds those whose state is damaged
 //! - `checkpoint`: the stored form of the meta state
 //! - `usage`: sizes and free space, for the planner
 //! - `reports`: status reports to the supervisor; `supervisor`: the meta leader's reconcile loop

@@ -25,6 +25,11 @@ const FULL_RATE: f64 = (256 << 20) as f64;
 /// Yielding slows a transfer that no plan has asked for, such as a repair, to no less than this many bytes per second.
 const REPAIR_FLOOR: u64 = 16 << 20;
 
+/// A scrub reads at this part of the calibrated rate, because nothing waits for it.
+const SCRUB_SHARE: f64 = 0.5;
+/// Its rate on a node whose shards are all too small for a calibration.
+const UNCALIBRATED_SCRUB_RATE: f64 = (64 << 20) as f64;
+
 /// A token bucket of bytes.
 #[derive(Default)]
 pub(super) struct Bucket {
@@ -147,6 +152,7 @@ impl<L: OrderedStore> Node<L> {
             .is_some()
             || self.is_repacking()
             || self.is_verifying()
+            || self.is_scrubbing()
             || self
                 .meta()
                 .is_some_and(|meta| !meta.rebalancing().moves.is_empty())
@@ -206,6 +212,19 @@ impl<L: OrderedStore> Node<L> {
             self.calibrated_rate() * self.sending_shares()[0],
             self.snapshots.outgoing(),
         )
+    }
+
+    /// All nodes of a machine may scrub at once.
+    pub(super) fn scrub_rate(&self) -> u64 {
+        let calibrated = self.usage.measured().send_rate;
+        let rate = calibrated.map_or(UNCALIBRATED_SCRUB_RATE, |rate| rate as f64 * SCRUB_SHARE);
+        let sharing = self.meta().zip(self.id()).map_or(1, |(meta, node)| {
+            let nodes = meta.nodes().keys();
+            nodes
+                .filter(|other| meta.kernel(**other) == meta.kernel(node))
+                .count()
+        });
+        ((rate * (1.0 - self.throttle.yielded) / sharing.max(1) as f64) as u64).max(1)
     }
 
     /// Every replica does the work of a repack, so a group gets its share of the machine that repacks the most replicas.

@@ -27,6 +27,8 @@ pub enum Payload {
     ShardCommand(#[serde(with = "serde_bytes")] Vec<u8>),
     /// Releases or adopts slots, from apply version 3.
     Handover(HandoverCommand),
+    /// Changes nothing. Each replica takes its snapshot for this check of a scrub here. From apply version 12.
+    Check(u64),
 }
 
 /// A log entry that cannot be decoded.

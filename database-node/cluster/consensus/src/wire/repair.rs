@@ -1,9 +1,11 @@
-//! The messages with which a node repairs its damaged replicas.
+//! The messages with which nodes scrub their replicas, and repair the damaged ones.
 
 use pliantdb_core::GroupId;
+use pliantdb_storage::internal::group::Digest;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{Incarnation, ReplicaId};
+use crate::meta::Repair;
 
 /// The order of variants and fields is the encoding.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,6 +35,40 @@ pub enum RepairMessage {
         /// The last entry that it contains.
         index: u64,
     },
+    /// Asks the meta leader to record a repair that has ended.
+    Repaired(Repair),
+    /// The supervisor polls a replica for one check of a scrub.
+    CheckRequest(CheckRequest),
+    CheckResponse {
+        group: GroupId,
+        check: u64,
+        state: CheckState,
+    },
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CheckRequest {
+    pub group: GroupId,
+    /// A random id.
+    pub check: u64,
+    /// Whether a majority of the replicas has another digest, so that this one must be rebuilt.
+    pub differs: bool,
+}
+
+/// A replica's progress in a check.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CheckState {
+    /// It has not applied the check's log entry yet.
+    Waiting,
+    Reading,
+    /// Its files are intact, and it had these contents at this log position.
+    Passed {
+        at: (Incarnation, u64),
+        digest: Digest,
+    },
+    Damaged,
+    /// It has no data, or its disk is nearly full.
+    Skipped,
 }
 
 /// The state that a replica needs for its rebuild.

@@ -13,7 +13,7 @@ use pliantdb_cluster_transport::TokenError;
 use pliantdb_core::admin;
 use pliantdb_core::units::parse_positive_duration;
 
-use super::{Cluster, status};
+use super::{Cluster, integrity, status};
 
 const DEFAULT_TOKEN_LIFETIME: Duration = Duration::from_secs(60 * 60);
 
@@ -55,9 +55,10 @@ impl Cluster {
     pub(crate) async fn status(&self) -> AdminResult<admin::ClusterStatus> {
         let status = self.member.status().await;
         let status = status.map_err(|error| AdminError::Unavailable(error.to_string()))?;
-        let pending = self.member.meta().and_then(|meta| meta.check_upgraded().err());
+        let meta = self.meta()?;
         Ok(admin::ClusterStatus {
-            upgrade_pending: pending.map(|pending| pending.to_string()),
+            upgrade_pending: meta.check_upgraded().err().map(|pending| pending.to_string()),
+            integrity: integrity::status(&meta),
             restoring: self.restoring(),
             ..status::to_admin_status(status, self.member.disk_space().is_full())
         })
@@ -344,13 +345,13 @@ impl Cluster {
             MetaOutcome::Switch(id) => Ok(admin::StartedSwitch {
                 switch: Some(id.get()),
             }),
-            MetaOutcome::Done | MetaOutcome::Node(_) | MetaOutcome::Group(_) => {
+            MetaOutcome::Done | MetaOutcome::Node(_) | MetaOutcome::Group(_) | MetaOutcome::Scrub(_) => {
                 Ok(admin::StartedSwitch { switch: None })
             }
         }
     }
 
-    async fn change(&self, command: MetaCommand) -> AdminResult<MetaOutcome> {
+    pub(super) async fn change(&self, command: MetaCommand) -> AdminResult<MetaOutcome> {
         let meta = self.meta_for(&command)?;
         let changed = self.member.change(command).await;
         changed.map_err(|error| from_change(error, &meta))

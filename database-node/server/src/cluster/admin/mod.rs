@@ -3,6 +3,7 @@
 mod bootstrap_guard;
 mod changes;
 mod default_mode;
+mod integrity;
 mod join_token;
 mod leader_transfer;
 mod lost_writes;
@@ -206,6 +207,7 @@ impl Cluster {
             timing: Timing::default(),
             limits: Limits {
                 max_apply_version: member_options.max_apply_version.unwrap_or(u16::MAX),
+                scrub_interval: clustering.scrub_interval,
                 ..Limits::default()
             },
         };
@@ -358,6 +360,7 @@ mod tests {
     #[test]
     fn attributes_advertise_client_endpoints() {
         let clustering = Clustering {
+            scrub_interval: Limits::default().scrub_interval,
             listen: "0.0.0.0:6482".parse().unwrap(),
             advertise: "db-1".parse().unwrap(),
             name: "one".to_owned(),

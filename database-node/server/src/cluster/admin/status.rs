@@ -134,6 +134,7 @@ pub(super) fn to_admin_status(status: Status, disk_full: bool) -> admin::Cluster
         health: status.health,
         restoring: Vec::new(),
         upgrade_pending: None,
+        integrity: Default::default(),
     }
 }
 

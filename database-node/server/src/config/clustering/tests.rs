@@ -14,6 +14,7 @@ fn standalone_unless_nodes_listen_is_set() {
     assert_eq!(
         clustering("nodesListen: 10.0.0.1\nnodeName: a"),
         Clustering {
+            scrub_interval: Duration::from_secs(168 * 3600),
             listen: "10.0.0.1:6482".parse().unwrap(),
             advertise: "10.0.0.1".parse().unwrap(),
             name: "a".to_owned(),
@@ -81,6 +82,11 @@ fn errors_name_the_setting_and_the_fix() {
     for (file, parts) in [
         ("join: [a:1]", &["join is set and nodesListen is not"][..]),
         ("advertise: a", &["advertise is set and nodesListen is not"]),
+        ("scrubInterval: 24h", &["scrubInterval", "nodesListen"]),
+        (
+            "{nodesListen: 10.0.0.1, scrubInterval: 0s}",
+            &["scrubInterval", "168h"],
+        ),
         ("nodeAttributes: {zone: a}", &["nodeAttributes", "nodesListen"]),
         (
             "nodesListen: db-1:6482",

@@ -228,6 +228,26 @@ fn replicas(sample: &Sample, encoder: &mut DescriptorEncoder<'_>) -> Result<(), 
     gauge("cluster_replicas_halted", help, halted.count())?;
     let help = "Replicas on this node that are damaged, or are being rebuilt";
     gauge("cluster_replicas_damaged", help, sample.damaged)?;
+    let scrub = sample.meta.integrity().last_scrub.as_ref();
+    let help = "When the last scrub finished, in seconds since the Unix epoch; 0 before the first";
+    let finished_ms = scrub.and_then(|scrub| scrub.finished_ms).unwrap_or(0);
+    gauge(
+        "cluster_scrub_finished_timestamp_seconds",
+        help,
+        (finished_ms / 1000) as usize,
+    )?;
+    let help = "Replicas that the last scrub found damaged or different, and could not repair";
+    gauge(
+        "cluster_scrub_replicas_unrepaired",
+        help,
+        scrub.map_or(0, |scrub| scrub.unrepaired_replicas()),
+    )?;
+    let help = "Replicas that were unavailable to the last scrub";
+    gauge(
+        "cluster_scrub_replicas_unchecked",
+        help,
+        scrub.map_or(0, |scrub| scrub.unchecked_replicas as usize),
+    )?;
     gauge("cluster_nodes", "Nodes in the cluster", sample.meta.nodes().len())?;
     let unsettled = sample.meta.groups().values().filter(|group| !group.is_settled());
     let help = "Groups whose leader or membership has not yet reached its target";

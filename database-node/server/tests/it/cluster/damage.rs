@@ -235,3 +235,73 @@ fn single_node_keeps_its_files_and_serves_the_rest() {
     let shown = run_ok(&["cluster", "status", "--admin", &cluster.urls()]);
     assert!(shown.contains("shop has no intact replica"), "{shown}");
 }
+
+fn scrub(cluster: &ProcessCluster) -> Value {
+    serde_json::from_str(&run_ok(&[
+        "cluster",
+        "scrub",
+        "--json",
+        "--admin",
+        &cluster.urls(),
+    ]))
+    .unwrap()
+}
+
+#[test]
+fn scrub_finds_damage_behind_the_cache_and_reports_its_repair() {
+    let mut cluster = start_cluster(3);
+    fill(&cluster, 4, 8_000);
+    damage(&mut cluster, &[(1, &|_| {})]);
+    assert_readable(&cluster, 8_000);
+    let clean = scrub(&cluster);
+    assert_eq!(
+        (&clean["findings"], &clean["uncheckedReplicas"]),
+        (&json!([]), &json!(0)),
+        "{clean}"
+    );
+    assert!(
+        clean["bytes"].as_u64() > Some(8_000 * DOCUMENTS as u64),
+        "{clean}"
+    );
+
+    flip_bit(45)(&cluster.path(&node_name(1)));
+    let found = scrub(&cluster);
+    let finding = &found["findings"][0];
+    assert_eq!(
+        json!([
+            finding["database"],
+            finding["node"],
+            finding["fault"],
+            finding["repaired"]
+        ]),
+        json!(["shop", node_name(1), "Damaged", true]),
+        "{found}"
+    );
+    cluster.until(|status| status["integrity"]["repairs"][0]["node"] == node_name(1));
+    cluster.nodes.drain(..).for_each(|mut node| node.kill());
+    cluster.restart_all();
+    let shown = run_ok(&["cluster", "status", "--admin", &cluster.urls()]);
+    assert!(
+        shown.contains("was damaged, and is repaired") && shown.contains(".sst"),
+        "{shown}"
+    );
+    assert_eq!(scrub(&cluster)["findings"], json!([]));
+    assert_readable(&cluster, 8_000);
+}
+
+#[test]
+fn scrub_starts_by_itself_and_finds_a_missing_blob_file() {
+    let root = tempfile::tempdir().unwrap();
+    let key = key_file(root.path().join("key"), "ab");
+    let mut cluster = start_cluster_in(root, 3, &["--master-key-file", &key, "--scrub-interval", "2s"]);
+    fill(&cluster, 1, 70_000);
+    damage(
+        &mut cluster,
+        &[(2, &|data| fs::remove_file(largest_file(data, "blob")).unwrap())],
+    );
+    wait_for_repair(&cluster, &[2]);
+    let unrepaired = "pliantdb_cluster_scrub_replicas_unrepaired";
+    cluster.until(|status| status["integrity"]["lastScrub"]["findings"] == json!([]));
+    eventually(|| cluster.nodes[0].metric(unrepaired), |count| *count == 0.0);
+    assert_readable(&cluster, 70_000);
+}

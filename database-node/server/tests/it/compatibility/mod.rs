@@ -281,7 +281,22 @@ fn cluster_restarts(fixture: &Fixture) {
     assert_eq!(status["mode"], "Quorum", "{status}");
     assert_writable(&nodes[2]);
     assert_rebalancing_state(fixture, &nodes[2]);
+    assert_replicas_agree(&nodes[0]);
     assert_splits(fixture, &nodes[1]);
+}
+
+/// The replicas that a release has written are the same, as far as a scrub compares them.
+fn assert_replicas_agree(node: &Node) {
+    let start = || node.admin_send("POST", "/admin/v1/cluster/scrub", &[BEARER], "");
+    // It is refused until the apply version has risen.
+    eventually(start, |response| response.status == 202);
+    let status = || node.admin_get("/admin/v1/cluster", &[BEARER]).json();
+    eventually(status, |status| status["integrity"]["lastScrub"].is_object());
+    let scrub = &status()["integrity"]["lastScrub"];
+    assert!(
+        scrub["findings"] == json!([]) && scrub["uncheckedReplicas"] == 0 && scrub["bytes"] != 0,
+        "{scrub}"
+    );
 }
 
 /// Two splits in a row, with their repacks, keep the release's data, and the results of idempotency keys.

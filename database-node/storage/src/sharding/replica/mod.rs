@@ -16,6 +16,7 @@
 //! - `receiver`, `staging`, `installation`: receiving a snapshot
 //! - `cleanup`: removes what a crash has left
 //! - `damage`: the replicas that damaged files concern
+//! - `scrub`: reads a whole replica, for its digest and its files' checksums
 //! - `size`: the bytes that a snapshot would transfer
 
 mod apply;
@@ -27,6 +28,7 @@ pub(super) mod local_data;
 mod receiver;
 pub(crate) mod records;
 mod requests;
+mod scrub;
 mod size;
 mod snapshot;
 mod staging;
@@ -51,6 +53,7 @@ pub use installation::{Installation, install, is_installing};
 pub use receiver::Receiver;
 #[cfg(test)]
 pub(crate) use records::decode_all as decode_records;
+pub use scrub::{Digest, Scrub, ScrubSlice};
 pub use size::{ShardSize, estimate_size, rehearse_transfer};
 pub use snapshot::GroupSnapshot;
 pub use staging::{Staged, discard_staged, stage, staged};

@@ -261,6 +261,8 @@ impl Repair for RocksStore {
         // A compaction could otherwise delete a file that the second database is about to read.
         instance.db.disable_file_deletions().map_err(store_error)?;
         let verified = open_uncached(instance.db.path(), self.memory)
+            // That says nothing about the range.
+            .map_err(|error| StoreError::Engine(error.to_string()))
             .and_then(|db| read_range(&db, range, bytes).map_err(|error| instance.read_error(prefix, error)));
         instance.db.enable_file_deletions().map_err(store_error)?;
         verified

@@ -1,5 +1,7 @@
 //! Starts, stops and wipes hosts, and joins them to the cluster.
 
+use std::time::Duration;
+
 use pliantdb_cluster::Input;
 use pliantdb_cluster::node::{FreeSpaceLevel, Limits};
 use pliantdb_cluster::wire::Peer;
@@ -14,7 +16,7 @@ impl World {
         let limits = if self.is_for_measurements() {
             Limits::default()
         } else {
-            limits(self.max_apply_version, self.repack_step_bytes)
+            limits(self.max_apply_version, self.repack_step_bytes, self.scrubs)
         };
         let Some(machine) = self.hosts.get_mut(host) else {
             return;
@@ -135,7 +137,7 @@ impl World {
 }
 
 /// Small limits, so that runs exercise snapshots.
-fn limits(max_apply_version: u16, repack_step_bytes: u32) -> Limits {
+fn limits(max_apply_version: u16, repack_step_bytes: u32, scrubs: bool) -> Limits {
     Limits {
         flush_entries: 40,
         flush_bytes: 20_000,
@@ -145,6 +147,11 @@ fn limits(max_apply_version: u16, repack_step_bytes: u32) -> Limits {
         chunk_bytes: 2_000,
         repack_step_bytes,
         repack_run_bytes: 4 * repack_step_bytes,
+        scrub_interval: if scrubs {
+            Duration::from_secs(4)
+        } else {
+            Limits::default().scrub_interval
+        },
         max_apply_version,
         writes_old_versions: true,
     }

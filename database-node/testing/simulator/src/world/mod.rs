@@ -101,6 +101,8 @@ pub struct World {
     /// The highest apply version that processes announce from their next start.
     pub max_apply_version: u16,
     pub(crate) repack_step_bytes: u32,
+    /// Whether one scrub follows another.
+    pub(crate) scrubs: bool,
     /// The calibrated rate of every node, which limits repacks.
     pub(crate) send_rate: Option<u64>,
     pub(crate) repacks: Repacks,
@@ -152,6 +154,7 @@ impl World {
             moves: Moves::default(),
             max_apply_version: u16::MAX,
             repack_step_bytes: pliantdb_storage::internal::shard::STEP_BYTES,
+            scrubs: false,
             send_rate: None,
             repacks: Repacks::default(),
             traffic: None,

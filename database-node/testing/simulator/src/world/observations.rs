@@ -109,6 +109,7 @@ impl World {
                 self.handovers
                     .applied(before, (applied, &meta), &self.hosts, self.now);
             }
+            self.observe_scrub(&meta);
             self.observe_decisions(host, known.as_ref(), (applied, &meta));
             self.observations.meta.insert(host, (applied, meta));
             for (step, group) in steps {
@@ -135,6 +136,19 @@ impl World {
                 }
             }
         }
+    }
+
+    /// No fault changes a replica's contents unnoticed, so a scrub must never find a difference.
+    fn observe_scrub(&mut self, meta: &Meta) {
+        let findings = meta
+            .integrity()
+            .running_scrub
+            .iter()
+            .flat_map(|scrub| scrub.findings.values());
+        let differences =
+            findings.filter(|finding| finding.verdict != pliantdb_cluster::meta::Verdict::Damaged);
+        self.divergences
+            .extend(differences.map(|finding| format!("a scrub found a difference: {finding:?}")));
     }
 
     pub(crate) fn record_step(&mut self, host: usize, step: Step, group: GroupId) {

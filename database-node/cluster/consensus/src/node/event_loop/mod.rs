@@ -63,6 +63,7 @@ impl<L: OrderedStore> Node<L> {
         self.tick_handovers(now);
         self.tick_promises();
         self.tick_repairs(now);
+        self.advance_scrub(now);
         // A move takes about ten rounds of reports and membership requests, so they run on every tick during one.
         let is_moving = self.meta().is_some_and(|meta| {
             !meta.rebalancing().moves.is_empty() || !meta.resharding().transfers.is_empty()

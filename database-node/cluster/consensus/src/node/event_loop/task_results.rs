@@ -61,6 +61,7 @@ impl<L: OrderedStore> Node<L> {
             }
             TaskResult::Abandoned { group } => self.handle_abandoned(group),
             TaskResult::Verified { group, verified } => self.handle_verified(now, group, verified),
+            TaskResult::Scrubbed { group, check, slice } => self.handle_scrubbed(now, (group, check), &slice),
             TaskResult::Assessed(assessment) => self.handle_assessment(now, assessment),
             TaskResult::Flushed { durable } => self.handle_flushed(&durable),
             TaskResult::Failed { group, error } => self.task_failed(group, &error),

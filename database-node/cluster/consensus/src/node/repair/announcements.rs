@@ -82,9 +82,13 @@ impl<L: OrderedStore> Node<L> {
         if report.as_ref() == before && !(repeats && report.is_some()) {
             return;
         }
-        let before = before.map(|before| before.phase);
+        let (before, reason) = before.map(|before| (before.phase, before.reason.clone())).unzip();
+        if let Some(reason) = reason.filter(|_| report.is_none()) {
+            self.end_repair(now, reason);
+        }
         if let Some(report) = &report {
             if before.is_none() {
+                self.repairs.history.begin(now);
                 self.event(Event::DamageFound(report.reason.clone()));
             }
             if let RepairPhase::NoIntactCopy(group) = report.phase

@@ -15,10 +15,14 @@
 //! - `permission`: decides when a replica may be discarded
 //! - `verification`: reads a local replica for another node's permission
 //! - `rebuild`: the steps from draining to reopening
+//! - `history`: records the repairs that have ended
+//! - `scrub`: reads a local replica for the supervisor's scrub
 
 mod announcements;
+mod history;
 mod permission;
 mod rebuild;
+mod scrub;
 mod verification;
 
 use std::collections::BTreeMap;
@@ -32,15 +36,14 @@ use crate::group::{Group, Halt};
 use crate::ids::NodeId;
 use crate::meta::Meta;
 use crate::timing::Now;
-use crate::wire::repair::{DamageLevel, Needed, RepairMessage};
+use crate::wire::repair::{CheckRequest, DamageLevel, Needed, RepairMessage};
 use crate::wire::{Message, Peer};
 use announcements::Announcements;
+use history::History;
 use permission::Permissions;
 use rebuild::Rebuild;
+use scrub::Checks;
 use verification::Verifications;
-
-/// The first apply version whose nodes know [`RepairMessage`].
-const REPAIR_VERSION: u16 = 12;
 
 #[derive(Default)]
 pub(super) struct Repairs {
@@ -51,6 +54,8 @@ pub(super) struct Repairs {
     announcements: Announcements,
     permissions: Permissions,
     verifications: Verifications,
+    history: History,
+    checks: Checks,
 }
 
 impl Repairs {
@@ -65,6 +70,7 @@ impl Repairs {
         self.stalled.remove(&id);
         self.rebuilds.remove(&id);
         self.verifications.forget(id);
+        self.checks.abandon(id);
     }
 
     /// The level of each damaged local replica.
@@ -92,7 +98,7 @@ impl Repairs {
 
 impl<L: OrderedStore> Node<L> {
     pub(super) fn supports_repair(&self) -> bool {
-        self.meta().map(Meta::apply_version) >= Some(REPAIR_VERSION)
+        self.meta().is_some_and(Meta::supports_integrity)
     }
 
     /// Whether each local replica is either intact, or is being rebuilt from a verified copy.
@@ -200,6 +206,14 @@ impl<L: OrderedStore> Node<L> {
                 };
                 self.handle_rebuild_offer(now, (from, to), offered, snapshot);
             }
+            RepairMessage::Repaired(repair) => self.record_repair(repair),
+            RepairMessage::CheckRequest(request) => {
+                let (CheckRequest { group, check, .. }, state) = (request, self.poll_check(now, request));
+                self.send_repair_message(from, RepairMessage::CheckResponse { group, check, state });
+            }
+            RepairMessage::CheckResponse { group, check, state } => {
+                self.handle_check_response(now, from, (group, check), state);
+            }
         }
     }
 
@@ -212,7 +226,12 @@ impl<L: OrderedStore> Node<L> {
         self.verify_next(now);
         self.request_permission(now);
         self.advance_rebuilds(now);
-        self.announce_damage(now, self.ticker.is_due(self.settings.timing.report_ticks));
+        self.tick_checks(now);
+        let is_due = self.ticker.is_due(self.settings.timing.report_ticks);
+        self.announce_damage(now, is_due);
+        if is_due {
+            self.report_repairs();
+        }
     }
 
     /// The state that a local replica needs to continue with its log.

@@ -232,6 +232,7 @@ impl<L: OrderedStore> Node<L> {
         self.groups.remove(&id);
         self.apply.removed(id);
         self.repairs.remove(id);
+        self.repairs.history.add_rebuilt(id);
         self.announce_damage(now, false);
         self.lease_changes.mark_changed(id);
         if let Err(error) = self.open_replica(now, id, record, at, config) {

@@ -65,7 +65,7 @@ impl<L: OrderedStore> Node<L> {
         verifications.any(|verification| !matches!(verification.progress, Progress::Passed(_)))
     }
 
-    fn slice_bytes(&self) -> usize {
+    pub(super) fn slice_bytes(&self) -> usize {
         SLICE_CHUNKS * self.settings.limits.chunk_bytes
     }
 

@@ -4,12 +4,14 @@
 //! - `forced_failover`: recovers groups that cannot elect a leader
 //! - `promotion`: promotes another node before the leader of one-leader mode stops, fills its disk or is repaired
 //! - `rebalancer`: plans and executes moves
+//! - `scrubber`: checks all replicas periodically
 //! - `transfers`: drives splits and merges
 //! - `switch_hold`: a test hook that stops a mode switch at a phase
 
 mod forced_failover;
 mod promotion;
 mod rebalancer;
+mod scrubber;
 mod switch_hold;
 mod transfers;
 
@@ -30,6 +32,7 @@ use crate::wire::{Message, Peer, ReplicaReport, Report, ReportAck};
 use forced_failover::StoppedSince;
 use rebalancer::Rebalancer;
 pub use rebalancer::{RebalanceProgress, ShardUsage};
+use scrubber::Scrubber;
 pub use switch_hold::SwitchHold;
 use transfers::Transfers;
 
@@ -84,6 +87,7 @@ pub(super) struct Supervisor {
     proposed: BTreeMap<Proposal, Instant>,
     rebalancer: Rebalancer,
     transfers: Transfers,
+    scrubber: Scrubber,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -118,6 +122,8 @@ enum Proposal {
     Promote,
     Transfer(u64, TransferPhase),
     Merge(GroupId),
+    StartScrub,
+    FinishScrub(u64),
 }
 
 /// A proposal that had no effect is repeated after this long.
@@ -138,6 +144,7 @@ impl Supervisor {
             proposed: BTreeMap::new(),
             rebalancer: Rebalancer::default(),
             transfers: Transfers::default(),
+            scrubber: Scrubber::default(),
         }
     }
 
@@ -327,6 +334,8 @@ impl<L: OrderedStore> Node<L> {
                 | Proposal::UnsafeRecovery
                 | Proposal::Version(_)
                 | Proposal::Transfer(..)
+                | Proposal::StartScrub
+                | Proposal::FinishScrub(_)
                 | Proposal::Promote => true,
             });
         }
@@ -490,6 +499,7 @@ impl<L: OrderedStore> Node<L> {
         self.confirm_forced(now, &meta);
         self.advance_transfers(now, &meta);
         self.rebalance(now, &meta);
+        self.schedule_scrub(now, &meta);
     }
 
     fn send_desired_memberships(&mut self, now: Now, meta: &Meta) {

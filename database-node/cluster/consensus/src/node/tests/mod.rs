@@ -13,6 +13,7 @@ mod quiescence;
 mod rebalancing;
 mod repack;
 mod repair;
+mod scrub;
 mod shutdown;
 mod snapshots;
 mod space;

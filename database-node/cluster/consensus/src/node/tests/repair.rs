@@ -7,11 +7,11 @@ use super::*;
 use crate::ids::ReplicaId;
 use crate::wire::repair::{DamageLevel, RepairPhase};
 
-const OTHER: GroupId = GroupId::new(2);
+pub(super) const OTHER: GroupId = GroupId::new(2);
 
 impl Cluster {
     /// Two databases, each with one document.
-    fn for_repairs(nodes: usize, is_quorum: bool) -> Self {
+    pub(super) fn for_repairs(nodes: usize, is_quorum: bool) -> Self {
         let mut cluster = Self::quiescent(nodes, 2, is_quorum);
         for group in [GROUP, OTHER] {
             cluster.write(cluster.leader(group).unwrap(), group);
@@ -21,7 +21,7 @@ impl Cluster {
     }
 
     /// Makes a replica unreadable, without the store noticing. With `is_total`, only clearing the store removes the file.
-    fn damage(&mut self, host: usize, group: GroupId, is_total: bool) {
+    pub(super) fn damage(&mut self, host: usize, group: GroupId, is_total: bool) {
         let state = &self.hosts[host].state;
         let start = &Footprint::read(&state.snapshot(), group).unwrap().ranges()[0].start;
         let unreadable = KeyRange::prefixed(&start[..4]);
@@ -29,7 +29,7 @@ impl Cluster {
         state.damage_file(DamagedFile { unreadable, range });
     }
 
-    fn is_repaired(&self) -> bool {
+    pub(super) fn is_repaired(&self) -> bool {
         self.up()
             .all(|host| self.hosts[host].state.damaged_files().is_empty() && self.phase(host).is_none())
     }
@@ -47,7 +47,7 @@ impl Cluster {
             .collect()
     }
 
-    fn has_document(&self, host: usize, group: GroupId) -> bool {
+    pub(super) fn has_document(&self, host: usize, group: GroupId) -> bool {
         let request = Request::Get {
             collection: collection(),
             ids: vec![document()],
@@ -56,12 +56,12 @@ impl Cluster {
         matches!(applier.query(group, &request), Some(Ok(Response::Documents(found))) if found.len() == 1)
     }
 
-    fn all_have_documents(&self) -> bool {
+    pub(super) fn all_have_documents(&self) -> bool {
         self.up()
             .all(|host| self.has_document(host, GROUP) && self.has_document(host, OTHER))
     }
 
-    fn rebuilt(&self) -> Vec<(usize, GroupId)> {
+    pub(super) fn rebuilt(&self) -> Vec<(usize, GroupId)> {
         let rebuilt = self.events.iter().filter_map(|(host, event)| match event {
             Event::Rebuilt(group) => Some((*host, *group)),
             _ => None,

@@ -33,6 +33,7 @@ pub(crate) fn router() -> Router<Arc<App>> {
         .route("/admin/v1/cluster/nodes/{name}/undrain", post(undrain))
         .route("/admin/v1/cluster/mode", put(set_mode))
         .route("/admin/v1/cluster/promote", post(promote))
+        .route("/admin/v1/cluster/scrub", post(start_scrub))
         .route("/admin/v1/cluster/failover", put(set_failover))
         .route(
             "/admin/v1/cluster/replication-factor",
@@ -201,6 +202,16 @@ async fn set_replication_factor(
     let setting = cluster(&app)?.set_replication_factor(desired);
     audited(&caller, "set replication factor", None, setting).await?;
     Ok(StatusCode::NO_CONTENT)
+}
+
+/// `POST /admin/v1/cluster/scrub`
+async fn start_scrub(
+    State(app): State<Arc<App>>,
+    Extension(caller): Extension<Caller>,
+) -> Result<Response, Problem> {
+    require_admin(&caller)?;
+    let started = audited(&caller, "start scrub", None, cluster(&app)?.start_scrub()).await?;
+    Ok((StatusCode::ACCEPTED, Json(started)).into_response())
 }
 
 /// The query of `GET /admin/v1/cluster/lost-writes`.

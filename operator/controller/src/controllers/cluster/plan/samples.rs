@@ -31,6 +31,7 @@ pub fn status(leader: &str, nodes: &[&str]) -> ClusterStatus {
         health: None,
         restoring: Vec::new(),
         upgrade_pending: None,
+        integrity: Default::default(),
     }
 }
 

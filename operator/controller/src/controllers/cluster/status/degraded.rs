@@ -5,7 +5,7 @@ use kube::ResourceExt;
 use pliant_crds::{ConditionType, PliantCluster};
 use pliantdb_core::admin::{FailoverPolicy, NodeStatus};
 
-use super::{ConditionUpdate, health, members, readiness_timeout};
+use super::{ConditionUpdate, health, integrity, members, readiness_timeout};
 use crate::controllers::cluster::observe::fetch::Observed;
 use crate::controllers::cluster::observe::pods;
 use crate::controllers::cluster::plan;
@@ -75,6 +75,7 @@ pub(super) fn degraded(
         failure,
         health::full_disks(observed),
         redundancy,
+        plan::cluster_status(&observed.nodes).and_then(integrity::disputed_replicas),
         unready,
     ]
     .into_iter()

@@ -5,6 +5,7 @@
 
 mod degraded;
 pub mod health;
+mod integrity;
 pub mod members;
 mod mode;
 mod progressing;
@@ -134,6 +135,7 @@ pub fn status(
         .iter()
         .filter(|(name, set)| set.volume_size.is_some() && own_volume_size(cluster, name).is_none());
     let pvcs = with_shared_size.flat_map(|(_, set)| &set.pvcs);
+    let (last_scrub, repairs) = integrity::history(plan::cluster_status(&observed.nodes), &before);
     PliantClusterStatus {
         observed_generation: generation,
         conditions: updates
@@ -153,6 +155,8 @@ pub fn status(
         promotion,
         restore: parts.restore.cloned(),
         rebalance,
+        last_scrub,
+        repairs,
         pending_operations: windows.pending,
         next_window: windows.next,
         last_window: windows.last,
