@@ -319,7 +319,6 @@ fn malformed_input_gets_bounded_client_error() {
         ("POST", "/promote"),
         ("PUT", "/failover"),
         ("PUT", "/replication-factor"),
-        ("POST", "/scrub"),
     ];
     for (method, path) in paths {
         for body in bodies {

@@ -98,6 +98,10 @@ fn assert_readable(cluster: &ProcessCluster, length: usize) {
     }
 }
 
+fn admin_url(cluster: &ProcessCluster) -> String {
+    format!("http://{}", cluster.admin_addresses()[0])
+}
+
 fn wait_for_repair(cluster: &ProcessCluster, damaged: &[usize]) {
     for node in damaged.iter().map(|index| &cluster.nodes[*index]) {
         let state = || {
@@ -232,17 +236,44 @@ fn single_node_keeps_its_files_and_serves_the_rest() {
             .contains(".sst"),
         "{status}"
     );
-    let shown = run_ok(&["cluster", "status", "--admin", &cluster.urls()]);
+    let shown = run_ok(&["cluster", "status", "--admin", &admin_url(&cluster)]);
     assert!(shown.contains("shop has no intact replica"), "{shown}");
+}
+
+#[test]
+fn lost_node_is_replaced_although_the_leader_is_damaged() {
+    let mut cluster = start_cluster(3);
+    fill(&cluster, 1, 8_000);
+    let leader_name = cluster.shards("shop")[0]["leader"].clone();
+    let leader = (0..3).find(|index| leader_name == node_name(*index)).unwrap();
+    damage(&mut cluster, &[(leader, &flip_bit(45))]);
+    cluster.settle();
+    let lost = if leader == 2 { 1 } else { 2 };
+    cluster.nodes[lost].kill();
+    cluster.add_node();
+    cluster.nodes.remove(lost);
+    run_ok(&[
+        "cluster",
+        "remove",
+        &node_name(lost),
+        "--lost",
+        "--admin",
+        &admin_url(&cluster),
+    ]);
+    cluster.until(|status| status["integrity"]["repairs"][0]["node"] == leader_name);
+    cluster.settle();
+    assert_eq!(scrub(&cluster)["findings"], json!([]));
+    assert_readable(&cluster, 8_000);
 }
 
 fn scrub(cluster: &ProcessCluster) -> Value {
     serde_json::from_str(&run_ok(&[
         "cluster",
         "scrub",
-        "--json",
+        "--output",
+        "json",
         "--admin",
-        &cluster.urls(),
+        &admin_url(cluster),
     ]))
     .unwrap()
 }
@@ -280,7 +311,7 @@ fn scrub_finds_damage_behind_the_cache_and_reports_its_repair() {
     cluster.until(|status| status["integrity"]["repairs"][0]["node"] == node_name(1));
     cluster.nodes.drain(..).for_each(|mut node| node.kill());
     cluster.restart_all();
-    let shown = run_ok(&["cluster", "status", "--admin", &cluster.urls()]);
+    let shown = run_ok(&["cluster", "status", "--admin", &admin_url(&cluster)]);
     assert!(
         shown.contains("was damaged, and is repaired") && shown.contains(".sst"),
         "{shown}"
