@@ -270,6 +270,10 @@ groups:
         expr: |
           time() - max by (cluster_namespace, cluster_name) (pliantdb_cluster_scrub_finished_timestamp_seconds{job="${podJob}"} != 0)
           > 35 * 86400
+          or max by (cluster_namespace, cluster_name) (
+            pliantdb_uptime_seconds{job="${podJob}"} > 35 * 86400
+            and pliantdb_cluster_scrub_finished_timestamp_seconds{job="${podJob}"} == 0
+          )
         for: 1h
         labels: {severity: warning}
         annotations:

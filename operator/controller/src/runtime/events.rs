@@ -110,7 +110,10 @@ pub(crate) fn status_events(before: &PliantClusterStatus, now: &PliantClusterSta
         );
         events.push(event(EventType::Warning, "LossyFailover", "Failover", &note));
     }
-    events.extend(integrity_events(before, now));
+    // A resource that is recreated over its old volumes starts with their history.
+    if before.cluster.is_some() {
+        events.extend(integrity_events(before, now));
+    }
     events
 }
 

@@ -67,8 +67,10 @@ pub enum CheckState {
         digest: Digest,
     },
     Damaged,
-    /// It has no data, or its disk is nearly full.
+    /// It has no data at the moment.
     Skipped,
+    /// Its disk is nearly full, and the snapshot of a check would keep overwritten data.
+    NoSpace,
 }
 
 /// The state that a replica needs for its rebuild.

@@ -321,6 +321,23 @@ fn scrub_finds_damage_behind_the_cache_and_reports_its_repair() {
 }
 
 #[test]
+fn scrub_repairs_a_running_node_whose_store_could_not_be_opened_again() {
+    let mut cluster = start_cluster(3);
+    fill(&cluster, 1, 8_000);
+    damage(&mut cluster, &[(1, &|_| {})]);
+    cluster.settle();
+    damage_manifest(&cluster.path(&node_name(1)));
+    assert_eq!(scrub(&cluster)["findings"][0]["node"], node_name(1));
+    cluster.nodes[1].stop();
+    cluster.restart(&[1]);
+    assert_eq!(scrub(&cluster)["findings"], json!([]));
+    assert_eq!(
+        cluster.nodes[1].metric("pliantdb_cluster_damage_found_total"),
+        0.0
+    );
+}
+
+#[test]
 fn scrub_starts_by_itself_and_finds_a_missing_blob_file() {
     let root = tempfile::tempdir().unwrap();
     let key = key_file(root.path().join("key"), "ab");

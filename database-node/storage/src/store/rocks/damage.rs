@@ -87,6 +87,17 @@ impl DamageLog {
         });
     }
 
+    /// A store whose files cannot be opened a second time would not survive a restart.
+    fn record_failed_open(&self, error: &StoreError) {
+        let StoreError::Corrupt(reason) = error else {
+            return tracing::warn!(%error, "cannot open the state store to verify its files");
+        };
+        self.update(|findings| {
+            findings.add(reason);
+            findings.is_total = true;
+        });
+    }
+
     /// Whether compactions must pause. RocksDB would repeat a failed one forever, and it drops no file that one is reading.
     pub(super) fn blocks_compaction(&self) -> bool {
         let findings = self.findings.lock();
@@ -260,9 +271,11 @@ impl Repair for RocksStore {
         let (instance, prefix) = (self.instance(), ReadPrefix::of(&range.start));
         // A compaction could otherwise delete a file that the second database is about to read.
         instance.db.disable_file_deletions().map_err(store_error)?;
-        let verified = open_uncached(instance.db.path(), self.memory)
-            // That says nothing about the range.
-            .map_err(|error| StoreError::Engine(error.to_string()))
+        let open = || open_uncached(instance.db.path(), self.memory);
+        // The first attempt may have met a change of the MANIFEST.
+        let verified = open()
+            .or_else(|_| open())
+            .inspect_err(|error| instance.health.damage.record_failed_open(error))
             .and_then(|db| read_range(&db, range, bytes).map_err(|error| instance.read_error(prefix, error)));
         instance.db.enable_file_deletions().map_err(store_error)?;
         verified

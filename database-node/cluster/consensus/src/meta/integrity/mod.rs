@@ -40,7 +40,7 @@ pub struct Repair {
 /// The order of variants and fields is the encoding.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum IntegrityCommand {
-    /// Starts a scrub. It replaces a running one, and inherits its findings.
+    /// Starts a scrub. It replaces a running one, and inherits the findings that are open or unreported.
     StartScrub {
         now_ms: u64,
     },
@@ -71,7 +71,7 @@ impl Integrity {
         if self.has_repair(repair) {
             return;
         }
-        let number = self.repairs.back().map_or(0, |(number, _)| *number) + 1;
+        let number = self.last_repair() + 1;
         self.repairs.push_back((number, repair.clone()));
         if self.repairs.len() > KEPT_REPAIRS {
             self.repairs.pop_front();

@@ -21,11 +21,15 @@ pub struct Scrub {
     pub finished_ms: Option<u64>,
     /// The groups that have had their final check, while the scrub runs.
     checked: BTreeSet<GroupId>,
-    /// The number of those groups, and their size.
+    /// The groups of inherited findings that had been merged before it started, so that it checks their slots elsewhere.
+    merged: BTreeSet<GroupId>,
+    /// The number of checked groups, and their size.
     pub shards: u32,
     pub bytes: u64,
     /// Their replicas that were unavailable.
     pub unchecked_replicas: u32,
+    /// The number of the last repair before its end. A later one may have closed its findings.
+    last_repair: u64,
     pub findings: BTreeMap<(GroupId, NodeId), Finding>,
 }
 
@@ -35,7 +39,7 @@ pub struct Finding {
     pub database: DatabaseName,
     pub slots: Option<String>,
     pub node: String,
-    /// The first one that it got.
+    /// The first one that it got, unless a later one is [`Verdict::Disputed`].
     pub verdict: Verdict,
     /// Whether it has passed a later check, or has been replaced.
     pub is_repaired: bool,
@@ -84,10 +88,19 @@ impl Scrub {
             return;
         };
         let earlier = (check.group, NodeId::new(0))..=(check.group, NodeId::new(u32::MAX));
+        let is_unanimous = check.replicas.values().all(|verdict| *verdict == Verdict::Intact);
         for ((_, node), finding) in self.findings.range_mut(earlier) {
             match check.replicas.get(node) {
-                None | Some(Verdict::Intact) => finding.is_repaired = true,
-                Some(verdict) => finding.is_repaired &= !verdict.is_fault(),
+                None => finding.is_repaired = true,
+                // Only a comparison with all other replicas shows that a difference is gone.
+                Some(Verdict::Intact) => {
+                    finding.is_repaired |= finding.verdict == Verdict::Damaged || is_unanimous
+                }
+                Some(Verdict::Unchecked) => {}
+                Some(Verdict::Disputed) => {
+                    (finding.verdict, finding.is_repaired) = (Verdict::Disputed, false)
+                }
+                Some(Verdict::Damaged | Verdict::Differs) => finding.is_repaired = false,
             }
         }
         for (node, verdict) in check.replicas.iter().filter(|(_, verdict)| verdict.is_fault()) {
@@ -112,6 +125,10 @@ impl Scrub {
 }
 
 impl Integrity {
+    pub(super) fn last_repair(&self) -> u64 {
+        self.repairs.back().map_or(0, |(number, _)| *number)
+    }
+
     /// Whether the next scrub is due; `None` before the first.
     pub(crate) fn is_scrub_due(&self, wall_ms: u64, interval: Duration) -> Option<bool> {
         let last = self.last_scrub.as_ref()?;
@@ -119,7 +136,8 @@ impl Integrity {
         // A wall clock that was far ahead must not postpone it.
         let since = |ms: u64| Duration::from_millis(wall_ms.abs_diff(ms));
         let is_repeat_due = !is_clean && since(last.finished_ms?) >= REPEAT_INTERVAL;
-        Some(since(last.started_ms) >= interval || is_repeat_due)
+        let is_outdated = last.unrepaired_replicas() > 0 && self.last_repair() > last.last_repair;
+        Some(since(last.started_ms) >= interval || is_repeat_due || is_outdated)
     }
 }
 
@@ -136,21 +154,44 @@ impl Meta {
         })
     }
 
+    /// Whether a group's database has replicas that disagreed without a majority. A later majority proves nothing, because it may
+    /// consist of copies of the wrong replica.
+    pub(crate) fn is_disputed(&self, group: GroupId) -> bool {
+        let database = self
+            .group(group)
+            .and_then(|record| Some(&record.shard.as_ref()?.database));
+        let mut findings = self
+            .integrity
+            .running_scrub
+            .iter()
+            .flat_map(|scrub| scrub.findings.values());
+        findings.any(|finding| {
+            finding.verdict == Verdict::Disputed
+                && !finding.is_repaired
+                && Some(&finding.database) == database
+        })
+    }
+
     pub(super) fn start_scrub(&mut self, now_ms: u64) -> u64 {
-        let Integrity {
-            running_scrub,
-            last_scrub,
-            ..
-        } = &mut self.integrity;
-        let before = running_scrub.as_ref().or(last_scrub.as_ref());
-        let number = before.map_or(0, |scrub| scrub.number) + 1;
-        *running_scrub = Some(Scrub {
+        let before = self.integrity.running_scrub.take();
+        let Scrub {
             number,
+            mut findings,
+            finished_ms,
+            ..
+        } = before
+            .or_else(|| self.integrity.last_scrub.clone())
+            .unwrap_or_default();
+        findings.retain(|_, finding| !finding.is_repaired || finished_ms.is_none());
+        let groups = findings.keys().map(|(group, _)| *group);
+        self.integrity.running_scrub = Some(Scrub {
+            number: number + 1,
             started_ms: now_ms,
-            findings: running_scrub.take().unwrap_or_default().findings,
+            merged: groups.filter(|group| self.group(*group).is_none()).collect(),
+            findings,
             ..Scrub::default()
         });
-        number
+        number + 1
     }
 
     fn take_running_scrub(&mut self, number: u64) -> Result<Scrub, MetaRejection> {
@@ -173,10 +214,11 @@ impl Meta {
     pub(super) fn finish_scrub(&mut self, number: u64, now_ms: u64) -> Result<(), MetaRejection> {
         let mut scrub = self.take_running_scrub(number)?;
         for ((group, _), finding) in &mut scrub.findings {
-            // A merge or a deletion has removed the replica.
-            finding.is_repaired |= self.group(*group).is_none();
+            finding.is_repaired |=
+                scrub.merged.contains(group) || self.shards_of(&finding.database).next().is_none();
         }
         scrub.checked.clear();
+        scrub.last_repair = self.integrity.last_repair();
         scrub.finished_ms = Some(now_ms);
         self.integrity.last_scrub = Some(scrub);
         Ok(())

@@ -77,6 +77,10 @@ impl<L: OrderedStore> Node<L> {
         checks.any(|check| check.is_polled && matches!(check.progress, Progress::Ready | Progress::Reading))
     }
 
+    pub(in crate::node) fn abandon_checks(&mut self, id: GroupId) {
+        self.repairs.checks.abandon(id);
+    }
+
     /// Why a local replica cannot be read for a check.
     fn check_obstacle(&self, id: GroupId) -> Option<CheckState> {
         let group = self.groups.get(&id);
@@ -86,10 +90,11 @@ impl<L: OrderedStore> Node<L> {
         if matches!(level, Some(DamageLevel::Unreadable | DamageLevel::Stalled)) {
             return Some(CheckState::Damaged);
         }
-        // The snapshot of a check keeps overwritten data on disk.
-        let has_space = self.usage.free_space_level() == FreeSpaceLevel::Sufficient;
+        if self.usage.free_space_level() < FreeSpaceLevel::Sufficient {
+            return Some(CheckState::NoSpace);
+        }
         let is_usable = group.is_some_and(Group::has_data) && self.is_in_service(id);
-        (!has_space || !is_usable).then_some(CheckState::Skipped)
+        (!is_usable).then_some(CheckState::Skipped)
     }
 
     /// Responds to the supervisor's poll. The group's leader proposes the entry at which all replicas take their snapshots.

@@ -397,6 +397,7 @@ impl<L: OrderedStore> Node<L> {
     pub(super) fn install(&mut self, id: GroupId) {
         if id != META {
             self.handovers.discard_held(id);
+            self.abandon_checks(id);
             return self.run(Task::Install { group: id });
         }
         let bytes = self.snapshots.fetching.remove(&id).map(|fetching| fetching.bytes);

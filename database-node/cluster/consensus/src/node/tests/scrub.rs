@@ -115,6 +115,45 @@ fn replicas_that_disagree_without_a_majority_are_both_kept() {
 }
 
 #[test]
+fn copies_of_a_disputed_replica_do_not_outvote_the_other() {
+    for wrong in [1, 2] {
+        let mut cluster = Cluster::for_repairs(3, true);
+        cluster.damage(0, GROUP, false);
+        cluster.lose_document(wrong, GROUP);
+        for _ in 0..2 {
+            assert!(cluster.scrub().unrepaired_replicas() >= 2);
+            assert_eq!(cluster.rebuilt(), [(0, GROUP)]);
+            assert!(cluster.has_document(3 - wrong, GROUP));
+        }
+    }
+}
+
+#[test]
+fn dispute_stays_open_while_a_replica_is_unavailable() {
+    let mut cluster = Cluster::for_repairs(2, false);
+    cluster.lose_document(0, GROUP);
+    cluster.scrub();
+    cluster.stop(1);
+    cluster.advance(40);
+    assert_eq!(cluster.scrub().unrepaired_replicas(), 2);
+}
+
+#[test]
+fn repair_that_ends_after_its_scrub_starts_another() {
+    let mut cluster = Cluster::for_repairs(3, true);
+    cluster.stop(2);
+    cluster.advance(60);
+    cluster.damage(1, GROUP, false);
+    assert_eq!(cluster.scrub().unrepaired_replicas(), 1);
+    cluster.start(2);
+    cluster.until(300, |cluster| cluster.integrity().running_scrub.is_some());
+    assert_eq!(
+        findings(&cluster.finish_scrub()),
+        [(GROUP, node(1), Verdict::Damaged, true)]
+    );
+}
+
+#[test]
 fn scrub_ends_if_no_replica_is_intact() {
     let mut cluster = Cluster::for_repairs(3, true);
     (0..3).for_each(|host| cluster.damage(host, GROUP, false));

@@ -46,7 +46,7 @@ pub(super) fn disputed_replicas(status: &ClusterStatus) -> Option<(&'static str,
     findings
         .any(|finding| finding.fault == Fault::Disputed && !finding.repaired)
         .then(|| {
-            let fix = "replace the volume of the node that you distrust, and then run: kubectl exec POD -- pliant-node cluster scrub";
+            let fix = "replace the volumes of the nodes that are wrong, and then run: kubectl exec POD -- pliant-node cluster scrub";
             ("ReplicasDisagree", format!("the last scrub {scrub}; {fix}"))
         })
 }
@@ -80,18 +80,23 @@ mod tests {
 
     #[test]
     fn each_scrub_and_repair_has_one_event_whichever_node_responds() {
-        let (mut before, mut reasons) = (PliantClusterStatus::default(), Vec::new());
+        let mut before = PliantClusterStatus {
+            cluster: Some("c1".into()),
+            ..PliantClusterStatus::default()
+        };
+        let mut reasons = Vec::new();
         for count in [Some(1), Some(3), Some(1), None, Some(3)] {
             let reported = count.map(|count| reported(count, "Damaged", true));
             let (last_scrub, repairs) = history(reported.as_ref(), &before);
             let now = PliantClusterStatus {
                 last_scrub,
                 repairs,
-                ..PliantClusterStatus::default()
+                ..before.clone()
             };
             reasons.extend(status_events(&before, &now).into_iter().map(|event| event.reason));
             before = now;
         }
+        assert!(status_events(&PliantClusterStatus::default(), &before).is_empty());
         let (repaired, found) = ("DamageRepaired", "ScrubFoundDamage");
         assert_eq!(reasons, [repaired, found, repaired, repaired, found]);
         assert_eq!(

@@ -19,6 +19,8 @@ pub(super) struct Check {
     /// The replicas on reachable nodes, each with the last time that it was reading.
     replicas: BTreeMap<NodeId, (CheckState, Instant)>,
     unreachable: Vec<NodeId>,
+    /// Whether the replicas have disagreed before without a majority, so that none may be outvoted.
+    is_disputed: bool,
     /// Set once all have ended. The check then lasts until the replicas that differ know it.
     result: Option<ShardCheck>,
 }
@@ -33,6 +35,7 @@ impl Check {
         group: GroupId,
         id: u64,
         nodes: impl Iterator<Item = (NodeId, bool)>,
+        is_disputed: bool,
         now: Instant,
     ) -> Self {
         let (reachable, unreachable): (Vec<_>, Vec<_>) = nodes.partition(|(_, is_reachable)| *is_reachable);
@@ -44,6 +47,7 @@ impl Check {
             id,
             replicas: replicas.collect(),
             unreachable: unreachable.into_iter().map(|(node, _)| node).collect(),
+            is_disputed,
             result: None,
         }
     }
@@ -106,8 +110,8 @@ impl Check {
             }
         }
         let winner = votes.iter().max_by_key(|(_, count)| **count);
-        let has_majority =
-            winner.is_some_and(|(_, count)| 2 * count > self.replicas.len() + self.unreachable.len());
+        let has_majority = !self.is_disputed
+            && winner.is_some_and(|(_, count)| 2 * count > self.replicas.len() + self.unreachable.len());
         let (position, expected) = winner.map(|(winner, _)| *winner).unzip();
         let is_unanimous = votes.keys().filter(|(at, _)| Some(*at) == position).count() == 1;
         let verdict = |state: CheckState| match state {
@@ -129,7 +133,10 @@ impl Check {
             .iter()
             .map(|(node, (state, _))| (*node, verdict(*state)));
         let mut replicas: BTreeMap<NodeId, Verdict> = replicas.collect();
-        let is_final = replicas.values().all(|verdict| *verdict == Verdict::Intact);
+        // Another attempt would change neither a dispute nor a full disk.
+        let is_final = self.replicas.values().all(|(state, _)| {
+            *state == CheckState::NoSpace || matches!(verdict(*state), Verdict::Intact | Verdict::Disputed)
+        });
         replicas.extend(self.unreachable.iter().map(|node| (*node, Verdict::Unchecked)));
         ShardCheck {
             group: self.group,
@@ -159,7 +166,7 @@ mod tests {
         let now = Instant::default();
         let nodes =
             (0..states.len() + unreachable).map(|index| (NodeId::new(index as u32), index < states.len()));
-        let mut check = Check::new(GroupId::new(1), 7, nodes, now);
+        let mut check = Check::new(GroupId::new(1), 7, nodes, false, now);
         for (index, state) in states.iter().enumerate() {
             check.observe(NodeId::new(index as u32), 7, *state, now);
         }

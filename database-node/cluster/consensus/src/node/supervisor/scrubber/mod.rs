@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::{Proposal, Supervisor};
 use crate::group::Group;
 use crate::ids::NodeId;
-use crate::meta::{IntegrityCommand, META, Meta, MetaCommand, ShardCheck, TransferPhase};
+use crate::meta::{IntegrityCommand, META, Meta, MetaCommand, ShardCheck, TransferPhase, Verdict};
 use crate::node::Node;
 use crate::timing::{Instant, Now};
 use crate::wire::repair::{CheckState, RepairMessage, RepairPhase};
@@ -39,6 +39,8 @@ pub(super) struct Scrubber {
     retries: BTreeMap<GroupId, (u8, Instant)>,
     /// The groups that have had their final check.
     finished: BTreeSet<GroupId>,
+    /// The groups whose dispute the meta group may not have recorded yet.
+    disputed: BTreeSet<GroupId>,
     unrecorded: Vec<ShardCheck>,
     /// When a repair was last seen to make progress.
     repairing_at: Option<Instant>,
@@ -57,6 +59,13 @@ impl Scrubber {
             } else {
                 self.retries.insert(*group, (attempts, now));
                 self.waiting.push_back(*group);
+            }
+            if result
+                .replicas
+                .values()
+                .any(|verdict| *verdict == Verdict::Disputed)
+            {
+                self.disputed.insert(*group);
             }
             self.unrecorded.push(result);
             false
@@ -151,7 +160,8 @@ impl<L: OrderedStore> Node<L> {
                 transfer.is_some_and(|transfer| transfer.phase == TransferPhase::HandingOver);
             if !nodes.is_disjoint(&busy)
                 || is_handing_over
-                || repairing.contains(&id)
+                // A repair may wait for as long as a node is down.
+                || (repairing.contains(&id) && nodes.iter().all(|node| self.is_reachable(now, *node)))
                 || scrubber.is_backing_off(id, now.monotonic)
             {
                 scrubber.waiting.push_back(id);
@@ -160,7 +170,8 @@ impl<L: OrderedStore> Node<L> {
             let unique = [self.ticker.count(), id.get()].map(u64::to_be_bytes);
             let check_id = xxh3_64_with_seed(unique.as_flattened(), self.settings.seed);
             let nodes = nodes.into_iter().map(|node| (node, self.is_reachable(now, node)));
-            let check = Check::new(id, check_id, nodes, now.monotonic);
+            let is_disputed = scrubber.disputed.contains(&id) || meta.is_disputed(id);
+            let check = Check::new(id, check_id, nodes, is_disputed, now.monotonic);
             busy.extend(check.nodes());
             scrubber.running.insert(id, check);
         }
