@@ -14,7 +14,8 @@
 //! - `endpoint`, `expression`, `migration`: the other compiled parts of a schema
 //! - `planning`: queries, their lookups and semi-joins, and the indexes and shards that serve them
 //! - `execution`: calls, reads, writes and the rewriting of transactions
-//! - `values`: JSON values, keys and field paths
+//! - `values`: JSON values, keys, field paths and regular expressions
+//! - [`meter`]: the limits on the work of expressions, and its cancellation
 //! - [`admin`]: schema changes; [`export`]: generated clients and API descriptions
 
 #![cfg_attr(not(test), warn(clippy::indexing_slicing, clippy::string_slice))]
@@ -26,6 +27,7 @@ mod execution;
 pub mod export;
 mod expression;
 pub mod limits;
+pub mod meter;
 mod migration;
 mod planning;
 mod schema;
@@ -35,7 +37,7 @@ pub use schema::definition;
 
 pub use endpoint::Endpoint;
 pub use error::{SchemaError, SchemaErrors, Violation, Violations};
-pub use execution::call::{Call, Parameters, User};
+pub use execution::call::{Call, Checked, Parameters, User};
 pub use execution::find::{Find, Found};
 pub use execution::protocol::{Partial, RawDocument, Read, Reader, Scan, Store};
 pub use execution::replay::Replay;

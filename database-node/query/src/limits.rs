@@ -18,6 +18,18 @@ pub const MAX_LOOPS: usize = 2;
 pub const MAX_OPTIONAL_CONDITIONS: usize = 8;
 /// The factor by which the calls of `replace` and `join` in one expression can lengthen a string.
 pub const MAX_GROWTH: usize = 256;
+/// The memory of one expression on one document, apart from the text of its largest input.
+pub const MAX_EVALUATION_BYTES: usize = 32 << 20;
+/// The [steps](crate::meter) of one expression on one document.
+pub const MAX_EVALUATION_STEPS: u64 = 100_000_000;
+/// The steps of all expressions and patterns of a request, on one shard.
+pub const MAX_REQUEST_STEPS: u64 = 2_000_000_000;
+/// The size of a compiled regular expression, in bytes.
+pub const MAX_PATTERN_BYTES: usize = 1 << 20;
+/// The Unicode classes that a regular expression names, such as `\w`.
+pub const MAX_PATTERN_CLASSES: usize = 2000;
+/// The documents that one write step computes, in bytes. No transaction can be larger.
+pub const MAX_WRITTEN_BYTES: usize = 64 << 20;
 /// The nesting of includes, and of the relations in an expression.
 pub const MAX_INCLUDE_DEPTH: usize = 4;
 /// The items of a page, unless the endpoint declares a limit.

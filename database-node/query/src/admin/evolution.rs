@@ -58,6 +58,7 @@ pub(super) fn apply(
             conversion: None,
             resharded: BTreeMap::new(),
             is_corrected: false,
+            is_limited: false,
         });
     };
     let mut record = successor(old, status);

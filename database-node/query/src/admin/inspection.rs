@@ -15,6 +15,7 @@ use super::listing::{self, Budget};
 use super::{Check, Failure, Host, InvalidDocument, Report, Sample, State, Status, ViewState};
 use crate::error::{SchemaError, Violation, ensure};
 use crate::execution::protocol::RawDocument;
+use crate::meter;
 use crate::schema::Schema;
 use crate::schema::collection::Collection;
 use crate::schema::index::Index;
@@ -235,17 +236,20 @@ impl<'a> Inspection<'a> {
         let existing = existing.collect::<Result<Vec<_>, _>>()?;
         for ((document, (stored, _)), doc) in documents.iter().zip(&bodies).zip(&docs) {
             hazards.check(doc)?;
-            let views = [&self.invalid]
-                .into_iter()
-                .chain(self.unique.iter().map(|index| &index.view));
-            let mut entries = self.schema.entries(name, *stored, views).into_iter();
-            let invalid = entries.next().and_then(|mut entries| entries.pop());
+            let invalid = self
+                .schema
+                .entries(name, *stored, [&self.invalid].into_iter())
+                .pop();
+            let invalid = invalid.and_then(|mut entries| entries.pop());
+            let views = self.unique.iter().map(|index| &index.view);
+            // If an index exceeds a limit, its build fails and names the document.
+            let entries = meter::limited(|| self.schema.entries(name, *stored, views)).unwrap_or_default();
             let mut errors: Vec<Violation> = invalid
                 .as_ref()
                 .and_then(|entry| serde_json::from_slice(&entry.value).ok())
                 .unwrap_or_default();
             let mut others = Vec::new();
-            for (position, entries) in entries.enumerate() {
+            for (position, entries) in entries.into_iter().enumerate() {
                 others.extend(
                     entries
                         .iter()

@@ -1,15 +1,17 @@
 //! Turns a request's parameters into a call. Parameters are only ever values: no expression contains them as text.
 
 use std::collections::BTreeSet;
+use std::sync::OnceLock;
 
-use pliantdb_core::{ApiName, Body, RoleName, shorten};
+use pliantdb_core::{ApiName, Body, Error, RoleName, shorten};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::endpoint::Endpoint;
 use crate::error::{Violation, Violations, choices};
-use crate::execution::sealing;
+use crate::execution::sealing::{self, CursorSeal};
 use crate::limits::{MAX_ITEMS, MAX_PARAMETER_BYTES, MAX_VIOLATIONS};
+use crate::meter::{self, BYTES_PER_STEP};
 use crate::planning::filter::Filter;
 use crate::planning::sort::Cursor;
 use crate::schema::Schema;
@@ -80,8 +82,20 @@ pub struct Call {
     /// Becomes `after` in [`crate::CursorSeal::open`], before the call is sent.
     #[serde(skip)]
     pub(crate) sealed_after: Option<String>,
+    /// Set by [`Endpoint::check`], because it takes an evaluation of the conditions.
+    #[serde(skip)]
+    pub(crate) seal: OnceLock<Option<CursorSeal>>,
     pub(crate) limit: usize,
     is_write: bool,
+}
+
+/// The result of [`Endpoint::check`].
+#[derive(Debug)]
+pub enum Checked {
+    Permitted(Call),
+    /// The rule does not hold for the caller.
+    Denied,
+    Invalid(Violations),
 }
 
 pub(crate) fn foreign_cursor() -> Violation {
@@ -168,6 +182,34 @@ fn to_json(text: &str, field: Option<&Field>) -> String {
 }
 
 impl Endpoint {
+    /// Combines [`Endpoint::call`] and [`Endpoint::permits`], within the limits of a request.
+    ///
+    /// # Errors
+    /// As [`meter::limited`].
+    pub fn check(
+        &self,
+        schema: &Schema,
+        parameters: &Parameters,
+        user: &User,
+        now: u64,
+    ) -> Result<Checked, Error> {
+        meter::limited(|| {
+            // Validating parses the body several times.
+            let bytes = parameters.json.as_ref().map_or(0, |body| body.as_str().len());
+            if meter::spend(8 * bytes / BYTES_PER_STEP, 0).is_err() {
+                return Checked::Denied;
+            }
+            match self.call(schema, parameters, user, now) {
+                Ok(call) if self.permits(&call) => {
+                    call.seal.get_or_init(|| self.compute_seal(&call));
+                    Checked::Permitted(call)
+                }
+                Ok(_) => Checked::Denied,
+                Err(violations) => Checked::Invalid(violations),
+            }
+        })
+    }
+
     /// Validates the parameters of a call. `now` is in milliseconds since the Unix epoch.
     ///
     /// # Errors
@@ -250,6 +292,7 @@ impl Endpoint {
             arguments,
             after: None,
             sealed_after: None,
+            seal: OnceLock::new(),
             limit,
             is_write: self.is_write(),
         };
@@ -375,6 +418,7 @@ impl Endpoint {
             arguments: Arguments { params, user, now: _ },
             after,
             sealed_after,
+            seal: _,
             limit,
             is_write: _,
         } = call;

@@ -13,6 +13,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::execution::protocol::{Partial, RawDocument, Read, ReadKind, Row, Scan, Store};
 use crate::execution::rewrite::Rewrite;
+use crate::meter;
 use crate::schema::Schema;
 use crate::schema::views::UNIQUE_GUARDS;
 use crate::values::key::Key;
@@ -38,6 +39,12 @@ impl Schema {
             .collect()
     }
 
+    /// A stored document on which the index exceeds a limit has no key. It must not block the writes to its collection, and the
+    /// index cannot be built until it changes.
+    fn stored_unique_keys(&self, index: (&CollectionName, &ViewName), stored: RawDocument<'_>) -> Vec<Key> {
+        meter::unless_exceeded(|| self.unique_keys(index, stored)).unwrap_or_default()
+    }
+
     /// Executes [`ReadKind::Holders`] on one shard.
     pub(super) fn holders(
         &self,
@@ -55,7 +62,7 @@ impl Schema {
         );
         store.scan(index.0, all, &mut |stored| {
             if let Some(key) = self
-                .unique_keys(index, stored)
+                .stored_unique_keys(index, stored)
                 .into_iter()
                 .find(|key| keys.contains(key))
             {
@@ -66,7 +73,7 @@ impl Schema {
                 };
                 rows.push(Row::new(key, document));
             }
-            Ok(rows.len() < limit)
+            meter::check().map(|()| rows.len() < limit)
         })?;
         Ok(Partial {
             rows: vec![rows],
@@ -101,7 +108,7 @@ impl Rewrite<'_> {
         {
             let before = stored
                 .get(address)
-                .map(|document| schema.unique_keys(index, document.into()))
+                .map(|document| schema.stored_unique_keys(index, document.into()))
                 .unwrap_or_default();
             let document = RawDocument {
                 id: address.1.as_str(),

@@ -201,7 +201,7 @@ impl<'a> Evaluation<'a> {
         let paths = || sort.into_iter().flat_map(Sort::paths);
         self.attach(paths(), &mut docs)?;
         let getters: Vec<_> = paths().map(|path| path.bind(self.session.arguments)).collect();
-        let mut refined = vec![Vec::new(); lists.len()];
+        let (mut refined, mut order_bytes) = (vec![Vec::new(); lists.len()], 0);
         for ((list, row), doc) in rows.into_iter().zip(&docs) {
             let mut row = row.clone();
             if let Some(sort) = sort {
@@ -213,6 +213,8 @@ impl<'a> Evaluation<'a> {
                     id: doc.id.to_owned(),
                 };
                 (row.order, row.position) = (sort.order(&position), Some(Box::new(position)));
+                order_bytes += row.order.len();
+                check_intermediate(order_bytes)?;
             }
             refined
                 .get_mut(list)

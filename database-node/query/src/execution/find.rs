@@ -14,6 +14,7 @@ use crate::execution::session::{Session, merge};
 use crate::expression::Variables;
 use crate::expression::syntax::with_large_stack;
 use crate::limits::DEFAULT_LIMIT;
+use crate::meter;
 use crate::planning::condition::Condition;
 use crate::planning::explain::QueryPlan;
 use crate::planning::query::Query;
@@ -108,6 +109,16 @@ impl Schema {
     /// # Errors
     /// [`Error::Invalid`] with the wrong key, [`pliantdb_core::Refusal::OverBudget`], [`Schema::moved`], and the errors of `reader`.
     pub fn find(
+        &self,
+        collection: &CollectionName,
+        find: &Find,
+        now: u64,
+        reader: &dyn Reader,
+    ) -> Result<Found, Error> {
+        meter::limited(|| self.find_page(collection, find, now, reader))?
+    }
+
+    fn find_page(
         &self,
         collection: &CollectionName,
         find: &Find,

@@ -12,6 +12,7 @@ use crate::execution::overlay::Overlay;
 use crate::execution::protocol::{Reader, Row, too_large};
 use crate::execution::session::Session;
 use crate::limits::{MAX_ITEMS, MAX_RELATED, MAX_RESULT_BYTES};
+use crate::meter;
 use crate::planning::query::Query;
 use crate::planning::sort::Cursor;
 use crate::schema::Schema;
@@ -315,6 +316,10 @@ impl Schema {
     /// # Errors
     /// [`Error::Invalid`] or [`Error::Refused`] if a limit is exceeded, [`Schema::moved`], and the errors of `reader`.
     pub fn run_read(&self, call: &Call, reader: &dyn Reader) -> Result<Body, Error> {
+        meter::limited(|| self.respond(call, reader))?
+    }
+
+    fn respond(&self, call: &Call, reader: &dyn Reader) -> Result<Body, Error> {
         let (endpoint, arguments) = (self.called(call)?, &call.arguments);
         if call.sealed_after.is_some() {
             return Err(Error::invalid(foreign_cursor()));

@@ -189,7 +189,11 @@ impl Evaluation<'_> {
                 Reduction::ExistsOne => (related.count() == 1).to_string(),
                 Reduction::Count => related.count().to_string(),
                 Reduction::All(_) => values.all(|json| json == "true").to_string(),
-                Reduction::One(_) => values.next().unwrap_or_else(|| "null".to_owned()),
+                Reduction::One(_) => {
+                    let json = values.next().unwrap_or_else(|| "null".to_owned());
+                    bytes += json.len();
+                    json
+                }
                 Reduction::List(_) => json::array(values.take_while(|json| {
                     bytes += json.len();
                     check_intermediate(bytes).is_ok()

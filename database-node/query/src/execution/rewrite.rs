@@ -10,6 +10,7 @@ use pliantdb_core::{
 
 use crate::error::{Violation, Violations};
 use crate::execution::protocol::{Read, ReadKind, Reader};
+use crate::meter;
 use crate::migration::NEXT_MEMBER;
 use crate::schema::Schema;
 use crate::schema::collection::not_an_object;
@@ -194,6 +195,16 @@ impl Schema {
     /// # Errors
     /// Also [`Rejection::NotUnique`].
     pub fn rewrite_with_failed(
+        &self,
+        changes: Vec<Change>,
+        new_id: &dyn Fn(u32) -> DocumentId,
+        reader: Option<&dyn Reader>,
+        failed: &[(&CollectionName, &ViewName)],
+    ) -> Result<(Vec<Change>, Additions), Error> {
+        meter::limited(|| self.rewrite_changes(changes, new_id, reader, failed))?
+    }
+
+    fn rewrite_changes(
         &self,
         changes: Vec<Change>,
         new_id: &dyn Fn(u32) -> DocumentId,

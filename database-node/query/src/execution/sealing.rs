@@ -78,7 +78,7 @@ impl CursorKey {
 }
 
 /// Opens and seals the cursors of one call.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct CursorSeal {
     tag: u32,
     /// Identifies the list of items. In another list, a cursor would compare hidden values across the two.
@@ -89,6 +89,10 @@ impl Endpoint {
     /// Returns `None` if the call's cursors contain only fields that the endpoint returns.
     #[must_use]
     pub fn cursor_seal(&self, call: &Call) -> Option<CursorSeal> {
+        call.seal.get_or_init(|| self.compute_seal(call)).clone()
+    }
+
+    pub(super) fn compute_seal(&self, call: &Call) -> Option<CursorSeal> {
         let Operation::Documents(node) = &self.operation else {
             return None;
         };

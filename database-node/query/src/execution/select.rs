@@ -11,6 +11,7 @@ use crate::execution::protocol::{
 };
 use crate::execution::scan_check::Tracer;
 use crate::limits::MAX_RESULT_BYTES;
+use crate::meter;
 use crate::planning::access::{Pass, Planner, Side};
 use crate::planning::filter::Filter;
 use crate::planning::location::KnownOwners;
@@ -52,7 +53,7 @@ impl Schema {
     /// [`Schema::moved`], [`Error::Invalid`] or [`Error::Refused`] if a limit is exceeded, and the errors of `store`.
     pub fn read(&self, read: &Read, store: &dyn Store) -> Result<Partial, Error> {
         self.check_generation(read.generation)?;
-        self.execute(&read.kind, store)
+        meter::limited(|| self.execute(&read.kind, store))?
     }
 
     fn execute(&self, read: &ReadKind, store: &dyn Store) -> Result<Partial, Error> {
@@ -161,6 +162,7 @@ impl Query {
             examined: 0,
             cap: strategy.map_or(self.max_documents(), |strategy| strategy.cap),
             bytes: 0,
+            order_bytes: 0,
             buffer: Vec::with_capacity(64),
             shard_keys: None,
             seen: None,
@@ -219,6 +221,8 @@ struct Run<'a> {
     examined: u64,
     cap: u64,
     bytes: usize,
+    /// Counted apart from the page, because a computed sort key can be larger than its document.
+    order_bytes: usize,
     buffer: Vec<u8>,
     /// Those of the current read.
     shard_keys: Option<Vec<String>>,
@@ -370,7 +374,7 @@ impl Run<'_> {
             .body_in(self.selection.version, &self.query.collection.name, stored);
         let doc = Doc::new(stored.id, &body);
         if !self.matches(&doc, pass) {
-            return Ok(false);
+            return meter::check().map(|()| false);
         }
         if let Some(grouper) = &mut self.grouper {
             return grouper.add(&doc).map(|()| false);
@@ -430,6 +434,7 @@ impl Run<'_> {
                 return Ok(());
             };
             self.bytes -= size(last.key(), last.get());
+            self.order_bytes -= last.key().len();
             last.remove();
         }
         let document = Document {
@@ -444,6 +449,7 @@ impl Run<'_> {
             return Err(too_large());
         }
         rows.insert(order.to_vec(), document);
-        check_intermediate(self.bytes)
+        self.order_bytes += order.len();
+        check_intermediate(self.bytes.max(self.order_bytes))
     }
 }

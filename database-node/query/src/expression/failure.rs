@@ -2,6 +2,8 @@
 
 use cel::{ExecutionError, Value};
 
+/// The function that an error names if the [meter](crate::meter) has stopped the evaluation.
+pub(super) const LIMIT: &str = "@limit";
 const NULL_TYPE: &str = "null_type";
 
 /// Whether an operand was null or missing. As in SQL, the result then counts as null.
@@ -28,6 +30,9 @@ pub(crate) fn describe(error: &ExecutionError) -> String {
             "it divides by zero".to_owned()
         }
         ExecutionError::Overflow(..) => "a number overflows".to_owned(),
+        ExecutionError::FunctionError { function, .. } if function == LIMIT => {
+            "it needs more memory or steps than an expression may use".to_owned()
+        }
         ExecutionError::FunctionError { function, .. } if function == "timezone" => {
             "the time zone is neither a name such as Asia/Tokyo nor an offset such as +09:00".to_owned()
         }

@@ -7,9 +7,11 @@ use cel::common::types::{CelBool, CelList, CelString, LIST_TYPE};
 use cel::common::value::{CowVal, Val};
 use cel::{DeclarationError, Env, ExecutionError, IdedExpr, extensions};
 
+use super::cost::{NODE_STEPS, VALUE_BYTES};
 use super::pattern::matches;
 use super::syntax;
 use crate::limits::MAX_RELATED;
+use crate::meter;
 
 /// The functions that apply version 9 added.
 const EXTENDED: [&str; 16] = [
@@ -37,7 +39,7 @@ pub(super) fn declare(env: &mut Env) -> Result<(), DeclarationError> {
     extensions::strings(env)?;
     extensions::lists(env)?;
     env.add_overload(BOUNDED, "bounded", vec![LIST_TYPE], bounded)?;
-    cel::add_overload!(env, fn words: (CelString) -> CelList)?;
+    cel::add_overload!(env, fn words: (CelString) -> Result<CelList>)?;
     cel::add_overload!(env, fn matches: (CelString, CelString) -> Result<CelBool>, name = "@matches", id = "global")?;
     cel::add_member_overload!(env, fn matches: (CelString, CelString) -> Result<CelBool>, name = "@matches", id = "member")
 }
@@ -78,7 +80,8 @@ pub(super) fn growth(call: &CallExpr) -> Result<usize, String> {
 }
 
 /// Stored indexes depend on the result, so it uses fixed ranges instead of tables that grow with each version of Unicode.
-fn words(text: &CelString<'_>) -> CelList<'static> {
+fn words(text: &CelString<'_>) -> Result<CelList<'static>, ExecutionError> {
+    meter::spend(text.inner().len(), text.inner().len())?;
     let is_separator = |character: char| match u32::from(character) {
         0..=0x7f => !character.is_ascii_alphanumeric(),
         code => {
@@ -94,9 +97,12 @@ fn words(text: &CelString<'_>) -> CelList<'static> {
         text.inner().chars().map(lower).collect::<String>(),
         HashSet::new(),
     );
-    text.split(is_separator)
-        .filter(|word| !word.is_empty() && seen.insert(*word))
-        .map(|word| Box::new(CelString::from(word.to_owned())) as Box<dyn Val>)
-        .collect::<Vec<_>>()
-        .into()
+    let mut words = Vec::<Box<dyn Val>>::new();
+    for word in text.split(is_separator) {
+        if !word.is_empty() && seen.insert(word) {
+            meter::spend(NODE_STEPS, VALUE_BYTES + word.len())?;
+            words.push(Box::new(CelString::from(word.to_owned())));
+        }
+    }
+    Ok(words.into())
 }

@@ -8,15 +8,18 @@ mod arithmetic;
 mod check;
 mod compiler;
 mod corrections;
+mod cost;
 pub(crate) mod failure;
 pub(crate) mod functions;
-mod pattern;
+mod instrumentation;
+pub(crate) mod pattern;
 pub(crate) mod syntax;
 mod time;
 pub(crate) mod tree;
 pub(crate) mod values;
 mod verbatim;
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, LazyLock};
 
 use cel::common::ast::{Expr, LiteralValue, operators};
@@ -24,8 +27,10 @@ use cel::{Context, Env, ExecutionError, IdedExpr, Value};
 use chrono::DateTime;
 
 use self::check::{Checker, Known};
+use self::instrumentation::Program;
 use self::verbatim::Verbatim;
 use crate::execution::call::Arguments;
+use crate::meter::{self, BYTES_PER_STEP, Enforcement, Stopped};
 use crate::schema::definition::{Field, Fields};
 use crate::values::json::{Doc, Object};
 use crate::values::path::{FieldPath, Shape};
@@ -34,7 +39,8 @@ static ENV: LazyLock<Arc<Env>> = LazyLock::new(|| {
     let mut env = Env::stdlib();
     let declared = time::declare(&mut env)
         .and_then(|()| functions::declare(&mut env))
-        .and_then(|()| corrections::declare(&mut env));
+        .and_then(|()| corrections::declare(&mut env))
+        .and_then(|()| cost::declare(&mut env));
     debug_assert!(declared.is_ok(), "{declared:?}");
     Arc::new(env)
 });
@@ -84,8 +90,10 @@ pub(crate) enum Operand<'a> {
 #[derive(Debug, Clone)]
 pub(crate) struct Expression {
     tree: IdedExpr,
-    /// What is evaluated instead of `tree`, if that needs [`corrections`].
-    corrected: Option<IdedExpr>,
+    /// What is evaluated: `tree` with its [`corrections`] and its [`instrumentation`].
+    program: Box<Program>,
+    has_corrections: bool,
+    enforcement: Enforcement,
     /// The variables of `tree`.
     inputs: Vec<(String, Input)>,
     /// A value of the result's type, if the check found it.
@@ -131,26 +139,58 @@ impl Expression {
         let mut expression = Self {
             inputs: compiler::rewrite(&mut tree, variables)?,
             tree,
-            corrected: None,
+            program: Box::default(),
+            has_corrections: false,
+            enforcement: Enforcement::FailRequest,
             result: None,
             migrated: None,
         };
-        expression.corrected = corrections::apply(&expression.tree, &expression.checker(&Known::Json));
+        let corrected = corrections::apply(&expression.tree, &expression.checker(&Known::Json));
+        expression.has_corrections = corrected.is_some();
+        *expression.program =
+            Program::new(corrected.as_ref().unwrap_or(&expression.tree), &expression.inputs);
         Ok(expression)
     }
 
     /// Whether [`Expression::remove_corrections`] can change a result.
     pub(crate) fn has_corrections(&self) -> bool {
-        self.corrected.is_some()
+        self.has_corrections
     }
 
     /// Makes it compute what nodes before [`crate::CORRECTED_SCHEMA_VERSION`] do.
     pub(crate) fn remove_corrections(&mut self) {
-        self.corrected = None;
+        (*self.program, self.has_corrections) = (Program::new(&self.tree, &self.inputs), false);
     }
 
-    fn program(&self) -> &IdedExpr {
-        self.corrected.as_ref().unwrap_or(&self.tree)
+    /// Makes it compute a value for every document that nodes before [`crate::CORRECTED_SCHEMA_VERSION`] compute one for.
+    pub(crate) fn remove_limits(&mut self) {
+        self.enforcement = Enforcement::None;
+    }
+
+    /// Runs one evaluation within the limits. Its error names only the fields, because the caller may not read the schema.
+    fn metered<T>(&self, work: impl FnOnce() -> Result<T, ExecutionError>) -> Result<T, ExecutionError> {
+        let subject = || {
+            let fields = self
+                .fields()
+                .flat_map(FieldPath::inputs)
+                .map(|name| format!("doc.{name}"));
+            let parameters = self.parameters().map(|path| format!("params.{path}"));
+            let names = Vec::from_iter(fields.chain(parameters).collect::<BTreeSet<_>>());
+            if names.is_empty() {
+                "an expression".to_owned()
+            } else {
+                format!("the expression over {}", names.join(", "))
+            }
+        };
+        meter::evaluate(self.enforcement, subject, work)?
+    }
+
+    /// The inputs that the program mentions, and how often.
+    fn used_inputs(&self) -> impl Iterator<Item = (&String, &Input, usize)> {
+        let inputs = self.inputs.iter().zip(&self.program.uses);
+        inputs
+            .filter(|(_, uses)| **uses > 0)
+            .map(|((name, input), uses)| (name, input, *uses))
     }
 
     /// Compiles a step of a migration, without checking its types.
@@ -161,6 +201,7 @@ impl Expression {
     ) -> Result<Self, String> {
         Ok(Self {
             migrated: target.cloned().map(Box::new),
+            enforcement: Enforcement::FailEvaluation,
             ..Self::unchecked(syntax::parse(source)?, variables)?
         })
     }
@@ -225,7 +266,8 @@ impl Expression {
                 context.add_variable_from_value(name, value);
             }
         }
-        let evaluated = context.resolve(&self.tree).ok();
+        let evaluate = || resolve(&context, &Program::new(&self.tree, &[]).tree).ok();
+        let evaluated = meter::evaluate(Enforcement::FailEvaluation, String::new, evaluate).unwrap_or(None);
         evaluated
             .into_iter()
             .chain(self.result.clone())
@@ -247,14 +289,37 @@ impl Expression {
 
     fn bind_with(&self, arguments: &Arguments, is_condition: bool) -> Bound<'_> {
         let mut context = Context::with_env(Arc::clone(&ENV));
+        let memory = self.metered(|| {
+            self.add_arguments(&mut context, arguments, is_condition)?;
+            Ok(meter::Arguments::hold(meter::bytes()))
+        });
+        Bound {
+            expression: self,
+            context,
+            memory: memory.ok(),
+        }
+    }
+
+    fn add_arguments(
+        &self,
+        context: &mut Context<'_, '_>,
+        arguments: &Arguments,
+        is_condition: bool,
+    ) -> Result<(), Stopped> {
         let mut params = None;
-        for (name, input) in &self.inputs {
+        for (name, input, _) in self.used_inputs() {
+            match input {
+                Input::User { .. } => cost::convert(&arguments.user, None, 1)?,
+                Input::Parameter(_) => meter::spend(arguments.params.len() / BYTES_PER_STEP, 0)?,
+                Input::Field(_) | Input::Now => {}
+            }
             let value = match input {
                 Input::Field(_) => continue,
                 Input::Parameter(path) => read(
                     path,
                     params.get_or_insert_with(|| Doc::new("", &arguments.params)),
-                ),
+                    1,
+                )?,
                 Input::User {
                     keeps_nulls: false,
                     nullable,
@@ -273,10 +338,7 @@ impl Expression {
             };
             context.add_variable_from_value(name, value);
         }
-        Bound {
-            expression: self,
-            context,
-        }
+        Ok(())
     }
 
     pub(crate) fn evaluate(&self, arguments: &Arguments, doc: &Doc<'_>) -> Result<Value, ExecutionError> {
@@ -285,7 +347,7 @@ impl Expression {
             (&self.tree.expr, self.inputs.as_slice())
             && variable == name
         {
-            return Ok(read(path, &Doc::new("", &arguments.params)));
+            return self.metered(|| Ok(read(path, &Doc::new("", &arguments.params), 1)?));
         }
         match self.user_id(arguments) {
             Some(id) => Ok(id),
@@ -307,23 +369,36 @@ impl Expression {
     /// Evaluates it to the JSON to store.
     pub(crate) fn json(&self, arguments: &Arguments, doc: &Doc<'_>) -> Result<String, String> {
         let bound = self.bind_with(arguments, false);
-        let context = bound.scope(doc);
-        let value = context
-            .resolve(self.program())
-            .map_err(|error| failure::describe(&error))?;
-        let normalized = values::to_json(&value)?;
-        if !Verbatim::can_differ(&value) {
+        let json = self.metered(|| {
+            let context = bound.scope(doc)?;
+            let inputs = meter::bytes();
+            let value = resolve(&context, &self.program.tree)?;
+            meter::release_to(inputs);
+            Ok(self.serialize(&value, &context, arguments, doc))
+        });
+        json.map_err(|error| failure::describe(&error))?
+    }
+
+    fn serialize(
+        &self,
+        value: &Value,
+        context: &Context<'_, 'static>,
+        arguments: &Arguments,
+        doc: &Doc<'_>,
+    ) -> Result<String, String> {
+        let normalized = values::to_json(value)?;
+        if !Verbatim::can_differ(value) {
             return Ok(normalized);
         }
         let params = Doc::new("", &arguments.params);
-        let originals = self.inputs.iter().filter_map(|(name, input)| match input {
+        let originals = self.used_inputs().filter_map(|(name, input, _)| match input {
             Input::Field(path) => Some((name.as_str(), path.json(doc))),
             Input::Parameter(path) => Some((name.as_str(), path.json(&params))),
             Input::User { .. } | Input::Now => None,
         });
         let originals: Vec<_> = originals.collect();
         let verbatim = Verbatim {
-            context: &context,
+            context,
             originals: originals
                 .iter()
                 .map(|(name, json)| (*name, json.as_str()))
@@ -336,7 +411,7 @@ impl Expression {
             })
         };
         Ok(verbatim
-            .json(self.program())
+            .json(&self.program.tree)
             .filter(keeps_keys)
             .unwrap_or(normalized))
     }
@@ -355,30 +430,49 @@ impl Expression {
     }
 }
 
-fn read(path: &FieldPath, doc: &Doc<'_>) -> Value {
-    let mut value = Value::Null;
-    path.visit(doc, &mut |json| value = values::to_cel(json, path.field.as_ref()));
+/// Converts a value that the expression mentions `uses` times.
+fn read(path: &FieldPath, doc: &Doc<'_>, uses: usize) -> Result<Value, Stopped> {
+    // Finding a nested field parses the objects around it.
+    if let Some(outer) = path.segments.get(1).and_then(|_| doc.fields.get(path.top())) {
+        meter::spend((path.segments.len() - 1) * outer.len() / BYTES_PER_STEP, 0)?;
+    }
+    let (field, mut value) = (path.field.as_ref(), Ok(Value::Null));
+    path.visit(doc, &mut |json| {
+        value = cost::convert(json, field, uses).map(|()| values::to_cel(json, field));
+    });
     value
+}
+
+/// Evaluates an instrumented tree, and accounts for the copy of its result.
+fn resolve(context: &Context<'_, 'static>, tree: &IdedExpr) -> Result<Value, ExecutionError> {
+    let result = Value::resolve_val(tree, context)?;
+    cost::scan(result.as_ref())?;
+    result.as_ref().try_into()
 }
 
 pub(crate) struct Bound<'a> {
     expression: &'a Expression,
     context: Context<'static, 'static>,
+    /// `None` if the arguments exceed a limit.
+    memory: Option<meter::Arguments>,
 }
 
 impl Bound<'_> {
     pub(crate) fn evaluate(&self, doc: &Doc<'_>) -> Result<Value, ExecutionError> {
-        self.scope(doc).resolve(self.expression.program())
+        let expression = self.expression;
+        expression.metered(|| resolve(&self.scope(doc)?, &expression.program.tree))
     }
 
-    fn scope(&self, doc: &Doc<'_>) -> Context<'_, 'static> {
+    fn scope(&self, doc: &Doc<'_>) -> Result<Context<'_, 'static>, Stopped> {
+        self.memory.as_ref().ok_or(Stopped)?;
+        meter::spend(self.expression.program.steps, 0)?;
         let mut context = self.context.new_inner_scope();
-        for (name, input) in &self.expression.inputs {
+        for (name, input, uses) in self.expression.used_inputs() {
             if let Input::Field(path) = input {
-                context.add_variable_from_value(name, read(path, doc));
+                context.add_variable_from_value(name, read(path, doc, uses)?);
             }
         }
-        context
+        Ok(context)
     }
 
     /// A condition that fails to evaluate, such as `null < 5`, does not hold.

@@ -1,22 +1,21 @@
 //! `matches()`. The library compiles its pattern at every call, and its `\d`, `\s`, `\w` and `\b` are not ASCII as in RE2.
 
-use std::cell::RefCell;
 use std::collections::HashMap;
+use std::sync::{Arc, LazyLock};
 
 use cel::ExecutionError;
 use cel::common::types::{CelBool, CelString};
-use regex::Regex;
+use pliantdb_core::sync::RwLock;
 
-use crate::schema::definition::Pattern;
+use crate::values::regex::Regex;
 
-/// Per thread. Patterns are literals, so a query has few.
-const MAX_CACHED: usize = 64;
+/// Patterns are literals, so a query has few.
+const MAX_CACHED: usize = 128;
+const MAX_CACHED_BYTES: usize = 8 << 20;
 
-thread_local! {
-    static CACHE: RefCell<HashMap<String, Regex>> = RefCell::default();
-}
+static CACHE: LazyLock<RwLock<HashMap<String, Arc<Regex>>>> = LazyLock::new(RwLock::default);
 
-pub(super) fn compile(source: &str) -> Result<Regex, String> {
+pub(crate) fn compile(source: &str) -> Result<Regex, String> {
     let (mut ascii, mut rest) = (String::new(), source.chars());
     while let Some(character) = rest.next() {
         match (character == '\\').then(|| rest.next()).flatten() {
@@ -32,9 +31,7 @@ pub(super) fn compile(source: &str) -> Result<Regex, String> {
         }
     }
     // An error should quote the pattern as it was written.
-    Pattern::try_from(ascii)
-        .map(|pattern| pattern.0)
-        .map_err(|error| Pattern::try_from(source.to_owned()).err().unwrap_or(error))
+    Regex::new(&ascii).map_err(|error| Regex::new(source).err().unwrap_or(error))
 }
 
 /// Escapes what is literal in RE2, but an operator in the `regex` crate. `None` if the pattern has nothing of that kind.
@@ -72,20 +69,20 @@ pub(super) fn escape_extensions(source: &str) -> Option<String> {
     Some(escaped).filter(|escaped| escaped != source && compile(escaped).is_ok())
 }
 
+fn cached(source: &str) -> Result<Arc<Regex>, String> {
+    if let Some(regex) = CACHE.read().get(source) {
+        return Ok(Arc::clone(regex));
+    }
+    let (regex, mut cache) = (Arc::new(compile(source)?), CACHE.write());
+    let bytes: usize = cache.values().map(|regex| regex.memory_usage()).sum();
+    if cache.len() >= MAX_CACHED || bytes > MAX_CACHED_BYTES {
+        cache.clear();
+    }
+    cache.insert(source.to_owned(), Arc::clone(&regex));
+    Ok(regex)
+}
+
 pub(super) fn matches(text: &CelString<'_>, source: &CelString<'_>) -> Result<CelBool, ExecutionError> {
-    CACHE.with_borrow_mut(|cache| {
-        if let Some(regex) = cache.get(source.inner()) {
-            return Ok(regex.is_match(text.inner()).into());
-        }
-        let regex =
-            compile(source.inner()).map_err(|error| ExecutionError::function_error("matches", error))?;
-        if cache.len() >= MAX_CACHED {
-            cache.clear();
-        }
-        Ok(cache
-            .entry(source.inner().to_owned())
-            .or_insert(regex)
-            .is_match(text.inner())
-            .into())
-    })
+    let regex = cached(source.inner()).map_err(|error| ExecutionError::function_error("matches", error))?;
+    Ok(regex.is_match(text.inner())?.into())
 }

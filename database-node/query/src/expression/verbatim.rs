@@ -7,7 +7,8 @@ use cel::common::ast::{ComprehensionExpr, Expr, operators};
 use cel::{Context, IdedExpr, Value};
 
 use super::corrections::MIXED_ADD;
-use super::{syntax, values};
+use super::{cost, resolve, syntax, values};
+use crate::meter::{self, BYTES_PER_STEP};
 use crate::values::json::{self, Object};
 
 pub(super) struct Verbatim<'a> {
@@ -26,15 +27,23 @@ impl Verbatim<'_> {
     }
 
     pub(super) fn json(&self, tree: &IdedExpr) -> Option<String> {
-        let value = self.value(tree)?;
-        Self::can_differ(&value)
+        let (before, value) = (meter::bytes(), self.value(tree)?);
+        let json = Self::can_differ(&value)
             .then(|| self.copy(tree, &value))
             .flatten()
-            .or_else(|| values::to_json(&value).ok())
+            .or_else(|| values::to_json(&value).ok())?;
+        // An original can be much longer than its value, as a number with many digits is.
+        meter::release_to(before);
+        meter::spend(json.len() / BYTES_PER_STEP, json.len()).ok()?;
+        Some(json)
     }
 
     fn value(&self, tree: &IdedExpr) -> Option<Value> {
-        self.context.resolve(tree).ok()
+        let before = meter::bytes();
+        meter::start_loop();
+        let value = resolve(self.context, tree).ok();
+        meter::release_to(before);
+        value
     }
 
     /// Returns `None` if the tree computes a new value.
@@ -64,6 +73,7 @@ impl Verbatim<'_> {
             }
             Expr::Comprehension(comprehension) => self.comprehension(comprehension),
             Expr::Call(call) => match (call.func_name.as_str(), call.args.as_slice()) {
+                (name, [inner, ..]) if cost::is_transparent(name) => self.copy(inner, value),
                 (operators::CONDITIONAL, [condition, then, otherwise]) => {
                     self.json(if self.value(condition)? == Value::Bool(true) {
                         then

@@ -22,9 +22,10 @@ impl Converter {
         }
     }
 
-    pub(super) fn remove_corrections(&mut self) {
-        if let Self::Expression(expression) = self {
-            expression.remove_corrections();
+    pub(super) fn expression_mut(&mut self) -> Option<&mut Expression> {
+        match self {
+            Self::Expression(expression) => Some(expression),
+            Self::Builtin(_) => None,
         }
     }
 

@@ -151,22 +151,14 @@ impl Migration {
             .any(Expression::has_corrections)
     }
 
-    /// See [`Expression::remove_corrections`].
-    pub(crate) fn remove_corrections(&mut self) {
-        for step in &mut self.0 {
-            match step {
-                Step::Compute { up: expression, .. }
-                | Step::Drop {
-                    down: Some(expression),
-                    ..
-                } => expression.remove_corrections(),
-                Step::ChangeType { up, down, .. } => {
-                    up.remove_corrections();
-                    down.remove_corrections();
-                }
-                _ => {}
-            }
-        }
+    pub(crate) fn expressions_mut(&mut self) -> impl Iterator<Item = &mut Expression> {
+        let expressions = self.0.iter_mut().flat_map(|step| match step {
+            Step::Compute { up, .. } => [Some(up), None],
+            Step::Drop { down, .. } => [down.as_mut(), None],
+            Step::ChangeType { up, down, .. } => [up.expression_mut(), down.expression_mut()],
+            _ => [None, None],
+        });
+        expressions.flatten()
     }
 
     /// Whether it has a step that nodes before [`crate::CORRECTED_SCHEMA_VERSION`] refuse.

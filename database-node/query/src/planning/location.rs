@@ -1,4 +1,6 @@
 //! Where the documents of a read or a call are, so that a database with several shards calls only those that have them.
+//!
+//! Async tasks call these methods. If the expressions are expensive, the location is unknown, which is always correct.
 
 use std::ops::Range;
 
@@ -7,6 +9,7 @@ use pliantdb_core::{CollectionName, DocumentId, Error, Subslot, ViewName};
 use crate::endpoint::{Step, StepKind};
 use crate::execution::call::Call;
 use crate::execution::protocol::{RawDocument, Read, ReadKind, Scan, Selection, Store};
+use crate::meter;
 use crate::planning::comparison::Selectivity;
 use crate::planning::filter::{Constraint, Filter};
 use crate::planning::plan::{Constraints, Source};
@@ -85,7 +88,7 @@ impl Schema {
     /// # Errors
     /// If the read is for another schema.
     pub fn locate(&self, read: &Read) -> Result<Location, Error> {
-        self.locate_kind(&read.kind)
+        meter::briefly(|| self.locate_kind(&read.kind)).unwrap_or(Ok(Location::Anywhere))
     }
 
     fn locate_kind(&self, read: &ReadKind) -> Result<Location, Error> {
@@ -141,7 +144,8 @@ impl Schema {
         let [query] = endpoint.queries() else {
             return None;
         };
-        match query.locate(&Filter::bind(&query.conditions, &call.arguments).constraints) {
+        match meter::briefly(|| query.locate(&Filter::bind(&query.conditions, &call.arguments).constraints))?
+        {
             Location::Documents(collection, ids) if !ids.is_empty() => Some((collection, ids)),
             // An id without a colon is its own shard key.
             Location::ShardKeys(keys) if !keys.is_empty() => {
@@ -160,6 +164,10 @@ impl Schema {
     /// Concurrent calls with the same key are likely to conflict.
     #[must_use]
     pub fn contention_key(&self, call: &Call) -> Option<Vec<u8>> {
+        meter::briefly(|| self.overwritten_key(call))?
+    }
+
+    fn overwritten_key(&self, call: &Call) -> Option<Vec<u8>> {
         let step = self.first_overwrite(call)?;
         if let StepKind::Upsert(id) = &step.kind {
             return Some(step.id(id, &call.arguments).ok()??.as_str().into());
@@ -188,6 +196,10 @@ impl Schema {
     /// Where a call that writes should run. Calls with the same [`Schema::contention_key`] get the same location.
     #[must_use]
     pub fn home(&self, call: &Call) -> Option<Location> {
+        meter::briefly(|| self.first_write(call))?
+    }
+
+    fn first_write(&self, call: &Call) -> Option<Location> {
         let locate = |step: &Step| {
             Some(match &step.kind {
                 StepKind::Upsert(id) => Location::Documents(
@@ -202,7 +214,7 @@ impl Schema {
         match self.first_overwrite(call).and_then(locate) {
             located @ Some(Location::Documents(..) | Location::ShardKeys(_)) => located,
             _ => self
-                .contention_key(call)
+                .overwritten_key(call)
                 .map(|key| Location::ShardKeys(vec![key]))
                 .or_else(|| self.first_insert(call)),
         }

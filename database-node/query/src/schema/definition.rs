@@ -2,14 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use pliantdb_core::units::parse_positive_duration;
 use pliantdb_core::{ApiName, CollectionName, RoleName};
-use regex::{Regex, RegexBuilder};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
+
+use crate::values::regex::Regex;
 
 pub use crate::endpoint::route::Method;
 
@@ -157,23 +159,13 @@ pub enum OnDelete {
 /// A regular expression.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct Pattern(pub(crate) Regex);
+pub struct Pattern(pub(crate) Arc<Regex>);
 
 impl TryFrom<String> for Pattern {
     type Error = String;
 
     fn try_from(source: String) -> Result<Self, String> {
-        RegexBuilder::new(&source)
-            .size_limit(1 << 20)
-            .build()
-            .map(Self)
-            .map_err(|error| {
-                let error = error.to_string();
-                format!(
-                    "{source:?} is not a valid regular expression ({})",
-                    error.lines().next_back().unwrap_or_default()
-                )
-            })
+        Regex::new(&source).map(Arc::new).map(Self)
     }
 }
 

@@ -11,6 +11,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::expression::{Expression, Variables, syntax};
 use crate::limits::MAX_KEY_FIELDS;
+use crate::meter::{self, BYTES_PER_STEP, Enforcement};
 use crate::schema::definition;
 use crate::schema::shard_key::{COLOCATED_VIEW, ShardBy};
 use crate::schema::views::RESERVED_PREFIX;
@@ -221,11 +222,18 @@ impl Index {
         else {
             return vec![self.key(&parts, doc.id)];
         };
+        // Each member's key repeats the other fields.
+        let members = array.keys(doc);
+        let bytes = members.len() * parts.iter().map(Vec::len).sum::<usize>();
+        let charge = || meter::spend(bytes / BYTES_PER_STEP, bytes);
+        if meter::evaluate(Enforcement::FailRequest, || format!("the {self}"), charge).is_err() {
+            return Vec::new();
+        }
         let with_member = |member: Key| {
             parts.splice(position..=position, [member]);
             self.key(&parts, doc.id)
         };
-        array.keys(doc).into_iter().map(with_member).collect()
+        members.into_iter().map(with_member).collect()
     }
 
     pub(crate) fn key(&self, parts: &[Key], id: &str) -> Key {

@@ -48,6 +48,9 @@ pub struct Record {
     /// Whether indexes and migrations evaluate their expressions with corrections. It is set only if that makes a difference.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_corrected: bool,
+    /// Whether the expressions of the migration have limits. One that began before apply version 12 keeps computing all its values.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_limited: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -119,8 +122,13 @@ impl Schema {
                 (None, Some(conversion)) => migration::compile(&conversion.from, &conversion.to)?,
                 (None, None) => BTreeMap::new(),
             };
-            if !record.is_corrected {
-                migrations.values_mut().for_each(Migration::remove_corrections);
+            for expression in migrations.values_mut().flat_map(Migration::expressions_mut) {
+                if !record.is_corrected {
+                    expression.remove_corrections();
+                }
+                if !record.is_limited {
+                    expression.remove_limits();
+                }
             }
             Ok(Self {
                 generation,
@@ -149,6 +157,7 @@ impl Schema {
                 conversion: None,
                 resharded: BTreeMap::new(),
                 is_corrected: false,
+                is_limited: false,
             },
             current: Model::default(),
             next: None,

@@ -238,6 +238,7 @@ impl Schema {
                 conversion: None,
                 resharded: BTreeMap::new(),
                 is_corrected: false,
+                is_limited: false,
             },
             0,
         )

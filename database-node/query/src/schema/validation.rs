@@ -156,7 +156,8 @@ fn mismatch(field: &Field, value: &Value<'_>) -> Option<String> {
     } else if let Some(maximum) = field.max_length.filter(|maximum| length() > *maximum) {
         Some(format!("have at most {maximum} {unit}"))
     } else if let (Some(pattern), Value::String(text)) = (&field.pattern, value) {
-        (!pattern.0.is_match(text)).then(|| format!("match {:?}", pattern.0.as_str()))
+        // A search stops only if its request has failed, which then reports that instead.
+        (!pattern.0.is_match(text).unwrap_or(false)).then(|| format!("match {:?}", pattern.0.as_str()))
     } else {
         None
     }

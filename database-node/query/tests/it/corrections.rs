@@ -183,3 +183,49 @@ fn steps_that_older_nodes_refuse_need_apply_version_12() {
         cluster.apply(12, &new).unwrap();
     }
 }
+
+#[test]
+fn migration_has_limits_only_if_all_nodes_had_them_when_it_was_opened() {
+    let new = format!(
+        "
+version: 2
+migration: {{steps: {{c: [{{compute: n, up: \"size(doc.s.replace('a', '{}'))\"}}]}}}}
+collections: {{c: {{fields: {{s: {{type: string}}, n: {{type: integer}}}}}}}}
+endpoints: {{e: {{from: c, select: [n]}}}}",
+        "b".repeat(250)
+    );
+    let documents = [("c", "a".to_owned(), json!({"s": "a".repeat(150_000)}))];
+    for (opened_at, size) in [(11, json!(37_500_000)), (12, Value::Null)] {
+        let mut cluster = Cluster::default();
+        cluster.apply(opened_at, OLD).unwrap();
+        cluster.apply(opened_at, &new).unwrap();
+        cluster
+            .apply(12, &format!("{new}\ncors: {{origins: ['*']}}"))
+            .unwrap();
+        let items =
+            Memory::new(&cluster.stored(), 1, true, &documents).all("e", &json!({"schemaVersion": 2}));
+        assert_eq!(items[0]["n"], size);
+    }
+}
+
+#[test]
+fn patterns_that_older_nodes_refuse_need_apply_version_12() {
+    for (collection, path) in [
+        (
+            r"{fields: {s: {type: string, pattern: '^\w{3,30}$'}}}",
+            "collections.c.fields.s.pattern",
+        ),
+        (
+            r#"{fields: {s: {type: string}}, rule: 'doc.s.matches(r"^\pL{3,60}$")'}"#,
+            "collections.c.rule",
+        ),
+    ] {
+        let source = format!("{{version: 1, collections: {{c: {collection}}}}}");
+        let error = Cluster::default().apply(11, &source).unwrap_err();
+        assert!(
+            error.contains(&format!("{path}: it needs apply version 12")),
+            "{error}"
+        );
+        Cluster::default().apply(12, &source).unwrap();
+    }
+}

@@ -11,6 +11,7 @@ mod expressions;
 mod find;
 mod functions;
 mod hazards;
+mod limits;
 mod memory;
 mod oracle;
 mod random;

@@ -9,6 +9,7 @@ use crate::endpoint::{Step, StepKind};
 use crate::execution::call::Arguments;
 use crate::execution::evaluation::Evaluation;
 use crate::expression::Expression;
+use crate::limits::MAX_WRITTEN_BYTES;
 use crate::schema::shard_key::ShardBy;
 use crate::schema::validation::fill_defaults;
 use crate::values::json::{self, Doc, Value};
@@ -67,10 +68,12 @@ impl Step {
         };
         let mut inputs: Vec<_> = docs().collect();
         related.attach(self.set.iter().flat_map(|(_, value)| value.fields()), &mut inputs)?;
-        let mut bodies = Vec::new();
+        let (mut bodies, mut bytes) = (Vec::new(), 0);
         for ((doc, input), target) in docs().zip(&inputs).zip(targets) {
             let body = self.assign(arguments, doc, input, target.is_new())?;
             self.check_shard_field(target, &body)?;
+            bytes += body.len();
+            self.check_size(bytes)?;
             bodies.push(body);
         }
         if !self.rules.is_empty() {
@@ -86,6 +89,16 @@ impl Step {
         if related.satisfying(&self.rules, docs)?.len() < count {
             return Err(Error::Denied(format!(
                 "the document that {} would write does not satisfy the row rule",
+                self.at
+            )));
+        }
+        Ok(())
+    }
+
+    fn check_size(&self, bytes: usize) -> Result<(), Error> {
+        if bytes > MAX_WRITTEN_BYTES {
+            return Err(Error::Invalid(format!(
+                "{} would write more than {MAX_WRITTEN_BYTES} bytes; write fewer or smaller documents at a time",
                 self.at
             )));
         }
@@ -124,6 +137,7 @@ impl Step {
         input: &Doc<'_>,
         is_new: bool,
     ) -> Result<String, Error> {
+        let mut bytes = 0;
         for (name, expression) in &self.set {
             let json = expression.json(arguments, input);
             let json = json.map_err(|problem| {
@@ -132,6 +146,8 @@ impl Step {
                     self.at, doc.id
                 ))
             })?;
+            bytes += json.len();
+            self.check_size(bytes)?;
             // A null leaves a new document's field to its default. Only a null that the caller sent clears a stored value.
             let is_omitted = || {
                 expression

@@ -18,6 +18,7 @@ use crate::execution::call::Call;
 use crate::execution::overlay::Written;
 use crate::execution::protocol::Reader;
 use crate::execution::read_set::ReadSet;
+use crate::meter;
 use crate::schema::Schema;
 
 /// No further call joins a transaction that has grown beyond these.
@@ -108,7 +109,9 @@ impl Schema {
                 changes: Vec::new(),
                 items: Vec::new(),
             };
-            let response = transaction.run(call, &|step| new_id((position, step)));
+            // Each call has its own limits, so that it cannot fail the others.
+            let response =
+                meter::limited(|| transaction.run(call, &|step| new_id((position, step)))).flatten();
             if let Ok(response) = &response {
                 combined.changes.extend(receipts.record(call, response)?);
                 bytes += response.as_str().len();
