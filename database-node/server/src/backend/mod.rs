@@ -23,6 +23,7 @@ use pliantdb_core::{
 };
 use pliantdb_query::{Call, Writes};
 use pliantdb_storage::internal::backup::PreparedBackup;
+use pliantdb_storage::internal::workers;
 use pliantdb_storage::internal::{FeedHistory, Found, SharedAccounts};
 use pliantdb_storage::{AsyncDatabaseSnapshot, StorageError};
 
@@ -141,6 +142,7 @@ impl Databases {
         work: Work,
         options: RequestOptions,
     ) -> Result<Served, Error> {
+        workers::admit(&database.name).await;
         match self {
             Self::Standalone(standalone) => {
                 let database = &standalone.find(database)?;
@@ -308,6 +310,7 @@ impl Databases {
         max_bytes: usize,
         consistency: Consistency,
     ) -> Result<(Found, Option<Position>), Error> {
+        workers::admit(&database.name).await;
         match self {
             Self::Standalone(standalone) => {
                 let database = standalone.find(database)?;

@@ -176,7 +176,8 @@ impl Dispatcher {
         let schema = self.declared_schema(&database, consistency).await?;
         // The rate limit has counted the call when it was submitted.
         let (schema, endpoint, call) = self
-            .check_call(caller, &request, schema.as_deref(), &mut true)
+            .check_call(caller, &request, schema.as_ref(), &mut true)
+            .await
             .map_err(|refusal| refusal.into_error(&name))?;
         if let Some(function) = &endpoint.definition().function {
             let function = functions.active(&database.name, function).await?;

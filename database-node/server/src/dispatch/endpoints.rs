@@ -1,15 +1,17 @@
 //! Authorizes and executes the calls of declared endpoints, for every protocol.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use pliantdb_core::access::{Action, Need, Resource, administrator};
 use pliantdb_core::protocol::{DatabaseHandle, Reply};
 use pliantdb_core::{ApiName, Body, Consistency, DatabaseName, Error, Position, Rejection, Response};
 use pliantdb_query::definition::Method;
-use pliantdb_query::{Call, Endpoint, Parameters, Schema, User, Violations};
+use pliantdb_query::{Call, Checked, Endpoint, Parameters, Schema, User, Violations, is_reserved};
 
 use pliantdb_queue::{State, Task};
+use pliantdb_storage::internal::workers;
 
 use super::{Dispatcher, Outcome};
 use crate::access::{Caller, network};
@@ -130,9 +132,12 @@ impl Dispatcher {
         } = request;
         let (mut schema, mut is_counted) = (self.cached_schema(&database.name), false);
         for attempt in 0..MAX_ATTEMPTS {
-            match self.check_call(caller, request, schema.as_deref(), &mut is_counted) {
+            match self
+                .check_call(caller, request, schema.as_ref(), &mut is_counted)
+                .await
+            {
                 Ok((schema, endpoint, call)) => match self
-                    .run_call(caller, request, (schema, endpoint), call)
+                    .run_call(caller, request, (schema.as_ref(), endpoint), call)
                     .await
                 {
                     // A shard can apply a schema change a moment after another.
@@ -156,13 +161,13 @@ impl Dispatcher {
         Err(Error::Busy.into())
     }
 
-    pub(super) fn check_call<'s>(
+    pub(super) async fn check_call<'s>(
         &self,
         caller: &Caller,
         request: &EndpointRequest,
-        schema: Option<&'s Schema>,
+        schema: Option<&'s Arc<Schema>>,
         is_counted: &mut bool,
-    ) -> Result<(&'s Schema, &'s Endpoint, Call), NotCalled> {
+    ) -> Result<(&'s Arc<Schema>, &'s Endpoint, Call), NotCalled> {
         let (schema, user, database) = (
             schema.ok_or(NotCalled::Unknown)?,
             caller.endpoint_user()?,
@@ -184,18 +189,35 @@ impl Dispatcher {
         for parameter in in_path {
             parameters.to_mut().text.push(parameter);
         }
-        let call = endpoint
-            .call(schema, &parameters, &user, self.databases.now_ms())
-            .map_err(NotCalled::Parameters)?;
-        if !endpoint.permits(&call) {
-            return Err(deny(
-                caller,
-                database,
-                endpoint,
-                "its rule does not hold for this caller",
-            )
-            .into());
-        }
+        let now = self.databases.now_ms();
+        let checked = match workers::try_inline(database, || endpoint.check(schema, &parameters, &user, now))
+        {
+            Some(checked) => checked?,
+            None => {
+                let (schema, parameters, user) = (Arc::clone(schema), parameters.into_owned(), user.clone());
+                let (method, path) = (request.method, request.path.clone());
+                let check = move || {
+                    let (endpoint, _) = schema
+                        .route_method(version, method, &path)?
+                        .ok_or_else(Schema::moved)?;
+                    endpoint.check(&schema, &parameters, &user, now)
+                };
+                Box::pin(workers::run(database, check)).await?
+            }
+        };
+        let call = match checked {
+            Checked::Permitted(call) => call,
+            Checked::Invalid(violations) => return Err(NotCalled::Parameters(violations)),
+            Checked::Denied => {
+                return Err(deny(
+                    caller,
+                    database,
+                    endpoint,
+                    "its rule does not hold for this caller",
+                )
+                .into());
+            }
+        };
         if let Some(limit) = endpoint.definition().rate_limit.as_ref().filter(|_| !*is_counted) {
             let principal = if user.id.is_some() {
                 caller.principal()
@@ -216,13 +238,23 @@ impl Dispatcher {
         Ok((schema, endpoint, call))
     }
 
-    /// Serves a [`pliantdb_core::Request::Call`]. Returns `None` if the database has no such endpoint.
+    /// Whether a call is probably that of an endpoint that only reads. The copy of the schema may be outdated.
+    pub(super) fn may_be_read_endpoint(&self, database: &DatabaseName, name: &ApiName) -> bool {
+        let reads = |schema: Arc<Schema>| matches!(schema.route(None, &[name.to_string()]), Ok(Some((endpoint, _))) if !endpoint.is_write());
+        !is_reserved(name.as_str())
+            && !self.has_custom_api(name.as_str())
+            && self.cached_schema(database).is_none_or(reads)
+    }
+
+    /// Serves a [`pliantdb_core::Request::Call`]. Returns `None` if the database has no such endpoint, or if that writes and the
+    /// call `is_read_only`.
     pub(super) async fn call_by_name(
         &self,
         caller: &Caller,
         database: &DatabaseHandle,
         (name, body): (&ApiName, &Body),
         consistency: Consistency,
+        is_read_only: bool,
     ) -> Result<Option<Outcome>, Error> {
         let parameters = Parameters {
             text: Vec::new(),
@@ -230,6 +262,7 @@ impl Dispatcher {
         };
         let request = EndpointRequest {
             consistency,
+            is_read_only,
             ..EndpointRequest::new(database.clone(), vec![name.to_string()], parameters)
         };
         match self.call_endpoint(caller, &request).await {

@@ -1,5 +1,6 @@
 //! Runs a function, and performs its database operations with the caller's permissions.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use pliantdb_core::access::{Action, Need, Resource};
@@ -21,7 +22,7 @@ impl Dispatcher {
         &self,
         caller: &Caller,
         database: &DatabaseHandle,
-        (schema, endpoint): (&Schema, &Endpoint),
+        (schema, endpoint): (&Arc<Schema>, &Endpoint),
         function: &Function,
         call: &Call,
     ) -> Result<Plan, Error> {
@@ -82,7 +83,7 @@ struct Host<'a> {
     dispatcher: &'a Dispatcher,
     caller: &'a Caller,
     database: &'a DatabaseHandle,
-    schema: &'a Schema,
+    schema: &'a Arc<Schema>,
     transaction: Transaction,
 }
 
@@ -122,7 +123,9 @@ impl Host<'_> {
             is_read_only: true,
             ..EndpointRequest::new(database.clone(), vec![name.to_string()], parameters)
         };
-        let checked = dispatcher.check_call(self.caller, &request, Some(self.schema), &mut true);
+        let checked = dispatcher
+            .check_call(self.caller, &request, Some(self.schema), &mut true)
+            .await;
         let (_, endpoint, call) = checked.map_err(|refusal| refusal.into_error(&name))?;
         let opened = dispatcher.open_cursor(database, endpoint, call).await;
         let call = opened.map_err(|refusal| refusal.into_error(&name))?;

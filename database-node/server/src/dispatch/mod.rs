@@ -166,7 +166,9 @@ impl Dispatcher {
                 database,
                 request: Request::Call { api, body },
             } if !self.has_custom_api(api.as_str()) => {
-                match Box::pin(self.call_by_name(caller, database, (api, body), options.consistency)).await? {
+                match Box::pin(self.call_by_name(caller, database, (api, body), options.consistency, false))
+                    .await?
+                {
                     Some(outcome) => return Ok(outcome),
                     // During an upgrade, the leader may have a custom API that this node lacks.
                     None => caller.check(&command)?,
@@ -198,12 +200,18 @@ impl Dispatcher {
         options: RequestOptions,
         memory: Option<Reserved>,
     ) -> impl Future<Output = Result<Outcome, Error>> + Send + 'static {
+        let may_be_read = matches!(&command, ServerRequest::Request { database, request: Request::Call { api, .. } }
+            if self.may_be_read_endpoint(&database.name, api));
         let is_write = match &command {
             // It detaches its own writes. A detached long poll would keep the storage open.
             ServerRequest::Request {
                 request: Request::Call { api, .. },
                 ..
             } if api.as_str() == STORAGE_API => false,
+            ServerRequest::Request {
+                request: Request::Call { api, .. },
+                ..
+            } if may_be_read || api.as_str() == FIND_API => false,
             ServerRequest::Request { request, .. } => {
                 request.is_write() || matches!(request, Request::DeleteMatching(_) | Request::Call { .. })
             }
@@ -218,6 +226,12 @@ impl Dispatcher {
                 } if api.as_str() == STORAGE_API && caller.is_peer() => {
                     let result = Box::pin(dispatcher.serve_storage(&caller, body, memory)).await?;
                     return Ok(Outcome::from(Reply::Response(Response::Called(Ok(result)))));
+                }
+                ServerRequest::Request {
+                    request: Request::Call { .. },
+                    ..
+                } if may_be_read => {
+                    return Box::pin(dispatcher.read_or_write(caller, command, options, memory)).await;
                 }
                 ServerRequest::Request {
                     request: Request::Changes { .. },
@@ -237,6 +251,27 @@ impl Dispatcher {
         } else {
             Either::Right(Box::pin(future))
         }
+    }
+
+    /// Runs a call as a read, which can be cancelled. If its endpoint turns out to write, it runs like any other write.
+    async fn read_or_write(
+        self: Arc<Self>,
+        caller: Caller,
+        command: ServerRequest,
+        options: RequestOptions,
+        memory: Option<Reserved>,
+    ) -> Result<Outcome, Error> {
+        if let ServerRequest::Request {
+            database,
+            request: Request::Call { api, body },
+        } = &command
+            && let Some(outcome) = self
+                .call_by_name(&caller, database, (api, body), options.consistency, true)
+                .await?
+        {
+            return Ok(outcome);
+        }
+        DetachOnDrop::new(async move { (self.dispatch(&caller, command, options).await, memory).0 }).await
     }
 
     async fn execute(

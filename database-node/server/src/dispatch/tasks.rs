@@ -131,9 +131,11 @@ impl Dispatcher {
             sleep(LOCK_POLL_INTERVAL).await;
         }
         let schema = self.declared_schema(database, Consistency::default()).await?;
-        let schema = schema.as_deref();
-        if schema.map(Schema::generation) == Some(checked.generation())
-            || self.check_call(caller, request, schema, &mut true).is_ok()
+        if schema.as_deref().map(Schema::generation) == Some(checked.generation())
+            || self
+                .check_call(caller, request, schema.as_ref(), &mut true)
+                .await
+                .is_ok()
         {
             return Ok(None);
         }

@@ -1,7 +1,7 @@
 //! The async interface of the embedded storage. No call blocks the calling thread.
 //!
 //! Reads that hit the cache complete inline. Reads that need the disk run on tokio's blocking pool. Waiting for a group
-//! commit, for changes or for a view build occupies no thread. Dropping a future ends its wait.
+//! commit, for changes or for a view build occupies no thread. Dropping a future ends its wait, and cancels a query.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use pliantdb_core::{
     Inbox, Message, Operation, Request, RequestId, Response, Schema, Step, StorageConnection, Subscriber,
     TopicPattern, run_steps_async,
 };
-use pliantdb_query::Additions;
+use pliantdb_query::{Additions, meter};
 use tokio::sync::oneshot;
 
 use crate::embedded::database::Database;
@@ -21,6 +21,7 @@ use crate::engine::retry::Retry;
 use crate::engine::writes::into_response;
 use crate::error::StorageError;
 use crate::reads::reading::{self, Found};
+use crate::resources::workers;
 
 /// A write within these limits computes its eager view entries on the caller's thread, which is cheaper than a handoff.
 /// A larger write would stall the runtime, and with it the node's heartbeats.
@@ -114,6 +115,33 @@ impl AsyncDatabase {
         Box::pin(blocking(move || run(&database)))
     }
 
+    /// Like [`AsyncDatabase::run`] for work that only reads, which gets a fair share of the workers and can be cancelled.
+    ///
+    /// # Errors
+    /// Those of `read`.
+    #[doc(hidden)]
+    pub async fn read<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Database) -> Result<T, Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        // It would wait for the workers of the shards while it holds one.
+        if self.0.router.is_some() {
+            return self.run(read).await;
+        }
+        let database = self.0.clone();
+        workers::run(self.0.name(), move || read(&database)).await
+    }
+
+    /// Converts a cached document to the schema's version. Returns `false` if that is too expensive for this thread.
+    fn try_present(
+        &self,
+        collection: &CollectionName,
+        document: Option<&mut Document>,
+    ) -> Result<bool, Error> {
+        let present = || self.0.engine.present(self.0.name(), collection, document);
+        Ok(meter::briefly(present).transpose()?.is_some())
+    }
+
     /// Executes a request.
     ///
     /// # Errors
@@ -146,15 +174,14 @@ impl AsyncDatabase {
                 .0
                 .engine
                 .read(|| reading::get_within_cached(store, &state, collection, id, max_bytes))?
+                && self.try_present(collection, found.document_mut())?
             {
-                self.0
-                    .engine
-                    .present(self.0.name(), collection, found.document_mut())?;
                 return Ok(found);
             }
         }
-        let (database, collection, id) = (self.0.clone(), collection.clone(), id.clone());
-        blocking(move || Ok(database.get_within(&collection, &id, max_bytes)?)).await
+        let (collection, id) = (collection.clone(), id.clone());
+        self.read(move |database| Ok(database.get_within(&collection, &id, max_bytes)?))
+            .await
     }
 
     /// Async version of [`Database::get_multiple_within`].
@@ -167,8 +194,8 @@ impl AsyncDatabase {
         ids: Vec<DocumentId>,
         max_bytes: usize,
     ) -> Result<Option<Vec<Document>>, Error> {
-        let database = self.0.clone();
-        blocking(move || Ok(database.get_multiple_within(&collection, &ids, max_bytes)?)).await
+        self.read(move |database| Ok(database.get_multiple_within(&collection, &ids, max_bytes)?))
+            .await
     }
 
     /// Reads the feed, and waits for a change without occupying a thread.
@@ -186,7 +213,7 @@ impl AsyncDatabase {
                 limit,
                 wait: Duration::ZERO,
             };
-            let Response::Changes(page) = self.run(move |database| database.execute(request)).await? else {
+            let Response::Changes(page) = self.read(move |database| database.execute(request)).await? else {
                 return Err(Error::unexpected_response());
             };
             let remaining = wait.saturating_sub(start.elapsed());
@@ -209,8 +236,8 @@ impl AsyncDatabase {
             Request::Get { collection, ids } => {
                 if let [id] = ids.as_slice()
                     && let Some(mut found) = engine.get_cached(&self.0.state()?, &collection, id)?
+                    && self.try_present(&collection, found.as_mut())?
                 {
-                    engine.present(self.0.name(), &collection, &mut found)?;
                     return Ok(Response::Documents(found.into_iter().collect()));
                 }
                 self.execute_blocking(Request::Get { collection, ids }).await
@@ -239,8 +266,13 @@ impl AsyncDatabase {
                 let request = Arc::new(request);
                 // Disk reads use the blocking pool. Waiting for a view build occupies no thread.
                 let attempt = || {
-                    let (database, request) = (self.0.clone(), Arc::clone(&request));
-                    blocking(move || database.engine.handle_read(database.name(), &request))
+                    let (request, is_read) = (
+                        Arc::clone(&request),
+                        !matches!(*request, Request::DeleteMatching(_)),
+                    );
+                    self.read_or_run(is_read, move |database| {
+                        database.engine.handle_read(database.name(), &request)
+                    })
                 };
                 self.retry_while_building(attempt).await
             }
@@ -263,14 +295,28 @@ impl AsyncDatabase {
 
     /// Executes a request on the blocking pool.
     async fn execute_blocking(&self, request: Request) -> Result<Response, Error> {
-        let database = self.0.clone();
-        blocking(move || database.execute(request)).await
+        let is_read = !request.is_write() && !matches!(request, Request::Call { .. });
+        self.read_or_run(is_read, move |database| database.execute(request))
+            .await
+    }
+
+    /// Work that may write must run to its end.
+    async fn read_or_run<T: Send + 'static>(
+        &self,
+        is_read: bool,
+        work: impl FnOnce(&Database) -> Result<T, Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        if is_read {
+            self.read(work).await
+        } else {
+            self.run(work).await
+        }
     }
 
     async fn write(&self, request: Request, id: Option<RequestId>) -> Result<Response, Error> {
         let mut retry = self.view_retry();
         loop {
-            let (additions, outcome) = match self.prepare(request.clone(), id, &retry).await {
+            let (additions, outcome) = match self.prepare(&request, id, &retry).await {
                 Ok((operation, additions)) => (additions, self.submit(operation).await),
                 Err(error) => (Additions::default(), Err(error)),
             };
@@ -297,21 +343,25 @@ impl AsyncDatabase {
     #[doc(hidden)]
     pub async fn prepare(
         &self,
-        request: Request,
+        request: &Request,
         id: Option<RequestId>,
         retry: &Retry<'_>,
     ) -> Result<(Operation, Additions), Error> {
         let (engine, name, has_conflicted) = (&self.0.engine, self.0.name(), retry.has_conflicted());
-        let is_large = matches!(&request, Request::Transact(changes) if !is_small(changes) && engine.has_eager_views(name)?);
-        let operation = if is_large || self.prepare_reads(&request, retry) {
-            self.run(move |database| {
-                database
-                    .engine
-                    .prepare(database.name(), request, id, None, has_conflicted)
-            })
-            .await
-        } else {
-            engine.prepare(name, request, id, None, false)
+        let is_large = matches!(request, Request::Transact(changes) if !is_small(changes) && engine.has_eager_views(name)?);
+        let prepare = || engine.prepare(name, request.clone(), id, None, false);
+        let is_small = !is_large && !self.prepare_reads(request, retry);
+        let operation = match is_small.then(|| workers::try_inline(name, prepare)).flatten() {
+            Some(operation) => operation,
+            None => {
+                let request = request.clone();
+                Box::pin(self.read(move |database| {
+                    database
+                        .engine
+                        .prepare(database.name(), request, id, None, has_conflicted)
+                }))
+                .await
+            }
         };
         // The replica may have closed meanwhile, or the database may have been deleted and its name reused.
         self.0.entry()?;

@@ -13,6 +13,7 @@ use self_cell::self_cell;
 use crate::embedded::asynchronous::{AsyncDatabase, Future, blocking};
 use crate::embedded::database::Database;
 use crate::engine::point_in_time::PointInTime;
+use crate::resources::workers;
 use crate::sharding::cross_shard::{self, RoutedSnapshot};
 use crate::store::OrderedStore;
 use crate::store::encrypted::StateStore;
@@ -139,13 +140,26 @@ impl AsyncDatabaseSnapshot {
         &self.0
     }
 
+    async fn read<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&DatabaseSnapshot) -> Result<T, Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        let snapshot = self.0.clone();
+        match &self.0.0 {
+            Source::Local(shared) => {
+                workers::run(shared.owned.borrow_owner().name(), move || read(&snapshot)).await
+            }
+            // It waits for the workers of the shards.
+            Source::Routed(_) => blocking(move || read(&snapshot)).await,
+        }
+    }
+
     /// Executes a read request.
     ///
     /// # Errors
     /// As [`DatabaseSnapshot::execute`].
     pub async fn execute(&self, request: Request) -> Result<Response, Error> {
-        let snapshot = self.0.clone();
-        blocking(move || snapshot.execute(&request)).await
+        self.read(move |snapshot| snapshot.execute(&request)).await
     }
 
     /// Like [`Database::get_multiple_within`], as of the snapshot.
@@ -158,8 +172,7 @@ impl AsyncDatabaseSnapshot {
         ids: Vec<DocumentId>,
         max_bytes: usize,
     ) -> Result<Option<Vec<Document>>, Error> {
-        let snapshot = self.0.clone();
-        blocking(move || match &snapshot.0 {
+        self.read(move |snapshot| match &snapshot.0 {
             Source::Local(shared) => shared.owned.with_dependent(|_, snapshot| {
                 shared
                     .point_in_time

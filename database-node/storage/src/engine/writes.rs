@@ -5,7 +5,7 @@ use pliantdb_core::{
     Emitted, Error, Operation, Outcome, Precondition, Rejection, Request, RequestId, Response, Revision,
     Schematic, Timestamp, ViewName, WriteAction,
 };
-use pliantdb_query::{Additions, CORRECTED_SCHEMA_VERSION, RawDocument, Reader};
+use pliantdb_query::{Additions, CORRECTED_SCHEMA_VERSION, RawDocument, Reader, meter};
 
 use crate::engine::Engine;
 use crate::engine::declared::local_reader::LocalReader;
@@ -82,10 +82,9 @@ impl<S: OrderedStore> Engine<S> {
             (request, _) => (request, Additions::default()),
         };
         let id = id.filter(|_| !additions.is_preliminary());
-        Ok((
-            operation(name, &state, (&schematic, declared.as_deref()), request, id)?,
-            additions,
-        ))
+        let operation =
+            meter::limited(|| operation(name, &state, (&schematic, declared.as_deref()), request, id))??;
+        Ok((operation, additions))
     }
 
     /// Like [`Engine::prepare`], for a caller that does not retry.

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pliantdb_cluster::node::Freshness;
-use pliantdb_cluster::routing::Failure;
+use pliantdb_cluster::routing::{Access, Failure};
+use pliantdb_storage::internal::workers;
 use tokio::time::timeout;
 
 use super::ClusterNode;
@@ -93,6 +94,9 @@ impl ClusterNode {
                 // The sender may already know that the version has risen.
                 self.check_upgraded().map_err(|error| Failure::retryable(error.to_string()))?;
                 let group = self.router.groups.get(group);
+                if let Some(database) = group.database() && work.access(options.id) == Access::Read {
+                    workers::admit(database.blocking().name()).await;
+                }
                 match work {
                     Work::Declared(DeclaredWork::Call(call)) if call.is_write() => {
                         boxed(|| self.queue_call(group, call, options.consistency)).await?

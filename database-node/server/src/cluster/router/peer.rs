@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use pliantdb_cluster::NodeId;
 use pliantdb_cluster::node::{Freshness, LogPosition};
-use pliantdb_cluster::routing::{Attempt, Failure, RetryReason};
+use pliantdb_cluster::routing::{Access, Attempt, Failure, RetryReason};
 use pliantdb_cluster_transport::Pool;
 use pliantdb_core::{Operation, Outcome, Rejection, Request};
 use tokio::time::sleep;
@@ -47,6 +47,16 @@ impl Peer<'_> {
         if let Some(wait) = work.long_poll() {
             (*wait, pool) = (MAX_FORWARDED_WAIT.min(*wait), Pool::LongPoll);
         }
+        let _permit = if pool != Pool::LongPoll && work.access(options.id) == Access::Read {
+            let database = self.router.database_of(self.group.id)?;
+            let permit = self
+                .router
+                .peers
+                .read_permit(self.attempt.target, pool, &database);
+            Some(self.while_leader(async { Ok(permit.await) }).await?)
+        } else {
+            None
+        };
         let unbatched = &self.group.unbatched_writes;
         let is_batchable = match &work {
             Work::Request(request) if request.is_write() => unbatched

@@ -9,8 +9,9 @@ use futures::future::join_all;
 use pliantdb_cluster::NodeId;
 use pliantdb_cluster::routing::{Failure, RetryReason};
 use pliantdb_cluster_transport::{MAX_RESPONSE, Pool, RequestError};
-use pliantdb_core::Error;
 use pliantdb_core::sync::Mutex;
+use pliantdb_core::{DatabaseName, Error};
+use pliantdb_storage::internal::workers::{Capacity, FairSemaphore, Permit};
 use serde_bytes::ByteBuf;
 use tokio::time::{sleep, timeout};
 
@@ -25,12 +26,20 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 const UNREACHABLE_TTL: Duration = Duration::from_secs(1);
 /// The delay before a poll repeats a failed request.
 const POLL_BACKOFF: Duration = Duration::from_millis(100);
+/// Divides the 64 requests of a pool, so that the slow reads of one database cannot fill it.
+const READS: Capacity = Capacity {
+    shared: 48,
+    reserve: 16,
+    guaranteed: 4,
+};
 
 pub(crate) struct Peers {
     node: NodeId,
     cluster: Arc<Cluster>,
     /// When a broadcast to each node last failed.
     failed: Mutex<HashMap<NodeId, Instant>>,
+    /// By node and pool.
+    reads: Mutex<HashMap<(NodeId, usize), FairSemaphore>>,
 }
 
 impl Peers {
@@ -39,7 +48,15 @@ impl Peers {
             node,
             cluster,
             failed: Mutex::default(),
+            reads: Mutex::default(),
         }
+    }
+
+    /// Waits until a database may forward another read.
+    pub(super) async fn read_permit(&self, node: NodeId, pool: Pool, database: &DatabaseName) -> Permit {
+        let (key, new) = ((node, pool as usize), || FairSemaphore::new(READS));
+        let permits = self.reads.lock().entry(key).or_insert_with(new).clone();
+        permits.acquire(database).await
     }
 
     pub(crate) async fn call<R: Rpc>(&self, node: NodeId, request: &R) -> Result<R::Response, Failure> {

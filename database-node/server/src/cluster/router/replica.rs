@@ -121,7 +121,7 @@ impl Replica<'_> {
                 if reads_related {
                     self.wait_for_inherited_intents().await?;
                 }
-                database.prepare(request.clone(), id, &retry).await
+                database.prepare(&request, id, &retry).await
             };
             let (additions, outcome) = match prepared {
                 Ok((operation, additions)) => match self.propose(operation).await? {

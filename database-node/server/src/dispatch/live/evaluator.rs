@@ -77,7 +77,8 @@ impl Evaluator {
     /// Runs until it is cancelled.
     pub(super) async fn run(mut self) {
         let dispatcher = Arc::clone(&self.dispatcher);
-        while let Ok(permit) = dispatcher.live.evaluations.acquire().await {
+        loop {
+            let permit = dispatcher.live.evaluations.acquire(&self.database.name).await;
             self.started = Instant::now();
             // Boxed, so that an idle result does not keep the large future.
             let result = timeout(dispatcher.max_task_wait, Box::pin(self.evaluate())).await;

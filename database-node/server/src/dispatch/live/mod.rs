@@ -14,6 +14,7 @@ use std::sync::{Arc, Weak};
 use pliantdb_core::protocol::DatabaseHandle;
 use pliantdb_core::sync::Mutex;
 use pliantdb_core::{Body, Error};
+use pliantdb_storage::internal::workers::{Capacity, FairSemaphore};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 
@@ -21,7 +22,11 @@ use self::shared::SharedResult;
 pub(crate) use self::subscription::LiveSubscription;
 use crate::telemetry::live_metrics::LiveMetrics;
 
-const MAX_CONCURRENT_EVALUATIONS: usize = 16;
+const EVALUATIONS: Capacity = Capacity {
+    shared: 16,
+    reserve: 16,
+    guaranteed: 4,
+};
 /// The results' share of the node's memory limit.
 const MEMORY_DIVISOR: u64 = 16;
 /// Enough to replace a result of the maximum size.
@@ -41,7 +46,7 @@ pub(crate) struct LiveBody {
 /// The live results of this process.
 pub(crate) struct LiveResults {
     results: Mutex<HashMap<Key, Weak<SharedResult>>>,
-    evaluations: Semaphore,
+    evaluations: FairSemaphore,
     memory: Arc<Semaphore>,
     metrics: LiveMetrics,
     stopping: CancellationToken,
@@ -52,7 +57,7 @@ impl LiveResults {
         let bytes = usize::try_from((memory_limit / MEMORY_DIVISOR).max(MIN_MEMORY)).unwrap_or(usize::MAX);
         Self {
             results: Mutex::default(),
-            evaluations: Semaphore::new(MAX_CONCURRENT_EVALUATIONS),
+            evaluations: FairSemaphore::new(EVALUATIONS),
             memory: Arc::new(Semaphore::new(bytes / MEMORY_UNIT)),
             metrics,
             stopping,

@@ -25,7 +25,9 @@ impl Dispatcher {
         let schema = self
             .declared_schema(&request.database, Consistency::Linearizable)
             .await?;
-        let (_, endpoint, _) = self.check_call(caller, request, schema.as_deref(), &mut true)?;
+        let (_, endpoint, _) = self
+            .check_call(caller, request, schema.as_ref(), &mut true)
+            .await?;
         Ok(endpoint.definition().live)
     }
 }
@@ -63,7 +65,7 @@ impl LiveSubscription {
         let delivered = self.delivered.clone();
         loop {
             self.caller.await_accounts().await?;
-            let membership = self.authorize()?;
+            let membership = self.authorize().await?;
             if let Some(new) = membership
                 .latest()
                 .filter(|latest| Some(&latest.digest) != delivered.as_ref())
@@ -76,13 +78,14 @@ impl LiveSubscription {
     }
 
     /// Checks the call like a new one, and returns the result that it may see. New roles or a new schema can make that another.
-    fn authorize(&mut self) -> Result<&mut Membership, NotCalled> {
+    async fn authorize(&mut self) -> Result<&mut Membership, NotCalled> {
         let (dispatcher, database) = (&self.dispatcher, &self.request.database);
         let schema = dispatcher
             .cached_schema(&database.name)
             .ok_or(NotCalled::Unknown)?;
-        let (_, endpoint, call) =
-            dispatcher.check_call(&self.caller, &self.request, Some(&*schema), &mut self.is_counted)?;
+        let (_, endpoint, call) = dispatcher
+            .check_call(&self.caller, &self.request, Some(&schema), &mut self.is_counted)
+            .await?;
         self.is_counted = true;
         if !endpoint.definition().live || endpoint.is_write() {
             return Err(NotCalled::Unknown);

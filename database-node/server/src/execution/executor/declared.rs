@@ -1,12 +1,10 @@
 //! Executes work on a local database's declared schema.
 
-use std::sync::Arc;
-
-use pliantdb_core::{Body, Error, Request, Response};
+use pliantdb_core::{Body, DatabaseName, Error, Request, Response};
 use pliantdb_query::admin::{SCHEMA_API, Stored};
 use pliantdb_query::{Call, CombinedWrites};
+use pliantdb_storage::internal::workers::{Capacity, FairSemaphore, Permit};
 use pliantdb_storage::{AsyncDatabase, Database};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::Executor;
 use crate::execution::boxing::boxed;
@@ -16,20 +14,26 @@ use crate::execution::work::{DeclaredWork, Output};
 pub(crate) struct Permits {
     /// A schema command holds its thread while it waits for other shards. Those need threads too, so commands must never
     /// fill the pool.
-    commands: Arc<Semaphore>,
+    commands: FairSemaphore,
     /// A small write can read many large documents, which its memory reservation does not cover.
-    related_reads: Arc<Semaphore>,
-    queries: Arc<Semaphore>,
+    related_reads: FairSemaphore,
+    queries: FairSemaphore,
     /// Apart from the queries, so that slow scans do not delay writes.
-    plans: Arc<Semaphore>,
+    plans: FairSemaphore,
     /// Apart from the queries, so that ad-hoc scans do not delay endpoints.
-    finds: Arc<Semaphore>,
+    finds: FairSemaphore,
 }
 
 impl Permits {
     pub(super) fn new() -> Self {
-        let [commands, related_reads, queries, plans, finds] =
-            [4, 8, 16, 16, 4].map(|permits| Arc::new(Semaphore::new(permits)));
+        let sizes = [(4, 1), (8, 2), (16, 4), (16, 4), (4, 2)];
+        let [commands, related_reads, queries, plans, finds] = sizes.map(|(shared, guaranteed)| {
+            FairSemaphore::new(Capacity {
+                shared,
+                reserve: shared,
+                guaranteed,
+            })
+        });
         Self {
             commands,
             related_reads,
@@ -40,40 +44,33 @@ impl Permits {
     }
 
     /// For a call that reads from a snapshot of several shards.
-    pub(crate) async fn snapshot(&self, call: &Call) -> Result<OwnedSemaphorePermit, Error> {
-        acquire(if call.is_write() {
+    pub(crate) async fn snapshot(&self, database: &DatabaseName, call: &Call) -> Permit {
+        let permits = if call.is_write() {
             &self.plans
         } else {
             &self.queries
-        })
-        .await
+        };
+        permits.acquire(database).await
     }
 
-    pub(crate) async fn find(&self) -> Result<OwnedSemaphorePermit, Error> {
-        acquire(&self.finds).await
+    pub(crate) async fn find(&self, database: &DatabaseName) -> Permit {
+        self.finds.acquire(database).await
     }
 
     /// For preparing a write that reads other shards.
-    pub(crate) async fn related_reads(&self) -> Result<OwnedSemaphorePermit, Error> {
-        acquire(&self.related_reads).await
+    pub(crate) async fn related_reads(&self, database: &DatabaseName) -> Permit {
+        self.related_reads.acquire(database).await
     }
 }
 
-async fn acquire(permits: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, Error> {
-    Arc::clone(permits)
-        .acquire_owned()
-        .await
-        .map_err(|_| Error::Closed)
-}
-
-async fn run_blocking<T: Send + 'static>(
-    permits: &Arc<Semaphore>,
+async fn read<T: Send + 'static>(
+    permits: &FairSemaphore,
     database: &AsyncDatabase,
     work: impl FnOnce(&Database) -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Error> {
-    let permit = acquire(permits).await?;
-    // The thread keeps the permit if the caller stops waiting.
-    database.run(move |database| (work(database), permit).0).await
+    let permit = permits.acquire(database.blocking().name()).await;
+    // The thread keeps the permit until it has noticed a cancellation.
+    database.read(move |database| (work(database), permit).0).await
 }
 
 impl Executor {
@@ -93,9 +90,15 @@ impl Executor {
             },
             DeclaredWork::Plan(_) => &self.permits.plans,
             DeclaredWork::Find(_) => &self.permits.finds,
-            DeclaredWork::Command { .. } => &self.permits.commands,
+            // It writes, so it is never cancelled.
+            DeclaredWork::Command { .. } => {
+                let permit = self.permits.commands.acquire(database.blocking().name()).await;
+                return database
+                    .run(move |database| (execute(database, work), permit).0)
+                    .await;
+            }
         };
-        boxed(|| run_blocking(permits, database, |database| execute(database, work))).await
+        boxed(|| read(permits, database, |database| execute(database, work))).await
     }
 
     /// Plans calls on a database that has all slots.
@@ -104,7 +107,7 @@ impl Executor {
         database: &AsyncDatabase,
         calls: Vec<Call>,
     ) -> Result<CombinedWrites, Error> {
-        run_blocking(&self.permits.plans, database, move |database| {
+        read(&self.permits.plans, database, move |database| {
             database.plan_endpoints(&calls)
         })
         .await

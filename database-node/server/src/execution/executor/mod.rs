@@ -67,7 +67,7 @@ impl Executor {
             Work::Declared(work) => self.run_declared(database, work).await?,
             Work::Schema => Output::Schema(database.blocking().schema()?),
             Work::Collections => {
-                Output::Collections(database.run(|database| Ok(database.collections()?)).await?)
+                Output::Collections(database.read(|database| Ok(database.collections()?)).await?)
             }
             Work::Snapshot | Work::Shard(..) => {
                 return Err(Error::invalid("only a cluster node does this for other nodes"));

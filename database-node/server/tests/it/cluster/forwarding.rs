@@ -4,6 +4,7 @@ use serde_json::json;
 
 use super::cli::text;
 use super::nodes::{TestCluster, is_settled, names, token, until};
+use crate::declared::{isolation, ok};
 use crate::node::Node;
 use crate::patch::patch_concurrently;
 
@@ -113,4 +114,42 @@ fn the_leader_counts_local_and_forwarded_writes_in_its_metrics() {
         let [leader, b, c] = nodes.each_ref().map(|node| node.metric(&series));
         assert!(leader >= 3.0 && b + c == 0.0, "{name}: {leader}, {b}, {c}");
     }
+}
+
+#[test]
+fn forwarded_reads_are_cancelled_and_do_not_hold_up_another_database() {
+    let cluster = TestCluster::new();
+    let [a, b, c] = cluster.three();
+    let d = cluster.join("d", &token(&a), &[]);
+    until(&a, |status| names(status).len() == 4 && is_settled(status));
+    text(&a, &["switch", "quorum"]);
+    for database in ["busy", "quiet"] {
+        text(
+            &a,
+            &[
+                "placement",
+                "set",
+                database,
+                "--create",
+                "--filter",
+                "node.name != 'd'",
+            ],
+        );
+    }
+    isolation::prepare(&d, "busy");
+    let nodes = [&d, &a, &b, &c];
+    isolation::reads_end_with_their_clients(&nodes, "busy");
+    isolation::quiet_database_is_served(&nodes, "busy", "quiet");
+}
+
+#[test]
+fn reads_across_shards_are_cancelled_and_do_not_hold_up_another_database() {
+    let cluster = TestCluster::new();
+    let nodes = cluster.quorum();
+    for database in ["busy", "quiet"] {
+        ok(nodes[0].put(&format!("/v1/{database}"), r#"{"shards": 3}"#));
+    }
+    isolation::prepare(&nodes[0], "busy");
+    isolation::reads_end_with_their_clients(&nodes.each_ref(), "busy");
+    isolation::quiet_database_is_served(&nodes.each_ref(), "busy", "quiet");
 }

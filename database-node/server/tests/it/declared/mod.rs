@@ -6,6 +6,7 @@ mod clients;
 pub(crate) mod cursors;
 pub(crate) mod find;
 pub(crate) mod guide;
+pub(crate) mod isolation;
 pub(crate) mod live;
 mod plaintext;
 pub(crate) mod serializability;

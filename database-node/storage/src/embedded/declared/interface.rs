@@ -11,14 +11,15 @@ use pliantdb_core::{
 };
 use pliantdb_query::admin::{self, Command, Failure, Host, Report, SCHEMA_API, Status};
 use pliantdb_query::{
-    Additions, Call, CombinedWrites, Conflicts, CursorKey, CursorSeal, Parameters, Partial, Read, Reader,
-    Schema, User, Writes,
+    Additions, Call, Checked, CombinedWrites, Conflicts, CursorKey, CursorSeal, Parameters, Partial, Read,
+    Reader, Schema, User, Writes,
 };
 
 use super::{record, tasks};
 use crate::embedded::database::Database;
 use crate::engine::declared::local_reader::{InlineReader, LocalReader};
 use crate::engine::writes::generate_document_id;
+use crate::resources::workers;
 
 /// How long a call is repeated while its documents or the schema keep changing.
 const CONFLICT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -80,14 +81,15 @@ impl Database {
             let schema = self.declared_schema()?.ok_or_else(unknown)?;
             let (endpoint, _) = schema.route(version, &[name.to_string()])?.ok_or_else(unknown)?;
             endpoint.check_usable()?;
-            let mut call = endpoint
-                .call(&schema, &parameters, user, self.now_ms())
-                .map_err(invalid)?;
-            if !endpoint.permits(&call) {
-                return Err(Error::Denied(format!(
-                    "the user does not satisfy the rule of the endpoint {name}"
-                )));
-            }
+            let mut call = match endpoint.check(&schema, &parameters, user, self.now_ms())? {
+                Checked::Permitted(call) => call,
+                Checked::Invalid(violations) => return Err(invalid(violations)),
+                Checked::Denied => {
+                    return Err(Error::Denied(format!(
+                        "the user does not satisfy the rule of the endpoint {name}"
+                    )));
+                }
+            };
             let Some(seal) = endpoint.cursor_seal(&call) else {
                 return self.run_endpoint(&call);
             };
@@ -193,7 +195,7 @@ impl Database {
             return None;
         }
         let reader = InlineReader::new(&self.engine, self.name()).ok()?;
-        let body = schema.run_read(call, &reader).ok();
+        let body = workers::try_query_inline(self.name(), || schema.run_read(call, &reader).ok());
         schema.report_inline(call, body.is_some());
         if reader.has_exceeded_bytes() {
             schema.report_long(call);

@@ -11,6 +11,7 @@ use crate::engine::point_in_time::PointInTime;
 use crate::layout::{counts, keys};
 use crate::reads::declared::limit::Limit;
 use crate::reads::declared::part::Part;
+use crate::resources::workers::Job;
 use crate::store::{OrderedStore, Snapshot};
 
 /// The parts of a wide read. Their number does not depend on the load, so that sums always round the same way.
@@ -73,20 +74,39 @@ impl<S: OrderedStore> Reader for LocalReader<S> {
         if !schema.is_some_and(|schema| schema.is_wide(read, |collection| self.counted(collection))) {
             return Ok(vec![run(Part::WHOLE)?]);
         }
-        let spare_cores = SPARE_CORES.try_lock();
+        let job = &Job::current();
+        let spare_cores = job
+            .as_ref()
+            .is_none_or(Job::is_unrestricted)
+            .then(|| SPARE_CORES.try_lock().ok())
+            .flatten();
+        let run_apart = |part| match job.clone() {
+            Some(job) => job.run(|| run(part)).unwrap_or(Err(Error::TimedOut)),
+            None => run(part),
+        };
         thread::scope(|scope| {
             let start = |(number, part)| {
-                let spawn = || thread::Builder::new().spawn_scoped(scope, move || run(part)).ok();
-                (part, (number > 0 && spare_cores.is_ok()).then(spawn).flatten())
+                let spawn = || {
+                    thread::Builder::new()
+                        .spawn_scoped(scope, move || run_apart(part))
+                        .ok()
+                };
+                (part, (number > 0 && spare_cores.is_some()).then(spawn).flatten())
             };
             let parts: Vec<_> = Part::all(*PARTS).enumerate().map(start).collect();
             let partials = parts.into_iter().map(|(part, thread)| match thread {
-                Some(thread) => thread
-                    .join()
-                    .unwrap_or_else(|panic| std::panic::resume_unwind(panic)),
+                Some(thread) => {
+                    Job::release_current();
+                    thread
+                        .join()
+                        .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+                }
                 None => run(part),
             });
-            partials.collect()
+            let partials = partials.collect();
+            // After an error, the scope still waits for the other threads.
+            Job::release_current();
+            partials
         })
     }
 }

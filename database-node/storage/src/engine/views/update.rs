@@ -246,10 +246,11 @@ impl ResolvedView {
     pub(super) fn entries_of(&self, document: &Document) -> Result<Vec<ViewEntry>, Error> {
         if let Some(schema) = &self.declared {
             let view = &self.record.definition;
-            return Ok(schema
-                .entries(&view.collection, document.into(), [&view.name].into_iter())
-                .pop()
-                .unwrap_or_default());
+            let entries = || schema.entries(&view.collection, document.into(), [&view.name].into_iter());
+            return match pliantdb_query::meter::limited(entries) {
+                Ok(mut entries) => Ok(entries.pop().unwrap_or_default()),
+                Err(error) => Err(self.failed(format_args!("document {:?}: {error}", document.id))),
+            };
         }
         let schema = self.schema()?;
         let collection = self.schematic.collection(&self.record.definition.collection);

@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 use pliantdb_core::Error;
+use pliantdb_query::meter;
 
 /// A seek, or a document apart from its size, costs as much as this many bytes.
 const STEP_BYTES: usize = 256;
@@ -53,6 +54,9 @@ impl Limit {
         let after = before.saturating_add(STEP_BYTES + bytes);
         self.bytes.set(after);
         let reads_clock = before / BYTES_PER_CLOCK_READ != after / BYTES_PER_CLOCK_READ;
+        if reads_clock && self.time != Duration::MAX {
+            meter::checkpoint()?;
+        }
         if self.has_exceeded_bytes() || (reads_clock && self.started.elapsed() > self.time) {
             return Err(Error::Invalid(format!(
                 "the query was stopped after {:?}; add an index, or simplify its conditions",

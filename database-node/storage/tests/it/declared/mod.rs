@@ -3,6 +3,7 @@
 mod checks;
 mod cursors;
 mod edits;
+mod expression_limits;
 mod failed_indexes;
 mod lookups;
 mod migration_constraints;

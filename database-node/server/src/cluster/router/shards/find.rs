@@ -20,7 +20,7 @@ impl Router {
         request: &FindRequest,
         consistency: Consistency,
     ) -> Result<Served, Failure> {
-        let _permit = self.executor.permits.find().await?;
+        let _permit = self.executor.permits.find(&self.database_of(first)?).await;
         let declared = Box::pin(self.fetch_declared(first, consistency)).await?;
         let schema = declared.map(|declared| Arc::clone(&declared.schema));
         let snapshot = Box::pin(self.snapshot_for_queries(first, None, consistency)).await?;

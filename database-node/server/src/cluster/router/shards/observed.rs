@@ -4,8 +4,8 @@ use pliantdb_cluster::coordinator::{ObservedReplica, observe_settled};
 use pliantdb_cluster::routing::Failure;
 use pliantdb_core::{Request, Timestamp};
 use pliantdb_storage::AsyncDatabase;
-use pliantdb_storage::internal::ShardReplica;
 use pliantdb_storage::internal::shard::{INLINE_BYTES, Observation, ShardRead, Status, TransactionId};
+use pliantdb_storage::internal::{ShardReplica, workers};
 
 use super::ShardOutput;
 use super::ordering::wait_for_status;
@@ -62,13 +62,16 @@ impl ObservedReplica for LocalShard<'_> {
             ShardRead::Owners { keys, .. } => keys.len() <= MAX_INLINE_KEYS,
             _ => false,
         };
-        if is_quick && let Some(observation) = self.shard.try_observe(read.clone()) {
+        let observe = || self.shard.try_observe(read.clone());
+        if is_quick
+            && let Some(observation) = workers::try_query_inline(self.database.blocking().name(), observe)
+        {
             return Ok(observation);
         }
         let read = read.clone();
         Ok(self
             .database
-            .run(|database| shard_of(database)?.observe(read, MAX_PAGE_BYTES))
+            .read(|database| shard_of(database)?.observe(read, MAX_PAGE_BYTES))
             .await?)
     }
 

@@ -66,7 +66,11 @@ impl Router {
                 return Ok(computed);
             }
         }
-        let _permit = self.executor.permits.snapshot(call).await?;
+        let _permit = self
+            .executor
+            .permits
+            .snapshot(&self.database_of(first)?, call)
+            .await;
         let snapshot =
             Box::pin(self.snapshot_for_queries(first, declared.schema.documents_of(call), consistency))
                 .await?;

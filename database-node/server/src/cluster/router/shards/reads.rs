@@ -127,6 +127,14 @@ impl Session<'_> {
 }
 
 impl Router {
+    /// The name of a group's database.
+    pub(in crate::cluster::router) fn database_of(
+        &self,
+        group: GroupId,
+    ) -> Result<pliantdb_core::DatabaseName, Failure> {
+        Ok(self.catalog()?.shard(group).ok_or_else(moved)?.database.clone())
+    }
+
     pub(super) fn shard_map(&self, first: GroupId) -> Result<Arc<ShardMap>, Failure> {
         self.catalog()?.map_of(first).cloned().ok_or_else(moved)
     }

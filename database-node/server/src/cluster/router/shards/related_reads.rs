@@ -25,7 +25,7 @@ impl Router {
         // A read can name an inserted document, so every run must generate the same ids.
         let id_seed = RequestId::new(shard.now_ms(), rand::random());
         Box::pin(async move {
-            let _permit = self.executor.permits.related_reads().await?;
+            let _permit = self.executor.permits.related_reads(shard.name()).await;
             let prepare = Computation::new(shard.declared_schema()?, move |reads: &Replay| {
                 shard.prepare_with(request.clone(), id, reads, id_seed)
             });

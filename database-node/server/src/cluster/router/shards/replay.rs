@@ -7,10 +7,10 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use pliantdb_cluster::routing::Failure;
-use pliantdb_core::{Error, GroupId};
+use pliantdb_core::GroupId;
 use pliantdb_query::{Partial, Read, Replay, Schema};
 use pliantdb_storage::internal::shard::{INLINE_BYTES, ShardRead, ShardResponse};
-use tokio::task::spawn_blocking;
+use pliantdb_storage::internal::workers;
 
 use super::declared::Declared;
 use super::session::Session;
@@ -46,16 +46,18 @@ impl Session<'_> {
         computation: &Computation<T>,
         declared: Option<&Arc<Declared>>,
     ) -> Result<T, Failure> {
-        let mut replay = Replay::default();
+        let (mut replay, database) = (Replay::default(), self.router().database_of(self.map().first)?);
         loop {
+            let is_cheap = computation.is_cheap && replay.bytes() <= INLINE_BYTES;
+            let inline = is_cheap
+                .then(|| workers::try_query_inline(&database, || Some((computation.run)(&mut replay))));
             let progress;
-            (progress, replay) = if computation.is_cheap && replay.bytes() <= INLINE_BYTES {
-                ((computation.run)(&mut replay), replay)
-            } else {
-                let run = Arc::clone(&computation.run);
-                spawn_blocking(move || (run(&mut replay), replay))
-                    .await
-                    .map_err(|_| Error::Closed)?
+            (progress, replay) = match inline.flatten() {
+                Some(progress) => (progress, replay),
+                None => {
+                    let run = Arc::clone(&computation.run);
+                    workers::run(&database, move || Ok((run(&mut replay), replay))).await?
+                }
             };
             let read = match progress {
                 ControlFlow::Break(result) => return Ok(result),

@@ -8,13 +8,13 @@ use pliantdb_cluster::NodeId;
 use pliantdb_cluster::meta::ShardMap;
 use pliantdb_cluster::node::Freshness;
 use pliantdb_cluster::routing::Failure;
-use pliantdb_core::{Consistency, Error, GroupId, Query, Timestamp};
+use pliantdb_cluster_transport::Pool;
+use pliantdb_core::{Consistency, DatabaseName, Error, GroupId, Query, Timestamp};
 use pliantdb_storage::AsyncDatabase;
-use pliantdb_storage::internal::StateStore;
 use pliantdb_storage::internal::shard::{
     Bounds, Monitor, Partitioner, ShardOperation, ShardOutcome, ShardRead, ShardResponse, ShardSnapshot,
 };
-use tokio::task::spawn_blocking;
+use pliantdb_storage::internal::{StateStore, workers};
 use tokio::time::{Instant, sleep};
 
 use super::ordering::wait_for_status;
@@ -31,6 +31,7 @@ const VIEW_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// One shard's part, on this node.
 pub(crate) struct OpenSnapshot {
     group: GroupId,
+    database: DatabaseName,
     pub(crate) snapshot: ShardSnapshot<StateStore>,
 }
 
@@ -51,7 +52,8 @@ impl OpenSnapshot {
                 .resolve_until(self.group, self.snapshot.monitor(), at)
                 .await?;
         }
-        let reading = spawn_blocking(move || {
+        let database = self.database.clone();
+        let execute = move || {
             if !self.snapshot.seal(at) {
                 return Err(Failure::retryable(
                     "the database's views changed while the snapshot was taken".to_owned(),
@@ -64,8 +66,8 @@ impl OpenSnapshot {
                 Some(ShardResponse::TooLarge) => Err(too_large().into()),
                 response => Ok(response),
             }
-        });
-        reading.await.map_err(|_| Error::Closed)?
+        };
+        workers::run(&database, move || Ok(execute())).await?
     }
 }
 
@@ -138,7 +140,7 @@ impl Replica<'_> {
             .await?;
         }
         let open = |query: Option<Query>| {
-            database.run(move |database| shard_of(database)?.open_snapshot(query.as_ref()))
+            database.read(move |database| shard_of(database)?.open_snapshot(query.as_ref()))
         };
         let opened = match purpose {
             Purpose::Scan | Purpose::Documents(..) => open(None).await,
@@ -167,6 +169,7 @@ impl Replica<'_> {
             Err(Error::Closed) => Err(Failure::retryable("the local replica was replaced".to_owned())),
             opened => Ok(Arc::new(OpenSnapshot {
                 group: self.group.id,
+                database: database.blocking().name().clone(),
                 snapshot: opened?,
             })),
         }
@@ -295,6 +298,12 @@ impl ClusterSnapshot {
                     read,
                     lifetime,
                 };
+                let database = self.router.database_of(self.map.first)?;
+                let _permit = self
+                    .router
+                    .peers
+                    .read_permit(*node, Pool::ShardRead, &database)
+                    .await;
                 // A read changes nothing, whatever became of it.
                 self.router
                     .peers

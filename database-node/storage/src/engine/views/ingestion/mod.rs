@@ -13,6 +13,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use pliantdb_core::{DatabaseName, DocumentId, Error, ViewPolicy};
+use pliantdb_query::{RawDocument, meter};
 
 use self::table::{Append, CHUNK_BYTES};
 use super::build::SegmentDocuments;
@@ -171,8 +172,15 @@ impl<'a, S: OrderedStore> Ingestion<'a, S> {
             .and_then(|schema| schema.index_mapper(&definition.collection, &definition.name));
         while entries.size() + ENTRY_OVERHEAD * entries.len() < capacity {
             let next = match &mapper {
-                Some(map) => store_result(documents.next_with(|stored| map(stored, &mut mapped)))?
-                    .map(|(id, ())| (id, None)),
+                Some(map) => {
+                    let map = |stored: RawDocument<'_>| meter::limited(|| map(stored, &mut mapped));
+                    match store_result(documents.next_with(map))? {
+                        Some((id, Err(error))) => {
+                            return Err(view.failed(format_args!("document {id:?}: {error}")));
+                        }
+                        next => next.map(|(id, _)| (id, None)),
+                    }
+                }
                 None => store_result(documents.next())?.map(|document| (document.id.clone(), Some(document))),
             };
             let Some((id, unmapped)) = next else { break };

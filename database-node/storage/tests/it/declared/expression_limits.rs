@@ -1,0 +1,66 @@
+//! Documents on which the expression of an index or a migration exceeds its limits.
+
+use super::*;
+
+fn schema(version: u32, rest: &str) -> String {
+    format!(
+        "version: {version}\ncollections:\n  c:\n    fields: {{s: {{type: string}}, n: {{type: integer}}}}\n{rest}"
+    )
+}
+
+fn large() -> Value {
+    json!({"s": "a".repeat(1 << 20)})
+}
+
+#[test]
+fn index_refuses_such_a_write_and_its_build_fails_for_a_stored_document() {
+    for unique in [false, true] {
+        let (_directory, database) = open();
+        put(&database, "c", "large", &large()).unwrap();
+        let source = schema(
+            1,
+            &format!("    indexes: [{{expression: \"size(doc.s.split(''))\", unique: {unique}}}]"),
+        );
+        database.apply_schema(&source).unwrap();
+        let status = json!(wait_for(&database, State::Failed)).to_string();
+        assert!(
+            status.contains("large") && status.contains("needs more than"),
+            "{status}"
+        );
+        assert_eq!(get(&database, "c", "large"), large());
+        put(&database, "c", "small", &json!({"s": "a"})).unwrap();
+        put(&database, "c", "large", &json!({"s": "aa"})).unwrap();
+        delete(&database, "c", "large").unwrap();
+
+        database.apply_schema(&source).unwrap();
+        wait_for(&database, State::Ready);
+        let error = put(&database, "c", "large", &large()).unwrap_err().to_string();
+        assert!(error.contains("over doc.s needs more than"), "{error}");
+    }
+}
+
+#[test]
+fn migration_is_refused_unless_lossy_and_keeps_such_a_document_readable() {
+    let (_directory, database) = open();
+    database
+        .apply_schema(&schema(1, "").replace(", n: {type: integer}", ""))
+        .unwrap();
+    put(&database, "c", "large", &large()).unwrap();
+    let steps = "migration: {steps: {c: [{compute: n, up: \"size(doc.s.split(''))\"}]}}";
+    let error = refusal(database.apply_schema(&schema(2, steps)));
+    assert!(
+        error.contains("\"large\", n cannot be computed, because it needs more memory"),
+        "{error}"
+    );
+
+    database
+        .apply_schema(&schema(
+            2,
+            &steps.replace("compute: n", "compute: n, lossy: true"),
+        ))
+        .unwrap();
+    wait_for(&database, State::Migrating);
+    database.change_schema(&Command::Confirm).unwrap();
+    assert_eq!(get(&database, "c", "large"), large());
+    delete(&database, "c", "large").unwrap();
+}
