@@ -28,6 +28,9 @@ pub trait Supervisor {
 
     /// Like [`Supervisor::checkpoint`], and waits until the work may use up to [`MAX_EVALUATION_BYTES`].
     fn reserve_memory(&self) -> bool;
+
+    /// The work no longer needs any memory that it has reserved.
+    fn release_memory(&self) {}
 }
 
 /// What follows when an evaluation exceeds a limit.
@@ -187,6 +190,14 @@ pub fn limited<T>(work: impl FnOnce() -> T) -> Result<T, Error> {
     check().map(|()| result)
 }
 
+/// Runs work as a request of its own, as it would on another thread.
+///
+/// # Errors
+/// As [`limited`].
+pub fn separately<T>(work: impl FnOnce() -> T) -> Result<T, Error> {
+    request(MAX_REQUEST_STEPS, work)
+}
+
 /// Runs work on a thread that must not block. Returns `None` if it needs too many steps for that, so it must have no effects.
 pub fn briefly<T>(work: impl FnOnce() -> T) -> Option<T> {
     request(BRIEF_STEPS, work).ok()
@@ -196,15 +207,16 @@ pub fn briefly<T>(work: impl FnOnce() -> T) -> Option<T> {
 pub(crate) fn unless_exceeded<T>(work: impl FnOnce() -> T) -> Option<T> {
     check().ok()?;
     let result = work();
-    METER.with_borrow_mut(|meter| {
+    let has_failed = METER.with_borrow_mut(|meter| {
         let Some(request) = meter.request.as_mut().filter(|request| request.failure.is_some()) else {
-            return Some(result);
+            return false;
         };
         if request.steps_left > 0 && request.failure.as_deref() != Some(&Error::TimedOut) {
             request.failure = None;
         }
-        None
-    })
+        true
+    });
+    (!has_failed).then_some(result)
 }
 
 /// Returns the error of the current request, if it has failed.
@@ -229,11 +241,19 @@ pub(crate) fn evaluate<T>(
             ..Evaluation::default()
         })
     });
-    let _reset = Reset(|meter: &mut Meter| meter.evaluation = outer);
+    let _reset = Reset(|meter: &mut Meter| {
+        meter.evaluation = outer;
+        let request = meter.request.as_ref();
+        let holds_memory =
+            outer.is_some() || request.is_some_and(|request| request.argument_bytes > UNRESERVED_BYTES);
+        if let Some(supervisor) = meter.supervisor.as_ref().filter(|_| !holds_memory) {
+            supervisor.release_memory();
+        }
+    });
     let result = work();
     METER.with_borrow_mut(|meter| {
         let Some((limit, unit)) = meter.evaluation.and_then(|evaluation| evaluation.exceeded_limit()) else {
-            return meter.failure().map_or(Ok(result), |_| Err(Stopped));
+            return meter.failure().map_or(Ok(()), |_| Err(Stopped));
         };
         if enforcement == Enforcement::FailRequest {
             meter.fail(|| {
@@ -244,7 +264,9 @@ pub(crate) fn evaluate<T>(
             });
         }
         Err(Stopped)
-    })
+    })?;
+    // The result stays out of the closure, because dropping it can use the meter.
+    Ok(result)
 }
 
 /// Accounts for work and for the memory of its result, before it is done.

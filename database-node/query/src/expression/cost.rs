@@ -12,6 +12,7 @@ use cel::{DeclarationError, Env, ExecutionError};
 use super::failure;
 use crate::meter::{self, BYTES_PER_STEP, Stopped};
 use crate::schema::definition::Field;
+use crate::values::json;
 
 /// The memory of a value apart from its contents, with the copies that its conversion makes.
 pub(super) const VALUE_BYTES: usize = 64;
@@ -20,6 +21,8 @@ pub(super) const NODE_STEPS: usize = 8;
 /// Comparing is faster than copying.
 const COMPARED_BYTES_PER_STEP: usize = 128;
 const MEMBERS_PER_CHARGE: usize = 256;
+/// Beyond this, an estimate could refuse a document that fits, so its values are counted.
+const MAX_ESTIMATED_VALUES: usize = 16_384;
 
 pub(super) const SCAN: &str = "@cost:scan";
 pub(super) const COPY: &str = "@cost:copy";
@@ -265,6 +268,24 @@ fn widest_object(field: &Field) -> usize {
     inner.map(widest_object).fold(field.fields.len(), usize::max)
 }
 
+/// The number of declared fields that a value lacks, at any depth.
+fn missing_fields(json: &str, field: &Field) -> usize {
+    match (json.as_bytes().first(), field.items.as_deref()) {
+        (Some(b'['), Some(items)) => {
+            let members = json::members(json).into_iter();
+            members.map(|member| missing_fields(member, items)).sum()
+        }
+        (Some(b'{'), _) if !field.fields.is_empty() => {
+            let object = json::Object::parse(json).unwrap_or_default();
+            let fields = field.fields.iter();
+            fields
+                .map(|(name, inner)| object.get(name).map_or(1, |member| missing_fields(member, inner)))
+                .sum()
+        }
+        _ => 0,
+    }
+}
+
 /// Accounts for converting JSON to a value that an expression mentions `uses` times.
 pub(super) fn convert(json: &str, field: Option<&Field>, uses: usize) -> Result<(), Stopped> {
     let (mut values, mut objects, mut parsed_bytes) = (1, 0, 0);
@@ -288,7 +309,12 @@ pub(super) fn convert(json: &str, field: Option<&Field>, uses: usize) -> Result<
     }
     if let Some(field) = field.filter(|_| objects > 0) {
         // Missing fields become null. Those that are present are counted already.
-        values = values.max(2 * objects * widest_object(field));
+        let at_most = 2 * objects * widest_object(field);
+        values = if at_most <= MAX_ESTIMATED_VALUES {
+            values.max(at_most)
+        } else {
+            values + 2 * missing_fields(json, field)
+        };
     }
     let bytes = json.len() + values * VALUE_BYTES;
     meter::exempt_input(json.len());

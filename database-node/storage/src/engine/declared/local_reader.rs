@@ -101,7 +101,8 @@ impl<S: OrderedStore> Reader for LocalReader<S> {
                         .join()
                         .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
                 }
-                None => run(part),
+                // The limits must not depend on whether cores are spare.
+                None => pliantdb_query::meter::separately(|| run(part))?,
             });
             let partials = partials.collect();
             // After an error, the scope still waits for the other threads.

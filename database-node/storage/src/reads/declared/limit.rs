@@ -6,6 +6,8 @@ use std::time::{Duration, Instant};
 use pliantdb_core::Error;
 use pliantdb_query::meter;
 
+use crate::resources::workers::Job;
+
 /// A seek, or a document apart from its size, costs as much as this many bytes.
 const STEP_BYTES: usize = 256;
 const BYTES_PER_CLOCK_READ: usize = 4 << 10;
@@ -14,6 +16,8 @@ pub const INLINE_BYTES: usize = 96 << 10;
 
 pub(crate) struct Limit {
     started: Instant,
+    /// [`Job::time_waited`] at the start. Waiting for other queries does not count.
+    waited: Duration,
     time: Duration,
     max_bytes: usize,
     bytes: Cell<usize>,
@@ -38,6 +42,7 @@ impl Limit {
     fn new(time: Duration, max_bytes: usize) -> Self {
         Self {
             started: Instant::now(),
+            waited: Job::time_waited(),
             time,
             max_bytes,
             bytes: Cell::new(0),
@@ -57,7 +62,12 @@ impl Limit {
         if reads_clock && self.time != Duration::MAX {
             meter::checkpoint()?;
         }
-        if self.has_exceeded_bytes() || (reads_clock && self.started.elapsed() > self.time) {
+        let elapsed = || {
+            self.started
+                .elapsed()
+                .saturating_sub(Job::time_waited().saturating_sub(self.waited))
+        };
+        if self.has_exceeded_bytes() || (reads_clock && elapsed() > self.time) {
             return Err(Error::Invalid(format!(
                 "the query was stopped after {:?}; add an index, or simplify its conditions",
                 self.time

@@ -22,6 +22,7 @@ const CANCELLATION_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 thread_local! {
     static CURRENT: RefCell<Option<Rc<Running>>> = const { RefCell::new(None) };
+    static WAITED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
 }
 
 /// Its clones run the parts of one job on several threads.
@@ -35,6 +36,11 @@ impl Job {
     /// The job of this thread.
     pub(crate) fn current() -> Option<Self> {
         CURRENT.with_borrow(|running| Some(running.as_ref()?.job.clone()))
+    }
+
+    /// How long this thread's jobs have waited for turns and for memory, in total.
+    pub(crate) fn time_waited() -> Duration {
+        WAITED.get()
     }
 
     /// Whether it may take further cores without a turn.
@@ -113,9 +119,9 @@ impl Running {
                 if turns.releases() != progress.0 {
                     progress = (turns.releases(), Instant::now());
                 }
-                progress.1.elapsed() >= STALLED_TURN
+                progress.1.elapsed() >= STALLED_TURN || self.job.is_unrestricted()
             });
-            if turn.is_none() {
+            if turn.is_none() && !self.job.is_unrestricted() {
                 length = STALLED_TURN;
             }
             self.turn.replace(turn);
@@ -134,7 +140,9 @@ impl Running {
             if self.is_cancelled() || gives_up() {
                 return None;
             }
+            let parked = Instant::now();
             thread::park_timeout(CANCELLATION_POLL_INTERVAL);
+            WAITED.set(WAITED.get() + parked.elapsed());
         }
     }
 }
@@ -160,5 +168,9 @@ impl Supervisor for Running {
                 .replace(self.wait_for(&WORKERS.large_evaluations, || false));
         }
         self.checkpoint()
+    }
+
+    fn release_memory(&self) {
+        self.memory.take();
     }
 }

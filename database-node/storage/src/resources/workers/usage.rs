@@ -13,8 +13,9 @@ use tokio::sync::Semaphore;
 /// Loads are in thousandths of a core.
 const CORE: u64 = 1000;
 const REVIEW_INTERVAL_MS: u64 = 100;
-/// A database counts as active for this long after its last request.
-const ACTIVE_MS: u64 = 10_000;
+/// A database counts as active for this long after its last request. It is well below the interval at which the task queue sweeps
+/// idle databases.
+const ACTIVE_MS: u64 = 2_000;
 
 /// How much of the processors a database may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

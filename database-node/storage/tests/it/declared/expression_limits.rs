@@ -64,3 +64,29 @@ fn migration_is_refused_unless_lossy_and_keeps_such_a_document_readable() {
     assert_eq!(get(&database, "c", "large"), large());
     delete(&database, "c", "large").unwrap();
 }
+
+#[test]
+fn write_with_several_indexes_fails_cleanly_after_the_first_exceeds_a_limit() {
+    let (_directory, database) = open();
+    let indexes =
+        "    indexes: [{expression: \"size(doc.s.split(''))\"}, {expression: \"size(doc.s.split('a'))\"}]";
+    database.apply_schema(&schema(1, indexes)).unwrap();
+    wait_for(&database, State::Ready);
+    let error = put(&database, "c", "large", &large()).unwrap_err().to_string();
+    assert!(error.contains("needs more than"), "{error}");
+}
+
+#[test]
+fn narrow_objects_are_not_charged_as_wide_ones() {
+    let (_directory, database) = open();
+    let wide = String::from_iter((0..30).map(|number| format!("f{number}: {{type: integer}}, ")));
+    let lines = "lines: {type: array, items: {type: object, fields: {n: {type: integer}}}}";
+    let source = format!(
+        "version: 1\ncollections:\n  c:\n    fields: {{orders: {{type: array, items: {{type: object, fields: {{{wide}{lines}}}}}}}}}\n    \
+         indexes: [{{expression: \"size(doc.orders)\"}}]"
+    );
+    database.apply_schema(&source).unwrap();
+    wait_for(&database, State::Ready);
+    let orders = vec![json!({"lines": vec![json!({"n": 1}); 30]}); 400];
+    put(&database, "c", "many", &json!({"orders": orders})).unwrap();
+}
