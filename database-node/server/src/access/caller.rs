@@ -1,5 +1,6 @@
 //! An authenticated caller.
 
+use std::hash::Hash;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ use pliantdb_core::protocol::{Secret, ServerRequest, WhoAmI};
 use pliantdb_core::sync::RwLock;
 use pliantdb_core::{ApiKeyName, Error, UserName};
 
-use super::Access;
+use super::{Access, network};
 use crate::access::audit::{Entry, Outcome};
 use crate::security::login_sessions::Session;
 
@@ -125,6 +126,11 @@ impl Caller {
             VerifiedCredential::ApiKey { name, .. } => format!("key:{name}"),
             VerifiedCredential::Jwt { claims } => format!("jwt:{}", claims.sub),
         }
+    }
+
+    /// What the memory budget counts as one caller. The address separates clients that share credentials, or have none.
+    pub(crate) fn memory_key(&self) -> impl Hash {
+        (self.name(), network(self.peer().ip()))
     }
 
     /// Checks that the credentials are still valid.

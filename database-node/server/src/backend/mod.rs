@@ -18,8 +18,8 @@ use pliantdb_cluster::meta::Layout;
 use pliantdb_core::access::AccountsChange;
 use pliantdb_core::protocol::{BackupSummary, DatabaseHandle, SchemaOffer};
 use pliantdb_core::{
-    CollectionName, Connection, Consistency, DatabaseName, Document, DocumentId, Error, Position, Request,
-    RequestId, Response, TakeSnapshot, TopicPattern,
+    CollectionName, Connection, Consistency, DatabaseName, DocumentId, Error, Position, Request, RequestId,
+    Response, TakeSnapshot, TopicPattern,
 };
 use pliantdb_query::{Call, Writes};
 use pliantdb_storage::internal::backup::PreparedBackup;
@@ -36,7 +36,7 @@ use storage_api::{StorageRequest, StorageResponse};
 use crate::backup_destination::{self, backup_error};
 use crate::cluster::node::{ClusterNode, QueueHandler};
 use crate::execution::boxing::boxed;
-use crate::execution::executor::{MAX_PAGE_BYTES, read_snapshot};
+use crate::execution::executor::read_snapshot;
 
 use crate::backend::queue::{Broker, QueueRequest, QueueResponse};
 use crate::cluster::router::{self, ClusterSnapshot, RemoteSnapshot};
@@ -330,37 +330,6 @@ impl Databases {
                     Box::pin(remote.execute(database, work, RequestOptions::read(consistency))).await?;
                 Ok((Found::within(output.into_documents()?.pop(), max_bytes), position))
             }
-        }
-    }
-
-    /// Reads documents from one snapshot. Returns `None` if they exceed the response limit in total.
-    pub(crate) async fn read_many(
-        &self,
-        database: &DatabaseHandle,
-        collection: CollectionName,
-        ids: Vec<DocumentId>,
-        consistency: Consistency,
-    ) -> Result<(Option<Vec<Document>>, Option<Position>), Error> {
-        let request = Request::Get { collection, ids };
-        match self
-            .execute(
-                database,
-                Work::Request(request),
-                RequestOptions::read(consistency),
-            )
-            .await
-        {
-            Ok((output, position)) => {
-                // The executor does not limit a single document.
-                let fits = |found: &Vec<Document>| {
-                    found
-                        .iter()
-                        .all(|document| document.body.as_str().len() <= MAX_PAGE_BYTES)
-                };
-                Ok((Some(output.into_documents()?).filter(fits), position))
-            }
-            Err(Error::DocumentsTooLarge { .. }) => Ok((None, None)),
-            Err(error) => Err(error),
         }
     }
 

@@ -1,6 +1,6 @@
 //! Runs an authorized call of an endpoint: from the response cache, as a task, or on the database.
 
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use pliantdb_core::access::Action;
@@ -15,8 +15,48 @@ use crate::dispatch::response_cache::{CacheReport, Cacheable, Fetched};
 use crate::execution::boxing::boxed;
 
 impl Dispatcher {
-    /// Runs an authorized call, or takes its response from the cache.
+    /// Runs an authorized call. One that only reads runs again if its response had to wait for memory.
     pub(super) async fn run_call(
+        &self,
+        caller: &Caller,
+        request: &EndpointRequest,
+        (schema, endpoint): (&Schema, &Endpoint),
+        call: Call,
+    ) -> Result<Called, NotCalled> {
+        let is_read = !endpoint.is_write() && !endpoint.definition().is_queued();
+        let target = is_read.then(|| endpoint.name());
+        let mut read = self.begin_read(caller, &request.database.name, target, request.consistency);
+        let mut checked = Some(call);
+        loop {
+            let has_waited = read.start().await?;
+            let call = match checked.take().filter(|_| !has_waited) {
+                Some(call) => call,
+                None => {
+                    caller.await_accounts().await?;
+                    self.check_call(caller, request, Some(schema), &mut true)?.2
+                }
+            };
+            let mut called = self.run_once(caller, request, (schema, endpoint), call).await?;
+            if !is_read {
+                return Ok(called);
+            }
+            let shared = called.cache.as_ref().and_then(|report| report.memory.as_deref());
+            called.memory = shared.and_then(|memory| memory.lock().upgrade());
+            if called.memory.is_some() {
+                return Ok(called);
+            }
+            if read.finish(called.body.as_str().len()) {
+                called.memory = read.into_memory().map(Arc::new);
+                if let Some((shared, memory)) = shared.zip(called.memory.as_ref()) {
+                    *shared.lock() = Arc::downgrade(memory);
+                }
+                return Ok(called);
+            }
+        }
+    }
+
+    /// Runs the call, or takes its response from the cache.
+    async fn run_once(
         &self,
         caller: &Caller,
         request: &EndpointRequest,
@@ -152,5 +192,6 @@ fn called(Fetched { body, position }: Fetched, cache: Option<CacheReport>) -> Ca
         body,
         position,
         cache,
+        memory: None,
     }
 }

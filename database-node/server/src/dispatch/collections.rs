@@ -1,7 +1,7 @@
 //! Listing the collections that a caller may see.
 
 use pliantdb_core::access::{Action, Need, Resource};
-use pliantdb_core::protocol::{DatabaseHandle, Reply};
+use pliantdb_core::protocol::DatabaseHandle;
 use pliantdb_core::{Body, CollectionName, Consistency, Error, Position, Response};
 
 use super::{Dispatcher, Outcome};
@@ -38,7 +38,6 @@ impl Dispatcher {
     ) -> Result<Outcome, Error> {
         let (names, position) = self.collections(caller, database, consistency).await?;
         let names = Body::of(&names).map_err(Error::invalid)?;
-        let reply = Reply::Response(Response::Called(Ok(names)));
-        Ok(Outcome { reply, position })
+        Ok(Outcome::of((Response::Called(Ok(names)), position), None))
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use pliantdb_core::access::{Action, Need, Resource, administrator};
-use pliantdb_core::protocol::{DatabaseHandle, Reply};
+use pliantdb_core::protocol::DatabaseHandle;
 use pliantdb_core::{ApiName, Body, Consistency, DatabaseName, Error, Position, Rejection, Response};
 use pliantdb_query::definition::Method;
 use pliantdb_query::{Call, Checked, Endpoint, Parameters, Schema, User, Violations, is_reserved};
@@ -18,6 +18,7 @@ use crate::access::{Caller, network};
 use crate::dispatch::idempotency::IdempotencyKey;
 use crate::dispatch::response_cache::CacheReport;
 use crate::execution::boxing::boxed;
+use crate::limits::memory::Reservation;
 
 /// How often a call is checked again because the schema changed, and the pause in between.
 const MAX_ATTEMPTS: u32 = 40;
@@ -62,6 +63,8 @@ pub(crate) struct Called {
     pub(crate) position: Option<Position>,
     /// Set if the endpoint declares `cache`.
     pub(crate) cache: Option<CacheReport>,
+    /// What a read has reserved for the body. The callers that get one cached body share it.
+    pub(crate) memory: Option<Arc<Reservation>>,
 }
 
 /// Why a call has no result.
@@ -266,10 +269,11 @@ impl Dispatcher {
             ..EndpointRequest::new(database.clone(), vec![name.to_string()], parameters)
         };
         match self.call_endpoint(caller, &request).await {
-            Ok(Called { body, position, .. }) => Ok(Some(Outcome {
-                reply: Reply::Response(Response::Called(Ok(body))),
-                position,
-            })),
+            Ok(called) => {
+                let served = (Response::Called(Ok(called.body)), called.position);
+                // The call has bypassed the cache, so its memory is its own.
+                Ok(Some(Outcome::of(served, called.memory.and_then(Arc::into_inner))))
+            }
             // The permission check that follows keeps this from revealing which databases exist.
             Err(
                 NotCalled::Unknown

@@ -13,6 +13,7 @@ mod function;
 pub(crate) mod idempotency;
 pub(crate) mod live;
 mod rate_limit;
+mod reads;
 mod receipts;
 pub(crate) mod response_cache;
 mod shard_map;
@@ -30,12 +31,10 @@ use pliantdb_core::protocol::{
     BackupSummary, COLLECTIONS_API, DatabaseHandle, Reply, SHARDS_API, SchemaOffer, ServerRequest,
 };
 use pliantdb_core::{
-    CollectionName, Consistency, DatabaseName, Document, DocumentId, Error, Message, Position, Request,
-    Response, SchemaName, TopicPattern,
+    Consistency, DatabaseName, Error, Message, Position, Request, Response, SchemaName, TopicPattern,
 };
 use pliantdb_query::admin::{FIND_API, SCHEMA_API};
 use pliantdb_queue::QUEUE_API;
-use pliantdb_storage::internal::Found;
 
 use crate::access::audit::AuditedAction;
 use crate::access::{Caller, accounts};
@@ -46,7 +45,7 @@ use crate::execution::detach::DetachOnDrop;
 use crate::execution::keyed_locks::KeyedLocks;
 use crate::execution::schemas::{self, Schemas};
 use crate::execution::work::RequestOptions;
-use crate::limits::request_memory::Reserved;
+use crate::limits::memory::{Account, MemoryBudget, Reservation};
 use crate::limits::write_admission::WriteAdmission;
 pub(crate) use endpoints::{Called, EndpointRequest, NotCalled};
 pub(crate) use tasks::QUEUE_FULL;
@@ -64,6 +63,7 @@ pub(crate) struct Dispatcher {
     contended: KeyedLocks<(DatabaseName, pliantdb_core::DocumentId)>,
     responses: ResponseCache,
     live: live::LiveResults,
+    memory: MemoryBudget,
     /// How long a request waits for a task or a live evaluation. It leaves time to respond before the request timeout.
     max_task_wait: Duration,
     /// Set at shutdown: when every wait for a task must end.
@@ -71,17 +71,33 @@ pub(crate) struct Dispatcher {
 }
 
 /// The result of a successful request.
-#[derive(Debug)]
 pub(crate) struct Outcome {
     pub(crate) reply: Reply,
     /// The database's log position, if it is replicated.
     pub(crate) position: Option<Position>,
+    /// What a read has reserved for the reply.
+    pub(crate) memory: Option<Reservation>,
+}
+
+impl Outcome {
+    fn of((response, position): (Response, Option<Position>), memory: Option<Reservation>) -> Self {
+        let reply = Reply::Response(response);
+        Self {
+            reply,
+            position,
+            memory,
+        }
+    }
 }
 
 impl From<Reply> for Outcome {
     fn from(reply: Reply) -> Self {
-        let position = None;
-        Self { reply, position }
+        let (position, memory) = (None, None);
+        Self {
+            reply,
+            position,
+            memory,
+        }
     }
 }
 
@@ -92,6 +108,7 @@ impl Dispatcher {
         backup_destinations: Vec<String>,
         responses: ResponseCache,
         live: live::LiveResults,
+        memory: MemoryBudget,
         request_timeout: Duration,
     ) -> Self {
         Self {
@@ -104,6 +121,7 @@ impl Dispatcher {
             admission: WriteAdmission::default(),
             responses,
             live,
+            memory,
             max_task_wait: request_timeout * 9 / 10,
             task_wait_deadline: OnceLock::new(),
         }
@@ -198,7 +216,7 @@ impl Dispatcher {
         caller: &Caller,
         command: ServerRequest,
         options: RequestOptions,
-        memory: Option<Reserved>,
+        memory: Option<Reservation>,
     ) -> impl Future<Output = Result<Outcome, Error>> + Send + 'static {
         let may_be_read = matches!(&command, ServerRequest::Request { database, request: Request::Call { api, .. } }
             if self.may_be_read_endpoint(&database.name, api));
@@ -224,8 +242,7 @@ impl Dispatcher {
                     request: Request::Call { api, body },
                     ..
                 } if api.as_str() == STORAGE_API && caller.is_peer() => {
-                    let result = Box::pin(dispatcher.serve_storage(&caller, body, memory)).await?;
-                    return Ok(Outcome::from(Reply::Response(Response::Called(Ok(result)))));
+                    return Box::pin(dispatcher.serve_storage(&caller, body, memory)).await;
                 }
                 ServerRequest::Request {
                     request: Request::Call { .. },
@@ -287,25 +304,28 @@ impl Dispatcher {
                 .map(Outcome::from);
         };
         idempotency::check_namespace(&request)?;
-        let is_long_poll = matches!(request, Request::Changes { .. });
+        if request.can_be_repeated() && !request.is_write() {
+            let attempt = |request| self.databases.request(&database, request, options);
+            let outcome = self
+                .read(caller, (&database, &request), options.consistency, attempt)
+                .await?;
+            if matches!(request, Request::Changes { .. }) {
+                // The permission may have been revoked during the long poll.
+                caller.await_accounts().await?;
+                caller.check_need(&Need::Action(Action::Read, Resource::Database(&database.name)))?;
+            }
+            return Ok(outcome);
+        }
         let admitted = request
             .is_write()
             .then(|| self.admission.admit(&database.name))
             .transpose()?;
         let _invalidation = self.invalidate_after(&database, &request);
-        let (response, position) = self.request(&database, request, options).await?;
+        let served = self.request(&database, request, options).await?;
         if let Some(admitted) = admitted {
             admitted.succeed();
         }
-        if is_long_poll {
-            // The permission may have been revoked during the long poll.
-            caller.await_accounts().await?;
-            caller.check_need(&Need::Action(Action::Read, Resource::Database(&database.name)))?;
-        }
-        Ok(Outcome {
-            reply: Reply::Response(response),
-            position,
-        })
+        Ok(Outcome::of(served, None))
     }
 
     /// Executes a request that is not addressed to one database's contents.
@@ -344,39 +364,6 @@ impl Dispatcher {
         self.databases.delete(name.clone()).await
     }
 
-    /// Reads one document unless its body exceeds `max_bytes`, so that the caller can reserve memory first.
-    pub(crate) async fn look_up(
-        &self,
-        caller: &Caller,
-        database: &DatabaseHandle,
-        key: (CollectionName, DocumentId),
-        max_bytes: usize,
-        consistency: Consistency,
-    ) -> Result<(Found, Option<Position>), Error> {
-        let (collection, id) = key;
-        let documents = Resource::Collection(&database.name, &collection);
-        caller.check_need(&Need::Action(Action::Read, documents))?;
-        self.databases
-            .look_up(database, (collection, id), max_bytes, consistency)
-            .await
-    }
-
-    /// Reads documents from one snapshot. Returns `None` if they exceed [`MAX_PAGE_BYTES`] in total.
-    pub(crate) async fn read_many(
-        &self,
-        caller: &Caller,
-        database: DatabaseHandle,
-        collection: CollectionName,
-        ids: Vec<DocumentId>,
-        consistency: Consistency,
-    ) -> Result<(Option<Vec<Document>>, Option<Position>), Error> {
-        let documents = Resource::Collection(&database.name, &collection);
-        caller.check_need(&Need::Action(Action::Read, documents))?;
-        self.databases
-            .read_many(&database, collection, ids, consistency)
-            .await
-    }
-
     pub(crate) async fn schema_of(&self, name: &DatabaseName) -> Result<Option<SchemaOffer>, Error> {
         self.databases.schema(name).await
     }
@@ -399,6 +386,7 @@ impl Dispatcher {
         caller.check(&command)?;
         Ok(Subscription {
             messages: self.databases.subscribe(&database, patterns).await?,
+            account: self.memory.responses(Some(&database.name), caller.memory_key()),
             caller: caller.clone(),
             command,
         })
@@ -430,14 +418,16 @@ impl Dispatcher {
         database: DatabaseHandle,
         snapshot: &HeldSnapshot,
         request: Request,
-    ) -> Result<Response, Error> {
+    ) -> Result<Outcome, Error> {
         idempotency::check_namespace(&request)?;
         let command = ServerRequest::Request { database, request };
         caller.check(&command)?;
-        match command {
-            ServerRequest::Request { request, .. } => snapshot.read(request).await,
-            _ => Err(Error::unexpected_response()),
-        }
+        let ServerRequest::Request { database, request } = &command else {
+            return Err(Error::unexpected_response());
+        };
+        let attempt = |request| async move { Ok((snapshot.read(request).await?, None)) };
+        self.read(caller, (database, request), Consistency::default(), attempt)
+            .await
     }
 
     /// Backs up all databases. A started backup continues if the request is cancelled.
@@ -450,6 +440,7 @@ impl Dispatcher {
 /// A subscription that rechecks the caller's permission for every message.
 pub(crate) struct Subscription {
     messages: Messages,
+    account: Account,
     caller: Caller,
     command: ServerRequest,
 }
@@ -466,6 +457,17 @@ impl Subscription {
         self.caller.await_accounts().await?;
         self.caller.check(&self.command)?;
         message
+    }
+
+    /// Reserves the memory for sending a result of [`Subscription::receive`]. A message that gets none is reported as dropped.
+    pub(crate) async fn reserve(
+        &self,
+        message: Result<Message, Error>,
+    ) -> Result<(Message, Reservation), Error> {
+        let message = message?;
+        let length = message.topic.as_str().len() + message.payload.as_str().len();
+        let memory = self.account.reserve(length, 1).await;
+        Ok((message, memory.map_err(|_| Error::Lagged(1))?))
     }
 
     /// Closes the subscription and wakes any pending `receive`.

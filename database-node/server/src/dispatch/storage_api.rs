@@ -3,14 +3,16 @@
 use std::time::Duration;
 
 use pliantdb_cluster::routing;
-use pliantdb_core::{Body, Error};
+use pliantdb_core::protocol::DatabaseHandle;
+use pliantdb_core::{Body, Error, Response};
 use tokio::time::Instant;
 
-use super::{Dispatcher, sanitize_error};
+use super::{Dispatcher, Outcome, reads, sanitize_error};
 use crate::access::Caller;
 use crate::backend::storage_api::{self, Heartbeat, StorageRequest, StorageResponse};
 use crate::execution::detach::DetachOnDrop;
-use crate::limits::request_memory::Reserved;
+use crate::execution::work::{RequestOptions, Work};
+use crate::limits::memory::Reservation;
 use crate::security::secrets::{TokenHash, hash};
 
 /// How long a heartbeat waits for a change of the accounts.
@@ -24,13 +26,44 @@ impl Dispatcher {
         &self,
         caller: &Caller,
         request: &Body,
-        memory: Option<Reserved>,
-    ) -> Result<Body, Error> {
+        memory: Option<Reservation>,
+    ) -> Result<Outcome, Error> {
         caller.check_authenticated()?;
         let request: StorageRequest = storage_api::decode(request)?;
         let _memory = memory.filter(|_| !request.is_long_poll());
-        let result = self.execute_storage(caller, request).await;
-        storage_api::encode(&result.map_err(sanitize_error))
+        let (response, memory) = match request {
+            StorageRequest::Execute(database, work, options)
+                if work.access(options.id) == routing::Access::Read =>
+            {
+                let read = self.read_storage(caller, &database, work, options).await;
+                read.or_else(|error| encode(Err(error)).map(|response| (response, None)))?
+            }
+            request => (encode(self.execute_storage(caller, request).await)?, None),
+        };
+        Ok(Outcome::of((Response::Called(Ok(response)), None), memory))
+    }
+
+    async fn read_storage(
+        &self,
+        caller: &Caller,
+        database: &DatabaseHandle,
+        work: Work,
+        options: RequestOptions,
+    ) -> Result<(Body, Option<Reservation>), Error> {
+        // The sender's windows limit the reads of its endpoints.
+        let target = match &work {
+            Work::Request(request) => reads::target(request),
+            _ => None,
+        };
+        let mut read = self.begin_read(caller, &database.name, target, options.consistency);
+        loop {
+            read.start().await?;
+            let served = Box::pin(self.databases.execute(database, work.clone(), options)).await?;
+            let response = encode(Ok(StorageResponse::Served(served)))?;
+            if read.finish(response.as_str().len()) {
+                return Ok((response, read.into_memory()));
+            }
+        }
     }
 
     async fn execute_storage(
@@ -40,16 +73,9 @@ impl Dispatcher {
     ) -> Result<StorageResponse, Error> {
         let (databases, access, done) = (&self.databases, caller.access(), |()| StorageResponse::Done);
         match request {
-            StorageRequest::Execute(database, work, options)
-                if work.access(options.id) != routing::Access::Read =>
-            {
+            StorageRequest::Execute(database, work, options) => {
                 let databases = databases.clone();
                 DetachOnDrop::new(async move { databases.execute(&database, work, options).await })
-                    .await
-                    .map(StorageResponse::Served)
-            }
-            StorageRequest::Execute(database, work, options) => {
-                Box::pin(databases.execute(&database, work, options))
                     .await
                     .map(StorageResponse::Served)
             }
@@ -123,4 +149,8 @@ impl Dispatcher {
             }),
         })
     }
+}
+
+fn encode(result: Result<StorageResponse, Error>) -> Result<Body, Error> {
+    storage_api::encode(&result.map_err(sanitize_error))
 }

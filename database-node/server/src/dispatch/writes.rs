@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pliantdb_core::access::{Action, Need, Resource};
-use pliantdb_core::protocol::{DatabaseHandle, Reply, ServerRequest};
+use pliantdb_core::protocol::{DatabaseHandle, ServerRequest};
 use pliantdb_core::{DEDUPLICATION_WINDOW, Error, Rejection, Request, RequestId};
 use pliantdb_query::{Call, Endpoint, Parameters};
 
@@ -15,7 +15,7 @@ use crate::dispatch::response_cache::{Fetched, Invalidation};
 use crate::execution::detach::DetachOnDrop;
 use crate::execution::patch::Patch;
 use crate::execution::work::RequestOptions;
-use crate::limits::request_memory::Reserved;
+use crate::limits::memory::Reservation;
 
 /// A write to one database.
 pub(crate) enum Write {
@@ -49,7 +49,7 @@ impl Dispatcher {
         database: DatabaseHandle,
         write: Write,
         key: Option<IdempotencyKey>,
-        memory: Option<Reserved>,
+        memory: Option<Reservation>,
     ) -> impl Future<Output = Result<Outcome, Error>> + Send + 'static {
         let (dispatcher, caller) = (Arc::clone(self), caller.clone());
         DetachOnDrop::new(async move {
@@ -62,7 +62,7 @@ impl Dispatcher {
                 id,
                 ..RequestOptions::default()
             };
-            let (response, position) = match write {
+            let served = match write {
                 Write::Request(request) => {
                     let _invalidation = dispatcher.invalidate_after(&database, &request);
                     dispatcher.request(&database, request, options).await?
@@ -75,8 +75,7 @@ impl Dispatcher {
                 }
             };
             admitted.succeed();
-            let reply = Reply::Response(response);
-            Ok(Outcome { reply, position })
+            Ok(Outcome::of(served, None))
         })
     }
 

@@ -4,14 +4,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use pliantdb_core::Error;
+use pliantdb_core::DatabaseName;
+use pliantdb_core::access::Need;
 use pliantdb_core::sync::Mutex;
-use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-use crate::access::Access;
+use crate::access::{Access, Caller};
 use crate::backend::Databases;
 use crate::cluster::admin::Cluster;
 use crate::config::Settings;
@@ -20,7 +21,7 @@ use crate::dispatch::live::LiveResults;
 use crate::dispatch::response_cache::ResponseCache;
 use crate::execution::schemas::Schemas;
 use crate::limits::file_limit::Connections;
-use crate::limits::request_memory::{RequestMemory, Reserved};
+use crate::limits::memory::{Account, MemoryBudget};
 use crate::protocol::backup_export::Exports;
 use crate::protocol::repack_queue::RepackQueue;
 use crate::telemetry::metrics::Metrics;
@@ -45,12 +46,12 @@ pub(crate) struct App {
     pub(crate) max_subscribers: usize,
     pub(crate) backup_exports: Exports,
     pub(crate) repacks: Mutex<RepackQueue>,
+    pub(crate) memory: MemoryBudget,
     access: Access,
     dispatcher: Arc<Dispatcher>,
     /// Set when shutdown begins, so that clients move to other nodes.
     is_draining: AtomicBool,
     stopping: CancellationToken,
-    memory: RequestMemory,
 }
 
 /// What the process's resource limits allow.
@@ -111,7 +112,7 @@ impl App {
         schemas: Arc<Schemas>,
         metrics: Arc<Metrics>,
         access: Access,
-        capacity: Capacity,
+        (capacity, memory): (Capacity, MemoryBudget),
         stopping: CancellationToken,
         settings: &Settings,
     ) -> Self {
@@ -126,7 +127,8 @@ impl App {
                     metrics.cache.clone(),
                     stopping.clone(),
                 ),
-                LiveResults::new(capacity.memory, metrics.live.clone(), stopping.clone()),
+                LiveResults::new(memory.clone(), metrics.live.clone(), stopping.clone()),
+                memory.clone(),
                 settings.request_timeout,
             )),
             cluster: databases.cluster_node().map(|node| Arc::clone(&node.cluster)),
@@ -146,7 +148,7 @@ impl App {
             repacks: Mutex::default(),
             is_draining: AtomicBool::new(false),
             stopping,
-            memory: RequestMemory::new(capacity.memory),
+            memory,
         }
     }
 
@@ -187,18 +189,10 @@ impl App {
         self.databases.now_ms()
     }
 
-    /// Reserves memory for `copies` copies of a request or response body, queueing while the pool is exhausted. Fails
-    /// with [`Error::Busy`] after the request timeout.
-    pub(crate) async fn reserve_memory(&self, bytes: usize, copies: usize) -> Result<Reserved, Error> {
-        match tokio::time::timeout(self.request_timeout, self.memory.reserve(bytes, copies)).await {
-            Ok(reserved) => reserved.map_err(|AcquireError { .. }| Error::Closed),
-            Err(_) => Err(Error::Busy),
-        }
-    }
-
-    /// Like [`App::reserve_memory`], without a timeout.
-    pub(crate) async fn wait_for_memory(&self, bytes: usize, copies: usize) -> Result<Reserved, Error> {
-        let reserved = self.memory.reserve(bytes, copies).await;
-        reserved.map_err(|AcquireError { .. }| Error::Closed)
+    /// The account for a request that is still arriving, and so is not authorized yet. It must not count against a database in
+    /// which the caller has no permission.
+    pub(crate) fn upload_account(&self, caller: &Caller, database: Option<&DatabaseName>) -> Account {
+        let database = database.filter(|name| caller.may(&Need::Any(name)));
+        self.memory.requests(database, caller.memory_key())
     }
 }

@@ -31,11 +31,23 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::access::Peer;
-use crate::limits::read_budget::{LimitedStream, ReadBudget};
 use crate::telemetry::metrics::{Metrics, Protocol};
 
 /// The delay after a failed accept, for example when file descriptors run out.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
+
+/// How many bytes the kernel queues for a slow reader. By default it takes megabytes, which count against the memory limit.
+#[cfg(target_os = "linux")]
+const MAX_UNSENT: u32 = 64 << 10;
+
+tokio::task_local! {
+    static DISCONNECT: CancellationToken;
+}
+
+/// The token that closes the connection of the current HTTP request. `None` if an embedding program serves it.
+pub(crate) fn disconnect() -> Option<CancellationToken> {
+    DISCONNECT.try_with(CancellationToken::clone).ok()
+}
 
 /// Serves a request without the router, or returns it.
 pub(crate) type Shortcut = Arc<
@@ -108,8 +120,10 @@ pub(crate) async fn serve(
         if let Err(error) = set_tcp_user_timeout(&stream, milliseconds(limits.send_timeout)) {
             tracing::debug!(%error, "Failed to set TCP_USER_TIMEOUT");
         }
-        let budget = ReadBudget::default();
-        let stream = LimitedStream::new(stream, budget.clone());
+        #[cfg(target_os = "linux")]
+        if let Err(error) = socket2::SockRef::from(&stream).set_tcp_notsent_lowat(MAX_UNSENT) {
+            tracing::debug!(%error, "Failed to set TCP_NOTSENT_LOWAT");
+        }
         let routes = TowerToHyperService::new(router.clone());
         // A token of its own, because every use of a token takes its lock.
         let (stop, shortcut) = (stop.child_token(), shortcut.clone());
@@ -127,7 +141,6 @@ pub(crate) async fn serve(
                 ControlFlow::Break(response) => response.map(Ok).left_future(),
                 ControlFlow::Continue(mut request) => {
                     request.extensions_mut().insert(Peer(peer));
-                    request.extensions_mut().insert(budget.clone());
                     routes.call(request).boxed().right_future()
                 }
             };
@@ -176,15 +189,19 @@ where
     I: Read + Write + Unpin + Send + 'static,
     S: Service<Request<Incoming>, Response = Response, Error = Infallible>,
 {
-    let mut connection = pin!(http.serve_connection(io, service).with_upgrades());
-    let ended = tokio::select! {
-        ended = connection.as_mut() => ended,
-        () = stop => {
-            connection.as_mut().graceful_shutdown();
-            connection.await
+    let serving = async {
+        let mut connection = pin!(http.serve_connection(io, service).with_upgrades());
+        tokio::select! {
+            ended = connection.as_mut() => ended,
+            () = stop => {
+                connection.as_mut().graceful_shutdown();
+                connection.await
+            }
         }
     };
-    if let Err(error) = ended {
+    let disconnect = CancellationToken::new();
+    let serving = pin!(DISCONNECT.scope(disconnect.clone(), serving));
+    if let Some(Err(error)) = disconnect.run_until_cancelled(serving).await {
         tracing::debug!(%error, "Connection closed with an error");
     }
 }

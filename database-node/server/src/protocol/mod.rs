@@ -4,6 +4,8 @@ pub(crate) mod app;
 pub(crate) mod backup_export;
 pub(crate) mod connections;
 pub(crate) mod http;
+mod incoming;
+mod outgoing;
 pub(crate) mod quic;
 pub(crate) mod repack_queue;
 pub(crate) mod session;

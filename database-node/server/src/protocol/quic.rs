@@ -19,17 +19,20 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::access::Caller;
-use crate::limits::request_memory::Reserved;
 use crate::protocol::app::App;
-use crate::protocol::session::{self, Outgoing, Session};
+use crate::protocol::incoming::{MessageReceiver, Received};
+use crate::protocol::outgoing::Outgoing;
+use crate::protocol::session::{self, Session};
 use crate::security::certificate::{self, Certificate};
 use crate::telemetry::metrics::Protocol;
 
 /// How many messages that are too large for the lane a client may send concurrently.
-const MAX_LARGE_STREAMS: u32 = 16;
+const MAX_LARGE_STREAMS: u32 = 3;
 
-/// The receive window of a client's lane, in bytes.
-const LANE_WINDOW: u32 = 1 << 20;
+/// The receive window of a stream, in bytes. It grows with the memory limit, because it is buffered outside the budget.
+pub(crate) fn stream_window(memory_limit: u64) -> u32 {
+    (memory_limit / 2048).clamp(128 << 10, 1 << 20) as u32
+}
 
 /// The receive window before authentication, in bytes.
 const HELLO_WINDOW: u32 = 64 << 10;
@@ -57,6 +60,7 @@ mod code {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Limits {
     pub(crate) connections: usize,
+    pub(crate) stream_window: u32,
     /// How long a client may take to complete the handshake.
     pub(crate) hello_timeout: Duration,
     /// How long a response may wait for a stalled client, and how long a large request may take to arrive.
@@ -69,12 +73,13 @@ pub(crate) fn bind(
     address: SocketAddr,
     certificate: &Certificate,
     instance: &str,
+    stream_window: u32,
 ) -> Result<Endpoint, std::io::Error> {
     let socket = socket::bind_udp(address)?;
     let tls = certificate::tls(certificate, &[ALPN], false).map_err(io_error)?;
     let tls = QuicServerConfig::try_from(tls).map_err(io_error)?;
     let mut config = ServerConfig::with_crypto(Arc::new(tls));
-    config.transport_config(Arc::new(transport()));
+    config.transport_config(Arc::new(transport(stream_window)));
     // The key is stable across restarts, so that clients of the previous process learn immediately that their
     // connections are gone (RFC 9000, section 10.3).
     let reset = certificate.secret(&format!("stateless reset{instance}"));
@@ -87,14 +92,15 @@ pub(crate) fn bind(
     Endpoint::new(endpoint, Some(config), socket, Arc::new(quinn::TokioRuntime))
 }
 
-fn transport() -> TransportConfig {
+fn transport(stream_window: u32) -> TransportConfig {
     let mut transport = TransportConfig::default();
     transport
         .max_concurrent_bidi_streams(VarInt::from_u32(1))
         // Raised after authentication.
         .max_concurrent_uni_streams(VarInt::from_u32(0))
         .receive_window(VarInt::from_u32(HELLO_WINDOW))
-        .stream_receive_window(VarInt::from_u32(LANE_WINDOW))
+        .stream_receive_window(VarInt::from_u32(stream_window))
+        .send_window(4 * u64::from(stream_window))
         .datagram_receive_buffer_size(None)
         .max_idle_timeout(IdleTimeout::try_from(IDLE_TIMEOUT).ok());
     transport
@@ -217,20 +223,26 @@ async fn run_session(
         caller,
     } = authenticated;
     lane.allow(app.max_body_size.min(LANE_MESSAGE));
-    connection.set_receive_window(VarInt::from_u32(4 * LANE_WINDOW));
+    // It covers every stream, so that one that waits for memory never blocks another.
+    connection.set_receive_window(VarInt::from_u32((1 + MAX_LARGE_STREAMS) * limits.stream_window));
     connection.set_max_concurrent_uni_streams(VarInt::from_u32(MAX_LARGE_STREAMS));
     let _open = app.metrics.track_connection(Protocol::Quic);
     let (out, outgoing) = mpsc::channel(32);
-    let session = Session::new(Arc::clone(app), caller, Protocol::Quic, out.clone());
+    let backlog = limits.stream_window as usize;
+    let session = Session::new(Arc::clone(app), caller, Protocol::Quic, out, backlog);
     let writer = tokio::spawn(write_loop(
         connection.clone(),
         send,
         outgoing,
         limits.send_timeout,
     ));
-    let (code, reason) = match read_loop(&connection, receive, lane, &session, app, limits, stop).await {
+    let result = tokio::select! {
+        result = read_loop(&connection, receive, lane, &session, limits, stop) => result,
+        () = session.evicted() => return close_slow(&connection),
+    };
+    let (code, reason) = match result {
         Ok(true) => {
-            session::notify_shutdown(&out).await;
+            session.notify_shutdown().await;
             session.drain().await;
             (code::DONE, "the server is shutting down".to_owned())
         }
@@ -240,7 +252,7 @@ async fn run_session(
             (code::REFUSED, reason)
         }
     };
-    drop((session, out));
+    drop(session);
     // Wait until the queue is flushed or the send times out.
     let _ = writer.await;
     if code == code::DONE && connection.close_reason().is_none() {
@@ -255,14 +267,13 @@ async fn read_loop(
     mut receive: RecvStream,
     mut lane: Lane,
     session: &Session,
-    app: &Arc<App>,
     limits: Limits,
     stop: CancellationToken,
 ) -> Result<bool, String> {
     let mut large = JoinSet::new();
     loop {
         tokio::select! {
-            chunk = receive.read_chunk(LANE_WINDOW as usize, true) => match chunk {
+            chunk = receive.read_chunk(LANE_MESSAGE, true) => match chunk {
                 Ok(Some(chunk)) => {
                     lane.push(&chunk.bytes);
                     Box::pin(handle_messages(&mut lane, session)).await?;
@@ -276,17 +287,15 @@ async fn read_loop(
             },
             stream = connection.accept_uni() => match stream {
                 Ok(stream) => {
-                    large.spawn(read_large(stream, Arc::clone(app), limits.send_timeout));
+                    large.spawn(read_large(stream, session.receiver(), limits.send_timeout));
                 }
                 Err(_) => return Ok(false),
             },
             Some(message) = large.join_next(), if !large.is_empty() => {
                 if let Ok(message) = message
-                    && let Some((message, memory)) = message?
+                    && let Some(message) = message?
                 {
-                    // Release first: two requests that hold memory while reserving more could deadlock.
-                    drop(memory);
-                    Box::pin(session.handle_message(&message)).await.map_err(|error| error.to_string())?;
+                    Box::pin(session.handle_received(message)).await.map_err(|error| error.to_string())?;
                 }
             },
             () = stop.cancelled() => return Ok(true),
@@ -294,13 +303,12 @@ async fn read_loop(
     }
 }
 
-/// Reads a message from its own stream, or returns `None` if the client aborts it. Memory is reserved before the read,
-/// which applies backpressure.
+/// Reads a message from its own stream, or returns `None` if the client aborts it.
 async fn read_large(
     mut stream: RecvStream,
-    app: Arc<App>,
+    receiver: MessageReceiver,
     send_timeout: Duration,
-) -> Result<Option<(Vec<u8>, Reserved)>, String> {
+) -> Result<Option<Received>, String> {
     let timed_out = |_| "timed out receiving a message".to_owned();
     let mut length = [0; LENGTH];
     let reading = stream.read_exact(&mut length);
@@ -312,17 +320,17 @@ async fn read_large(
     {
         return Ok(None);
     }
-    let length = length_of(length, app.max_body_size).map_err(|error| error.to_string())?;
-    let memory = app
-        .wait_for_memory(length, 1)
-        .await
-        .map_err(|error| error.to_string())?;
-    let mut message = vec![0; length];
-    let reading = stream.read_exact(&mut message);
-    let read = tokio::time::timeout(send_timeout, reading)
-        .await
-        .map_err(timed_out)?;
-    Ok(read.ok().map(|()| (message, memory)))
+    let mut remaining = length_of(length, receiver.max_length).map_err(|error| error.to_string())?;
+    let mut message = receiver.receive(remaining, send_timeout);
+    while remaining > 0 {
+        let reading = tokio::time::timeout_at(message.deadline(), stream.read_chunk(remaining, true));
+        let Ok(Some(chunk)) = reading.await.map_err(timed_out)? else {
+            return Ok(None);
+        };
+        remaining -= chunk.bytes.len();
+        message.push(&chunk.bytes).await;
+    }
+    Ok(Some(message.finish().await))
 }
 
 /// Passes all complete messages to the session.
@@ -373,12 +381,7 @@ async fn write_loop(
         match tokio::time::timeout(send_timeout, lane.write_all(&bytes)).await {
             Ok(Ok(())) => {}
             Ok(Err(_)) => return,
-            Err(_) => {
-                return connection.close(
-                    VarInt::from_u32(code::SLOW),
-                    b"the client is not reading responses",
-                );
-            }
+            Err(_) => return close_slow(&connection),
         }
         bytes.clear();
         // Do not retain a burst's buffer for the lifetime of the connection.
@@ -398,17 +401,19 @@ async fn write_large(connection: Connection, message: Box<Outgoing>, send_timeou
     let sent = tokio::time::timeout(send_timeout, async {
         let mut stream = connection.open_uni().await.ok()?;
         stream.write_all(&prefix(&message.bytes).ok()?).await.ok()?;
-        stream.write_all(&message.bytes).await.ok()?;
+        stream.write_chunk(message.bytes.clone()).await.ok()?;
         stream.finish().ok()?;
         // The bytes stay in memory until the client has acknowledged them.
         stream.stopped().await.ok()
     });
     if sent.await.is_err() {
-        connection.close(
-            VarInt::from_u32(code::SLOW),
-            b"the client is not reading responses",
-        );
+        close_slow(&connection);
     }
+}
+
+fn close_slow(connection: &Connection) {
+    let reason = b"the client is too slow to read its responses or to send its requests";
+    connection.close(VarInt::from_u32(code::SLOW), reason);
 }
 
 #[cfg(test)]
@@ -421,7 +426,7 @@ mod tests {
         let certificate = Certificate::self_signed(data.path()).unwrap();
         let any = SocketAddr::from(([127, 0, 0, 1], 0));
         let token = async |instance: &str| {
-            let endpoint = bind(any, &certificate, instance).unwrap();
+            let endpoint = bind(any, &certificate, instance, stream_window(0)).unwrap();
             let client = tokio::net::UdpSocket::bind(any).await.unwrap();
             // A short-header packet of an unknown connection. The response ends with the token.
             client

@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use pliantdb_core::protocol::{
     DatabaseHandle, FromClient, FromServer, Greeting, Hello, MAX_HELLO, MAX_SERVER_MESSAGE, Malformed,
-    PROTOCOL_VERSION, Reply, RequestEnvelope, ServerRequest, Welcome, decode, encode,
+    PROTOCOL_VERSION, Reply, RequestEnvelope, ServerRequest, Welcome, decode,
 };
 use pliantdb_core::sync::{Mutex, MutexGuard};
 use pliantdb_core::{DatabaseName, Error, Request, TopicPattern};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::Semaphore;
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
 use tracing::{Instrument, Span};
@@ -23,8 +23,10 @@ use crate::access::Caller;
 use crate::backend;
 use crate::dispatch::{self, Outcome, Subscription};
 use crate::execution::work::RequestOptions;
-use crate::limits::request_memory::{Reserved, SMALL};
+use crate::limits::memory::{Account, Reservation, SMALL};
 use crate::protocol::app::App;
+use crate::protocol::incoming::{COPIES, MessageReceiver, Received};
+use crate::protocol::outgoing::{Outbox, Sender};
 use crate::telemetry::metrics::{self, Protocol};
 use crate::telemetry::traces;
 
@@ -70,29 +72,19 @@ impl Audience {
     }
 }
 
-/// How many copies of a message are in memory while it is processed.
-const COPIES: usize = 3;
-
-/// An encoded message that is queued for sending.
-pub(crate) struct Outgoing {
-    pub(crate) bytes: Vec<u8>,
-    /// Whether it must be delivered after earlier messages.
-    pub(crate) is_ordered: bool,
-    /// Released after sending, which applies backpressure to a client that does not read.
-    _permit: Option<OwnedSemaphorePermit>,
-    /// The memory reservation of a large message, also released after sending.
-    _memory: Option<Reserved>,
-}
-
-/// A connection's send queue. Items are boxed because a channel preallocates 32 slots and most connections are idle.
-pub(crate) type Sender = mpsc::Sender<Box<Outgoing>>;
+/// The memory of a request apart from its message: its task, and a tiny response.
+const REQUEST_OVERHEAD: usize = 4 << 10;
 
 /// An authenticated connection.
 pub(crate) struct Session {
     app: Arc<App>,
     caller: Caller,
     protocol: Protocol,
-    out: Sender,
+    out: Outbox,
+    /// What the transport buffers while a request waits for memory, in bytes.
+    backlog: usize,
+    /// A message names its database only once it has arrived. Until then, it counts against that of the previous request.
+    last_database: Mutex<Option<DatabaseName>>,
     permits: Arc<Semaphore>,
     operations: Arc<Mutex<Operations>>,
 }
@@ -231,35 +223,95 @@ async fn accept_hello(
 }
 
 impl Session {
-    pub(crate) fn new(app: Arc<App>, caller: Caller, protocol: Protocol, out: Sender) -> Self {
+    pub(crate) fn new(
+        app: Arc<App>,
+        caller: Caller,
+        protocol: Protocol,
+        out: Sender,
+        backlog: usize,
+    ) -> Self {
         Self {
+            // One slow tenant must not disconnect a stateless server.
+            out: Outbox::new(out, !caller.is_peer()),
+            backlog,
+            last_database: Mutex::default(),
             permits: Arc::new(Semaphore::new(Audience::of(&caller).max_in_flight(&app))),
             app,
             caller,
             protocol,
-            out,
             operations: Arc::default(),
         }
     }
 
-    /// Handles one message, waiting while the connection is at its limit of in-flight requests. An error means that the
+    /// Notifies the client that the server is shutting down.
+    pub(crate) async fn notify_shutdown(&self) {
+        self.out.send_ordered(FromServer::Leaving, None).await;
+    }
+
+    /// Resolves when the connection must close at once, because it is slow and others need its memory.
+    pub(crate) async fn evicted(&self) {
+        self.out.evicted().await;
+    }
+
+    pub(super) fn receiver(&self) -> MessageReceiver {
+        let database = self.last_database.lock().clone();
+        let account = self.app.upload_account(&self.caller, database.as_ref());
+        MessageReceiver {
+            memory: account.reservation().with_backlog(self.backlog),
+            disconnect: self.out.disconnect().cloned(),
+            max_length: Audience::of(&self.caller).max_message(&self.app),
+        }
+    }
+
+    /// Handles a small message, waiting while the connection is at its limit of in-flight requests. An error means that the
     /// connection must be closed.
     pub(crate) async fn handle_message(&self, message: &[u8]) -> Result<(), Error> {
-        match decode(message) {
+        self.handle(decode(message), message.len(), None).await
+    }
+
+    /// Like [`Session::handle_message`], for a message of any size.
+    pub(super) async fn handle_received(&self, message: Received) -> Result<(), Error> {
+        match message {
+            Received::Complete(bytes, memory) => {
+                let (message, length) = (decode(&bytes), bytes.len());
+                drop(bytes);
+                self.handle(message, length, memory).await
+            }
+            Received::Refused(number) => {
+                let (number, account) = (number.ok_or(Error::Busy)?, self.account(None));
+                self.out.respond(&account, number, Err(Error::Busy), None).await;
+                Ok(())
+            }
+        }
+    }
+
+    async fn handle(
+        &self,
+        message: Result<FromClient, Malformed>,
+        length: usize,
+        memory: Option<Reservation>,
+    ) -> Result<(), Error> {
+        match message {
             Ok(FromClient::Ask(envelope)) => {
-                match self.app.reserve_memory(message.len(), COPIES).await {
-                    Ok(memory) => self.start_request(envelope, memory).await,
+                let account = self.account(database(&envelope.ask));
+                let memory = match memory {
+                    Some(memory) => Ok(memory),
+                    None => self.reserve_small(&account, length).await,
+                };
+                match memory {
+                    Ok(memory) => self.start_request(envelope, account, memory).await,
                     // Fail only this request, not the connection.
-                    Err(error @ Error::Busy) => {
+                    Err(error) => {
                         let tracker = self
                             .app
                             .metrics
                             .track_operation(self.protocol, metrics::operation(&envelope.ask));
                         tracker.finish(Some(&error));
-                        self.respond(envelope.number, Err(error), None).await;
+                        self.out
+                            .respond(&account, envelope.number, Err(error), None)
+                            .await;
                         Ok(())
                     }
-                    Err(error) => Err(error),
                 }
             }
             Ok(FromClient::Stop(number)) => {
@@ -267,11 +319,31 @@ impl Session {
                 Ok(())
             }
             Err(error @ Malformed::Body { number, .. }) => {
-                self.respond(number, Err(error.into()), None).await;
+                self.out
+                    .respond(&self.account(None), number, Err(error.into()), None)
+                    .await;
                 Ok(())
             }
             Err(error @ Malformed::Form { .. }) => Err(error.into()),
         }
+    }
+
+    /// The account for a request. That of a stateless server names its database only inside its body.
+    fn account(&self, database: Option<&DatabaseName>) -> Account {
+        let database = database.filter(|_| !self.caller.is_peer());
+        let mut last = self.last_database.lock();
+        if database.is_some() && database != last.as_ref() {
+            *last = database.cloned();
+        }
+        self.app.memory.requests(database, self.caller.memory_key())
+    }
+
+    async fn reserve_small(&self, account: &Account, length: usize) -> Result<Reservation, Error> {
+        let mut memory = account.reservation().with_backlog(self.backlog);
+        memory
+            .resize((length + REQUEST_OVERHEAD / COPIES).min(SMALL), COPIES)
+            .await?;
+        Ok(memory)
     }
 
     /// Waits until all in-flight requests have completed.
@@ -285,7 +357,12 @@ impl Session {
         lock(&self.operations)
     }
 
-    async fn start_request(&self, envelope: RequestEnvelope, memory: Reserved) -> Result<(), Error> {
+    async fn start_request(
+        &self,
+        envelope: RequestEnvelope,
+        account: Account,
+        memory: Reservation,
+    ) -> Result<(), Error> {
         let Ok(permit) = Arc::clone(&self.permits).acquire_owned().await else {
             return Err(Error::Closed);
         };
@@ -295,23 +372,19 @@ impl Session {
                 "request number {number} is already in use on this connection"
             )));
         }
-        let (app, out, operations) = (
-            Arc::clone(&self.app),
-            self.out.clone(),
-            Arc::clone(&self.operations),
-        );
         let mut response = Box::pin(self.execute(envelope, memory));
         // Most requests complete immediately from memory and need no task.
         if let Some(result) = poll_once(response.as_mut()) {
-            self.respond(number, result, Some(permit)).await;
+            self.out.respond(&account, number, result, Some(permit)).await;
             return Ok(());
         }
+        let (out, operations) = (self.out.clone(), Arc::clone(&self.operations));
         // Hold the lock while spawning, so that the task cannot finish before it is registered.
         let mut held = self.operations();
         let task = tokio::spawn(async move {
             let result = response.await;
             lock(&operations).requests.remove(&number);
-            send_response(&app, &out, number, result, Some(permit)).await;
+            out.respond(&account, number, result, Some(permit)).await;
         });
         held.requests.insert(number, task.abort_handle());
         Ok(())
@@ -320,7 +393,7 @@ impl Session {
     fn execute(
         &self,
         envelope: RequestEnvelope,
-        memory: Reserved,
+        memory: Reservation,
     ) -> impl Future<Output = Result<Outcome, Error>> + Send + 'static {
         let context = RequestContext {
             app: Arc::clone(&self.app),
@@ -363,15 +436,6 @@ impl Session {
         }
     }
 
-    async fn respond(
-        &self,
-        number: u64,
-        result: Result<Outcome, Error>,
-        permit: Option<OwnedSemaphorePermit>,
-    ) {
-        send_response(&self.app, &self.out, number, result, permit).await;
-    }
-
     fn cancel(&self, number: u64) {
         let mut operations = self.operations();
         if let Some(task) = operations.requests.remove(&number) {
@@ -391,7 +455,7 @@ struct RequestContext {
     caller: Caller,
     protocol: Protocol,
     operations: Arc<Mutex<Operations>>,
-    out: Sender,
+    out: Outbox,
     number: u64,
     options: RequestOptions,
 }
@@ -411,7 +475,7 @@ impl RequestContext {
     }
 
     /// Subscriptions and snapshots belong to the connection. Any other request goes to the dispatcher, which takes `memory`.
-    async fn run(&self, command: ServerRequest, memory: &mut Option<Reserved>) -> Result<Outcome, Error> {
+    async fn run(&self, command: ServerRequest, memory: &mut Option<Reservation>) -> Result<Outcome, Error> {
         self.caller.await_accounts().await?;
         match command {
             ServerRequest::Subscribe { database, patterns } => self.subscribe(database, patterns).await,
@@ -473,10 +537,9 @@ impl RequestContext {
     async fn read_snapshot(&self, snapshot: u64, request: Request) -> Result<Outcome, Error> {
         let (database, snapshot) = lock(&self.operations).snapshot(snapshot, self.app.snapshot_lifetime)?;
         let dispatcher = self.app.dispatcher();
-        let response = dispatcher
+        dispatcher
             .read_snapshot(&self.caller, database, &snapshot, request)
-            .await?;
-        Ok(Reply::Response(response).into())
+            .await
     }
 }
 
@@ -555,92 +618,23 @@ async fn expire(operations: Weak<Mutex<Operations>>, number: u64, lifetime: Dura
 async fn forward(
     number: u64,
     subscription: Arc<Subscription>,
-    out: Sender,
+    out: Outbox,
     operations: Arc<Mutex<Operations>>,
 ) {
     loop {
-        let message = subscription.receive().await;
+        let (message, memory) = match subscription.reserve(subscription.receive().await).await {
+            Ok((message, memory)) => (Ok(message), Some(memory)),
+            Err(error) => (Err(error), None),
+        };
         let is_last = matches!(&message, Err(error) if !matches!(error, Error::Lagged(_)));
-        let is_sent = send_ordered(&out, FromServer::Message { number, message }).await;
+        let is_sent = out
+            .send_ordered(FromServer::Message { number, message }, memory)
+            .await;
         if is_last || !is_sent {
             break;
         }
     }
     lock(&operations).subscriptions.remove(&number);
-}
-
-/// Queues a response. A large response reserves its memory until it is sent, because slow clients could otherwise
-/// exhaust memory.
-async fn send_response(
-    app: &App,
-    out: &Sender,
-    number: u64,
-    result: Result<Outcome, Error>,
-    permit: Option<OwnedSemaphorePermit>,
-) {
-    let position = result.as_ref().ok().and_then(|outcome| outcome.position);
-    let response = FromServer::Answer {
-        number,
-        result: result.map(|outcome| outcome.reply),
-        position,
-    };
-    let Some(bytes) = encode_message(&response) else {
-        return;
-    };
-    let memory = match bytes.len() {
-        ..=SMALL => Ok(None),
-        length @ ..=MAX_SERVER_MESSAGE => app.reserve_memory(length, 1).await.map(Some),
-        length => Err(Error::Invalid(format!(
-            "the response has {length} bytes; the limit is {MAX_SERVER_MESSAGE}: request less data at a time"
-        ))),
-    };
-    let (bytes, memory) = match memory {
-        Ok(memory) => (bytes, memory),
-        Err(error) => {
-            let response = FromServer::Answer {
-                number,
-                result: Err(error),
-                position: None,
-            };
-            let Some(bytes) = encode_message(&response) else {
-                return;
-            };
-            (bytes, None)
-        }
-    };
-    let outgoing = Outgoing {
-        bytes,
-        is_ordered: false,
-        _permit: permit,
-        _memory: memory,
-    };
-    // Fails only if the connection is gone.
-    let _ = out.send(Box::new(outgoing)).await;
-}
-
-/// Queues an ordered message, waiting while the queue is full. Returns whether the connection is still open.
-async fn send_ordered(out: &Sender, message: FromServer) -> bool {
-    let Some(bytes) = encode_message(&message) else {
-        return true;
-    };
-    let outgoing = Outgoing {
-        bytes,
-        is_ordered: true,
-        _permit: None,
-        _memory: None,
-    };
-    out.send(Box::new(outgoing)).await.is_ok()
-}
-
-fn encode_message(message: &FromServer) -> Option<Vec<u8>> {
-    encode(message)
-        .inspect_err(|error| tracing::error!(%error, "Failed to encode a response"))
-        .ok()
-}
-
-/// Notifies the client that the server is shutting down.
-pub(crate) async fn notify_shutdown(out: &Sender) {
-    send_ordered(out, FromServer::Leaving).await;
 }
 
 fn lock(operations: &Mutex<Operations>) -> MutexGuard<'_, Operations> {

@@ -14,6 +14,7 @@ use crate::cluster::startup_progress::StartupProgress;
 use crate::config::{Clustering, Settings};
 use crate::execution::executor::Executor;
 use crate::execution::schemas::Schemas;
+use crate::limits::memory::MemoryBudget;
 use crate::security::login_sessions::Sessions;
 
 /// The dependencies for serving a cluster's databases.
@@ -26,6 +27,7 @@ pub(super) struct Dependencies {
     pub(super) sessions: Arc<Sessions>,
     /// The memory budget of the log store and the state store.
     pub(super) memory: MemoryPlan,
+    pub(super) budget: MemoryBudget,
     /// Notified if the node fails permanently.
     pub(super) failure: oneshot::Sender<StorageError>,
     /// Reports startup progress and delivers the bootstrap instruction.
@@ -46,6 +48,7 @@ pub(super) async fn open(
         executor,
         sessions,
         memory,
+        budget,
         failure,
         startup,
     } = dependencies;
@@ -53,7 +56,7 @@ pub(super) async fn open(
     let hooks = ReplicaHooks {
         schemas_fingerprint: context.schemas.fingerprint(),
         observer: Box::new(context.clone()),
-        services: context.services(),
+        services: context.services(budget),
     };
     let cluster = Cluster::start(
         settings,

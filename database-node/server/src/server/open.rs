@@ -23,6 +23,7 @@ use crate::config::{Clustering, ConfigError, Settings, check_provider};
 use crate::execution::executor::Executor;
 use crate::execution::schemas::Schemas;
 use crate::limits::file_limit;
+use crate::limits::memory::MemoryBudget;
 use crate::protocol::app::{App, Capacity};
 use crate::protocol::quic;
 use crate::security::certificate::Certificate;
@@ -131,6 +132,8 @@ impl Prepared {
         } = self;
         let (failure, failed) = oneshot::channel();
         let stopping = CancellationToken::new();
+        let budget = MemoryBudget::new(capacity.memory, settings.request_timeout);
+        collectors::register_memory(&metrics, &budget);
         let executor = Arc::new(Executor::new(
             Arc::clone(&metrics),
             Arc::clone(&schemas),
@@ -159,8 +162,13 @@ impl Prepared {
             address: settings.quic_listen,
             reason,
         };
-        let endpoint = quic::bind(settings.quic_listen, &certificate, &instance_name(&settings))
-            .map_err(listen_failed)?;
+        let endpoint = quic::bind(
+            settings.quic_listen,
+            &certificate,
+            &instance_name(&settings),
+            quic::stream_window(capacity.memory),
+        )
+        .map_err(listen_failed)?;
         let address = endpoint.local_addr().map_err(listen_failed)?;
         let allows_unauthenticated = member_options.allows_unauthenticated;
         let databases = match backend {
@@ -197,6 +205,7 @@ impl Prepared {
                     executor,
                     sessions,
                     memory: MemoryPlan::for_limit(capacity.memory),
+                    budget: budget.clone(),
                     failure,
                     startup,
                 };
@@ -214,7 +223,13 @@ impl Prepared {
             }
         }
         let app = Arc::new(App::new(
-            databases, schemas, metrics, access, capacity, stopping, &settings,
+            databases,
+            schemas,
+            metrics,
+            access,
+            (capacity, budget),
+            stopping,
+            &settings,
         ));
         Ok(Opened {
             app,

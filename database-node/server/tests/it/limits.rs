@@ -1,4 +1,4 @@
-//! QUIC and WebSocket limits: snapshot lifetime, read size and message memory.
+//! QUIC and WebSocket limits: snapshot lifetime, read size and long polls.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -13,13 +13,11 @@ use pliantdb_server::config::{Inputs, Settings};
 use pliantdb_server::{Role, Server};
 use pliantdb_testkit::{InProcessServer, local_inputs};
 use serde::{Deserialize, Serialize};
-use tempfile::TempDir;
 use tokio::runtime::{Handle, Runtime};
 use tokio::task::JoinSet;
 
 use crate::node::{Node, agent, http_request};
 use crate::queue::{ADMIN, Processes, TOKEN, eventually};
-use crate::raw_quic::RawQuic;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Collection)]
 #[collection(name = "notes")]
@@ -94,118 +92,8 @@ fn multi_get_has_a_size_limit() {
     });
 }
 
-/// An in-process server with an 8 MiB pool for large messages, which equals its maximum message size.
-struct SmallServer {
-    http: SocketAddr,
-    quic_url: String,
-    websocket_url: String,
-    data: TempDir,
-    server: InProcessServer,
-}
-
-impl SmallServer {
-    async fn start(request_timeout: &str) -> Self {
-        let data = tempfile::tempdir().unwrap();
-        let inputs = Inputs {
-            max_body_size: Some("8Mi".parse().unwrap()),
-            request_timeout: Some(request_timeout.to_owned()),
-            ..local_inputs(data.path())
-        };
-        let builder = Server::builder(Settings::load(inputs, None).unwrap());
-        let server = builder.memory_limit(64 << 20).start().await.unwrap();
-        let server = InProcessServer::spawn(server, &Handle::current());
-        Self {
-            http: server.addresses.http,
-            quic_url: server.quic_url(),
-            websocket_url: server.websocket_url(),
-            data,
-            server,
-        }
-    }
-
-    async fn raw(&self) -> RawQuic {
-        RawQuic::connect(self.server.addresses.quic, self.data.path()).await
-    }
-
-    async fn shutdown(self) {
-        self.server.stop().await.unwrap();
-    }
-}
-
-fn mebibyte() -> Note {
-    Note {
-        text: "x".repeat(1 << 20),
-    }
-}
-
-#[test]
-fn large_message_reserves_only_its_declared_size() {
-    runtime().block_on(async {
-        let server = SmallServer::start("30s").await;
-        let slow = server.raw().await;
-        let mut stalled = Vec::new();
-        for _ in 0..4 {
-            stalled.push(slow.begin_large(100 << 10).await);
-        }
-        let database = open(&server.quic_url).await;
-        let writing = database.collection::<Note>().insert(mebibyte());
-        let written = tokio::time::timeout(Duration::from_secs(10), writing).await;
-        assert!(written.expect("the write does not wait for slow senders").is_ok());
-        drop((stalled, slow, database));
-        server.shutdown().await;
-    });
-}
-
-#[test]
-fn exhausted_memory_returns_busy_and_keeps_connection() {
-    runtime().block_on(async {
-        let server = SmallServer::start("2s").await;
-        let database = open(&server.websocket_url).await;
-        let snapshot = database.snapshot().await.unwrap();
-        // Two stalled senders each hold the whole pool in turn, until they time out.
-        let (slow, slow_too) = (server.raw().await, server.raw().await);
-        let stalled = (
-            slow.begin_large(8 << 20).await,
-            slow_too.begin_large(8 << 20).await,
-        );
-        tokio::time::sleep(Duration::from_millis(500)).await;
-        let written = database.collection::<Note>().insert(mebibyte()).await;
-        assert!(matches!(written, Err(Error::Busy)), "{written:?}");
-        // The snapshot is still usable, so the connection stayed open.
-        assert_eq!(snapshot.collection::<Note>().list().count().await, Ok(0));
-        drop((stalled, slow, slow_too, snapshot, database));
-        server.shutdown().await;
-    });
-}
-
-/// The response to `_get` reserves this server's whole pool, of which a compressed or chunked body holds a part.
-#[test]
-fn a_request_does_not_wait_for_its_own_memory() {
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
-
-    use crate::gzip::{gzip, request};
-
-    runtime().block_on(async {
-        let server = SmallServer::start("2s").await;
-        let line = "POST /v1/default/notes/_get";
-        let ids = serde_json::to_vec(&(0..100).map(|id| id.to_string()).collect::<Vec<_>>()).unwrap();
-        let chunked = format!(
-            "{line} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nTransfer-Encoding: chunked\r\n\r\n\
-             2\r\n[]\r\n0\r\n\r\n"
-        );
-        for request in [request(line, "gzip", &gzip(&ids)), chunked.into_bytes()] {
-            let mut stream = tokio::net::TcpStream::connect(server.http).await.unwrap();
-            stream.write_all(&request).await.unwrap();
-            let mut response = String::new();
-            stream.read_to_string(&mut response).await.unwrap();
-            assert!(response.starts_with("HTTP/1.1 200 "), "{response}");
-        }
-        server.shutdown().await;
-    });
-}
-
-/// More than the 4,096 reservations that the pool for small messages has with a memory limit of 64 MiB.
-const LONG_POLLS: usize = 4200;
+/// More than the 5,120 requests that fit in one account of the smallest memory budget.
+const LONG_POLLS: usize = 5200;
 
 /// The requests that a server is executing, of all protocols.
 fn operations_in_flight(admin: SocketAddr) -> usize {

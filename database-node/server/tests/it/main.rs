@@ -30,6 +30,7 @@ mod limits;
 mod listing;
 mod logging;
 mod maintenance;
+mod memory;
 mod messages;
 mod node;
 mod openapi;

@@ -46,7 +46,7 @@ async fn client(address: &str) -> AsyncClient {
 }
 
 /// A WebSocket connection that sends arbitrary bytes.
-struct RawSocket(WebSocketStream<MaybeTlsStream<TcpStream>>);
+pub(crate) struct RawSocket(pub(crate) WebSocketStream<MaybeTlsStream<TcpStream>>);
 
 impl RawSocket {
     async fn open(address: SocketAddr) -> Self {
@@ -58,7 +58,7 @@ impl RawSocket {
         )
     }
 
-    async fn handshake(address: SocketAddr) -> Self {
+    pub(crate) async fn handshake(address: SocketAddr) -> Self {
         let mut raw = Self::open(address).await;
         raw.send(encode(&hello()).unwrap()).await;
         assert!(matches!(
@@ -68,7 +68,7 @@ impl RawSocket {
         raw
     }
 
-    async fn send(&mut self, bytes: Vec<u8>) {
+    pub(crate) async fn send(&mut self, bytes: Vec<u8>) {
         self.0.send(Message::Binary(bytes.into())).await.unwrap();
     }
 
@@ -96,7 +96,7 @@ fn hello() -> Hello {
     }
 }
 
-fn request_message(number: u64, request: ServerRequest) -> FromClient {
+pub(crate) fn request_message(number: u64, request: ServerRequest) -> FromClient {
     FromClient::Ask(RequestEnvelope {
         number,
         deadline: None,
@@ -114,7 +114,7 @@ fn increment() -> Request {
     }
 }
 
-fn default_database_request(request: Request) -> ServerRequest {
+pub(crate) fn default_database_request(request: Request) -> ServerRequest {
     ServerRequest::Request {
         database: "default".parse::<pliantdb_core::DatabaseName>().unwrap().into(),
         request,

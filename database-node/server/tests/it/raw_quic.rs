@@ -17,7 +17,7 @@ use rustls::pki_types::pem::PemObject;
 /// A connection that has completed the handshake.
 pub(crate) struct RawQuic {
     connection: Connection,
-    _lane: (SendStream, RecvStream),
+    lane: (SendStream, RecvStream),
     _endpoint: Endpoint,
 }
 
@@ -59,16 +59,22 @@ impl RawQuic {
         assert!(matches!(greeting, Greeting::Welcome(_)), "{greeting:?}");
         Self {
             connection,
-            _lane: (send, receive),
+            lane: (send, receive),
             _endpoint: endpoint,
         }
     }
 
-    /// Opens a stream, announces a message of `length` bytes, and stalls after the first few.
+    /// Sends a small message.
+    pub(crate) async fn send(&mut self, message: &[u8]) {
+        let mut bytes = Vec::new();
+        framed(message, &mut bytes).unwrap();
+        self.lane.0.write_all(&bytes).await.unwrap();
+    }
+
+    /// Opens a stream for a large message, and announces its length.
     pub(crate) async fn begin_large(&self, length: u32) -> SendStream {
         let mut stream = self.connection.open_uni().await.unwrap();
         stream.write_all(&length.to_be_bytes()).await.unwrap();
-        stream.write_all(&[0; 100]).await.unwrap();
         stream
     }
 }

@@ -17,6 +17,7 @@ use pliantdb_storage::{Apis, Database, StorageError};
 use super::{ClusterNode, maintenance};
 use crate::cluster::router::{Group, Groups, rpc};
 use crate::execution::schemas::Schemas;
+use crate::limits::memory::MemoryBudget;
 
 /// The running node. It is set late, because replicas open before the node has started.
 #[derive(Clone, Default)]
@@ -52,15 +53,17 @@ impl ReplicaContext {
     }
 
     /// The handler for requests from other nodes.
-    pub(crate) fn services(&self) -> Services {
+    pub(crate) fn services(&self, budget: MemoryBudget) -> Services {
         let link = self.link.clone();
-        Services::new(move |_, request: Bytes| {
-            let node = link.get();
+        Services::new(move |from, request: Bytes| {
+            let (node, budget) = (link.get(), budget.clone());
             async move {
-                Bytes::from(match node {
-                    Some(node) => node.handle_rpc(&request).await,
-                    None => rpc::encode_failure(&Failure::retryable("the node is starting".to_owned())),
-                })
+                match node {
+                    Some(node) => node.serve_rpc(&budget, from, &request).await,
+                    None => {
+                        rpc::encode_failure(&Failure::retryable("the node is starting".to_owned())).into()
+                    }
+                }
             }
         })
     }

@@ -3,8 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use pliantdb_cluster::NodeId;
 use pliantdb_cluster::node::Freshness;
 use pliantdb_cluster::routing::{Access, Failure};
+use pliantdb_core::DatabaseName;
 use pliantdb_storage::internal::workers;
 use tokio::time::timeout;
 
@@ -13,6 +16,7 @@ use crate::cluster::router::{rpc, serve_batch};
 use crate::execution::boxing::boxed;
 use crate::execution::executor::read_snapshot;
 use crate::execution::work::{DeclaredWork, Output, Work};
+use crate::limits::memory::{MemoryBudget, SMALL};
 
 /// How long a request waits for this node to apply the meta log.
 const AWAIT_META_TIMEOUT: Duration = Duration::from_secs(4);
@@ -32,7 +36,31 @@ macro_rules! dispatch {
 }
 
 impl ClusterNode {
-    pub(super) async fn handle_rpc(self: &Arc<Self>, bytes: &[u8]) -> Vec<u8> {
+    /// Large requests and responses count against the budget, but never wait for it. The sender's budget has admitted them, and
+    /// two nodes that waited for each other's memory would deadlock.
+    pub(super) async fn serve_rpc(
+        self: &Arc<Self>,
+        budget: &MemoryBudget,
+        from: NodeId,
+        request: &[u8],
+    ) -> Bytes {
+        let database = || self.database_of(request);
+        let _memory =
+            (request.len() > SMALL).then(|| budget.requests(database().as_ref(), from).record(request.len()));
+        let response = self.handle_rpc(request).await;
+        if response.len() <= SMALL {
+            return response.into();
+        }
+        let memory = budget.responses(database().as_ref(), from).record(response.len());
+        Arc::new(memory).attach(response, None)
+    }
+
+    fn database_of(&self, request: &[u8]) -> Option<DatabaseName> {
+        let catalog = self.catalog().ok()?;
+        Some(catalog.shard(rpc::forwarded_group(request)?)?.database.clone())
+    }
+
+    async fn handle_rpc(self: &Arc<Self>, bytes: &[u8]) -> Vec<u8> {
         if rpc::is::<rpc::Forward>(bytes) {
             return self.handle_forward(bytes, false).await;
         }

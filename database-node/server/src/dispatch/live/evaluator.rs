@@ -77,13 +77,19 @@ impl Evaluator {
     /// Runs until it is cancelled.
     pub(super) async fn run(mut self) {
         let dispatcher = Arc::clone(&self.dispatcher);
+        let account = dispatcher.live.account(&self.database.name);
         loop {
+            let slot = account.enter_window(&self.endpoint).await;
             let permit = dispatcher.live.evaluations.acquire(&self.database.name).await;
             self.started = Instant::now();
             // Boxed, so that an idle result does not keep the large future.
             let result = timeout(dispatcher.max_task_wait, Box::pin(self.evaluate())).await;
             drop(permit);
             let mut result = result.unwrap_or(Err(Failure::Call(Error::Busy)));
+            match &result {
+                Ok(body) => slot.finish(body.as_str().len()),
+                Err(_) => drop(slot),
+            }
             if let Err(Failure::Call(error)) = &mut result
                 && is_transient(error)
             {
@@ -155,7 +161,12 @@ impl Evaluator {
             .as_ref()
             .is_none_or(|last| last.digest != digest);
         if is_new {
-            let result = result.and_then(|body| self.dispatcher.live.retain(&body).map_err(Failure::Call));
+            let result = result.and_then(|body| {
+                self.dispatcher
+                    .live
+                    .retain(&self.database.name, &body)
+                    .map_err(Failure::Call)
+            });
             let digest = result.as_ref().err().map_or(digest, failure_digest);
             self.channels
                 .latest

@@ -1,6 +1,6 @@
 //! The stored responses, bounded in bytes. An entry exists from the start of its read, so that concurrent calls share it.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use pliantdb_core::sync::Mutex;
@@ -10,6 +10,7 @@ use quick_cache::unsync::Cache;
 use tokio::sync::OnceCell;
 
 use super::{Fetched, etag};
+use crate::limits::memory::Reservation;
 
 /// The memory of an entry, apart from the call's key and the body.
 const ENTRY_OVERHEAD: usize = 512;
@@ -49,6 +50,7 @@ pub(super) struct Entry {
     arrived: Instant,
     /// The response and its entity tag.
     result: OnceCell<Result<(Fetched, Arc<str>), Error>>,
+    pub(super) memory: Arc<Mutex<Weak<Reservation>>>,
 }
 
 impl Entry {
@@ -108,6 +110,7 @@ impl Entries {
             started: now,
             arrived,
             result: OnceCell::new(),
+            memory: Arc::default(),
         });
         cache.insert(key.clone(), (Arc::clone(&entry), 0));
         (entry, status)

@@ -12,11 +12,11 @@ mod feed;
 mod invalidation;
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use base64::Engine as _;
-use pliantdb_core::sync::RwLock;
+use pliantdb_core::sync::{Mutex, RwLock};
 use pliantdb_core::{Body, CollectionName, DatabaseName, Error, Position};
 use tokio_util::sync::CancellationToken;
 
@@ -25,6 +25,7 @@ use self::entries::Entries;
 use self::invalidation::ChangeTimes;
 pub(crate) use self::invalidation::ChangeWatch;
 use crate::backend::Databases;
+use crate::limits::memory::Reservation;
 use crate::telemetry::metrics::CacheMetrics;
 
 /// The share of the node's memory limit.
@@ -55,6 +56,8 @@ pub(crate) struct CacheReport {
     /// How much earlier the call arrived that started the read.
     pub(crate) age: Duration,
     pub(crate) max_age: Duration,
+    /// The reservation of those who are sending a stored body. The cache's own limit does not cover a body that it has evicted.
+    pub(crate) memory: Option<Arc<Mutex<Weak<Reservation>>>>,
 }
 
 pub(crate) struct ResponseCache {
@@ -112,6 +115,7 @@ impl ResponseCache {
                 etag,
                 age,
                 max_age: call.max_age,
+                memory: Some(Arc::clone(&entry.memory)),
             },
         ))
     }
@@ -125,6 +129,7 @@ impl ResponseCache {
             etag: etag(body),
             age: Duration::ZERO,
             max_age,
+            memory: None,
         }
     }
 

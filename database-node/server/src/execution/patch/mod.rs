@@ -17,7 +17,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout_at};
 
 use super::keyed_locks::KeyedLocks;
-use crate::limits::request_memory::SMALL;
+use crate::limits::memory::SMALL;
 
 /// How long a patch may wait for other writers of its document.
 const RETRY_BUDGET: Duration = Duration::from_secs(10);

@@ -8,27 +8,31 @@ use std::time::Duration;
 use axum::Extension;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{FromRequestParts, Path};
+use axum::http::header::CONTENT_TYPE;
 use axum::http::request::Parts;
-use axum::http::{HeaderName, Method, StatusCode};
+use axum::http::{HeaderName, HeaderValue, Method, StatusCode};
+use bytes::Bytes;
 use pliantdb_cluster::meta::Layout;
 use pliantdb_core::protocol::{DatabaseHandle, Reply, ServerRequest};
+use pliantdb_core::sync::Mutex;
 use pliantdb_core::{
     ApiName, CollectionName, Consistency, DatabaseName, Document, DocumentId, Error, KeyName, NamespaceName,
     Rejection, Request, Response, Topic, ViewName,
 };
-use pliantdb_storage::internal::Found;
 
 use super::Problem;
 use super::middleware::consistency;
+use super::request::body::Uploader;
+use super::request::conditions;
 use super::request::parameters::parse;
-use super::request::{body, conditions};
 use crate::access::Caller;
 use crate::dispatch::idempotency::IdempotencyKey;
 use crate::dispatch::{Called, EndpointRequest, NotCalled, Outcome, Write};
 use crate::execution::patch::Patch;
 use crate::execution::work::RequestOptions;
-use crate::limits::request_memory::Reserved;
+use crate::limits::memory::{Reservation, SMALL};
 use crate::protocol::app::App;
+use crate::protocol::connections;
 use crate::telemetry::metrics::{self, OperationTracker, Protocol};
 
 const IDEMPOTENCY_KEY: &str = "Idempotency-Key";
@@ -47,6 +51,8 @@ pub(crate) struct Exchange {
     key: Option<IdempotencyKey>,
     consistency: Consistency,
     response_position: consistency::ResponsePosition,
+    /// What the last read has reserved for its response.
+    memory: Mutex<Option<Reservation>>,
 }
 
 impl FromRequestParts<Arc<App>> for Exchange {
@@ -105,6 +111,7 @@ impl Exchange {
             )?,
             consistency: consistency::from_headers(parts)?,
             response_position,
+            memory: Mutex::default(),
         })
     }
 }
@@ -218,16 +225,53 @@ impl Exchange {
     }
 }
 
+/// The memory of bodies.
+impl Exchange {
+    pub(crate) fn uploader(&self) -> Uploader<'_> {
+        Uploader::new(
+            &self.app,
+            Some(&self.caller),
+            self.database().ok().map(|database| database.name),
+        )
+    }
+
+    /// A response body that keeps its memory reserved until the client has received it.
+    pub(crate) fn body(&self, bytes: Vec<u8>) -> Result<Bytes, Problem> {
+        let reserved = self.memory.lock().take();
+        if reserved.is_none() && bytes.len() <= SMALL {
+            return Ok(bytes.into());
+        }
+        let memory = self.hold_response(&self.database()?.name, bytes.len(), reserved)?;
+        Ok(memory.attach(bytes, connections::disconnect().as_ref()))
+    }
+
+    /// A response with an [`Exchange::body`] of JSON text.
+    pub(crate) fn json(&self, bytes: impl Into<Vec<u8>>) -> Result<axum::response::Response, Problem> {
+        let mut response = axum::response::Response::new(self.body(bytes.into())?.into());
+        let json = const { HeaderValue::from_static("application/json") };
+        response.headers_mut().insert(CONTENT_TYPE, json);
+        Ok(response)
+    }
+
+    pub(crate) fn hold_response(
+        &self,
+        database: &DatabaseName,
+        length: usize,
+        reserved: Option<Reservation>,
+    ) -> Result<Arc<Reservation>, Problem> {
+        let account = self
+            .app
+            .memory
+            .responses(Some(database), self.caller.memory_key());
+        Ok(Arc::new(account.hold_response(length, reserved)?))
+    }
+}
+
 /// Executing requests.
 impl Exchange {
     /// Starts tracking an operation in the metrics.
     pub(crate) fn track(&self, operation: &'static str) -> OperationTracker<'_> {
         self.app.metrics.track_operation(Protocol::Http, operation)
-    }
-
-    /// Reserves memory for `copies` copies of a response body.
-    pub(crate) async fn reserve(&self, bytes: usize, copies: usize) -> Result<Reserved, Problem> {
-        body::reserve(&self.app, bytes, copies).await
     }
 
     /// Executes a server-level request within the request timeout.
@@ -280,6 +324,16 @@ impl Exchange {
         database: DatabaseHandle,
         request: Request,
     ) -> Result<Response, Problem> {
+        Ok(self.try_read(timeout, database, request).await??)
+    }
+
+    /// Like [`Exchange::read_within`], for a handler that reports some of the database's errors in its own way.
+    pub(crate) async fn try_read(
+        &self,
+        timeout: Duration,
+        database: DatabaseHandle,
+        request: Request,
+    ) -> Result<Result<Response, Error>, Problem> {
         let command = ServerRequest::Request { database, request };
         let tracker = self.track(metrics::operation(&command));
         let execution = tracker.observe(self.app.dispatcher().dispatch(
@@ -288,29 +342,9 @@ impl Exchange {
             self.options(),
         ));
         match tokio::time::timeout(timeout, execution).await {
-            Ok(outcome) => response(self.finish(outcome?)),
+            Ok(Ok(outcome)) => response(self.finish(outcome)).map(Ok),
+            Ok(Err(error)) => Ok(Err(error)),
             Err(_) => Err(Problem::timed_out(timeout)),
-        }
-    }
-
-    /// Reads documents from one snapshot. Returns `None` if they are too large in total.
-    pub(crate) async fn read_many(
-        &self,
-        database: DatabaseHandle,
-        collection: CollectionName,
-        ids: Vec<DocumentId>,
-    ) -> Result<Option<Vec<Document>>, Problem> {
-        self.refuse_key()?;
-        let tracker = self.track("get");
-        let dispatcher = self.app.dispatcher();
-        let reading = dispatcher.read_many(&self.caller, database, collection, ids, self.consistency);
-        match tokio::time::timeout(self.app.request_timeout, tracker.observe(reading)).await {
-            Ok(read) => {
-                let (found, position) = read?;
-                self.response_position.record(position);
-                Ok(found)
-            }
-            Err(_) => Err(Problem::timed_out(self.app.request_timeout)),
         }
     }
 
@@ -319,7 +353,7 @@ impl Exchange {
         &self,
         database: DatabaseHandle,
         request: Request,
-        memory: Option<Reserved>,
+        memory: Option<Reservation>,
     ) -> Result<Response, Problem> {
         if !request.is_write() {
             self.refuse_key()?;
@@ -386,7 +420,7 @@ impl Exchange {
         &self,
         database: DatabaseHandle,
         patch: Patch,
-        memory: Reserved,
+        memory: Reservation,
     ) -> Result<Response, Problem> {
         self.commit(self.track("patch"), database, Write::Patch(patch), Some(memory))
             .await
@@ -397,7 +431,7 @@ impl Exchange {
         tracker: OperationTracker<'_>,
         database: DatabaseHandle,
         write: Write,
-        memory: Option<Reserved>,
+        memory: Option<Reservation>,
     ) -> Result<Response, Problem> {
         let writing = self
             .app
@@ -434,20 +468,19 @@ impl Exchange {
         }
     }
 
-    /// Reads one document unless its body exceeds `max_bytes`.
     pub(crate) async fn look_up(
         &self,
         database: &DatabaseHandle,
         collection: &CollectionName,
         id: &DocumentId,
-        max_bytes: usize,
-    ) -> Result<Found, Problem> {
+    ) -> Result<Option<Document>, Problem> {
         let tracker = self.track("get");
-        let (dispatcher, key) = (self.app.dispatcher(), (collection.clone(), id.clone()));
-        let reading = dispatcher.look_up(&self.caller, database, key, max_bytes, self.consistency);
+        let dispatcher = self.app.dispatcher();
+        let reading = dispatcher.look_up(&self.caller, database, (collection, id), self.consistency);
         match tokio::time::timeout(self.app.request_timeout, tracker.observe(reading)).await {
             Ok(read) => {
-                let (found, position) = read?;
+                let (found, position, memory) = read?;
+                *self.memory.lock() = memory;
                 self.response_position.record(position);
                 Ok(found)
             }
@@ -462,9 +495,10 @@ impl Exchange {
         }
     }
 
-    /// Records the position for the response header, and returns the reply.
+    /// Keeps the position and the memory for the response, and returns the reply.
     fn finish(&self, outcome: Outcome) -> Reply {
         self.response_position.record(outcome.position);
+        *self.memory.lock() = outcome.memory;
         outcome.reply
     }
 

@@ -144,6 +144,11 @@ pub(crate) fn is<R: Rpc>(bytes: &[u8]) -> bool {
     bytes.starts_with(&[VERSION, R::ID])
 }
 
+/// The group of a [`Forward`], without decoding its work.
+pub(crate) fn forwarded_group(bytes: &[u8]) -> Option<GroupId> {
+    postcard::from_bytes(bytes.strip_prefix(&[VERSION, Forward::ID])?).ok()
+}
+
 /// Decodes a request. Returns `None` if it has another id or version.
 pub(crate) fn decode<R: Rpc>(bytes: &[u8]) -> Option<Result<R, Failure>> {
     let fields = bytes.strip_prefix(&[VERSION, R::ID])?;

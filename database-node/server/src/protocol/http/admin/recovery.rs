@@ -63,7 +63,8 @@ async fn call(
         FinishRestore::NAME | RestoreAccounts::NAME => MAX_METADATA,
         _ => MAX_MESSAGE,
     };
-    let (message, _reserved) = body::binary(&app, request, limit).await?;
+    let uploader = body::Uploader::new(&app, Some(&caller), None);
+    let (message, _reserved) = body::binary(uploader, request, limit).await?;
     let audited = audited_action(&name).map(|action| (action, subject(node, &message)));
     let result = node.serve_recovery(&name, message).await;
     if let Some((action, database)) = audited {

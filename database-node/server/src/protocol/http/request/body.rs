@@ -2,44 +2,64 @@
 
 use std::time::Duration;
 
-use axum::body::{Body as HttpBody, HttpBody as _};
+use axum::body::Body as HttpBody;
 use axum::extract::Request;
 use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use axum::http::{HeaderMap, StatusCode};
+use bytes::Bytes;
 use http_body_util::BodyExt;
-use pliantdb_core::{Body, Error, InvalidBody, shorten};
+use pliantdb_core::{Body, DatabaseName, Error, InvalidBody, shorten};
+use tokio::time::{timeout, timeout_at};
 
 use super::gzip;
-use crate::limits::request_memory::{Reserved, SMALL, shrink};
+use crate::access::Caller;
+use crate::limits::memory::{Account, Reservation, SMALL, Upload};
 use crate::protocol::app::App;
+use crate::protocol::connections;
 use crate::protocol::http::Problem;
 
 /// How many copies of a body are in memory during a commit: as received, as a value, in the engine's batch and in its
 /// memtable.
 const COPIES: usize = 4;
 
-/// Like [`App::reserve_memory`], with an HTTP error.
-pub(crate) async fn reserve(app: &App, bytes: usize, copies: usize) -> Result<Reserved, Problem> {
-    app.reserve_memory(bytes, copies)
-        .await
-        .map_err(|error| match error {
-            Error::Busy => Problem::busy("the memory limit for in-flight requests is reached; retry shortly"),
-            error => error.into(),
-        })
+/// The sender of a body, whose account provides its memory.
+pub(crate) struct Uploader<'a> {
+    app: &'a App,
+    account: Account,
 }
 
-/// Reads a body and validates it as one JSON value. Memory is reserved before reading.
-pub(crate) async fn document(app: &App, request: Request) -> Result<(Body, Reserved), Problem> {
-    let (bytes, reserved) = bytes(app, request).await?;
+impl<'a> Uploader<'a> {
+    /// A login has no caller yet.
+    pub(crate) fn new(app: &'a App, caller: Option<&Caller>, database: Option<DatabaseName>) -> Self {
+        let account = match caller {
+            Some(caller) => app.upload_account(caller, database.as_ref()),
+            None => app.memory.requests(None, ()),
+        };
+        Self { app, account }
+    }
+}
+
+fn no_memory(_: Error) -> Problem {
+    Problem::busy(
+        "the node has no memory for this body while other requests of the database or caller are in flight; retry shortly",
+    )
+}
+
+/// Reads a body and validates it as one JSON value.
+pub(crate) async fn document(
+    uploader: Uploader<'_>,
+    request: Request,
+) -> Result<(Body, Reservation), Problem> {
+    let (bytes, reserved) = bytes(uploader, request).await?;
     parse(bytes, reserved).await
 }
 
 /// Like [`document`], but the body may be empty.
 pub(crate) async fn optional_document(
-    app: &App,
+    uploader: Uploader<'_>,
     request: Request,
-) -> Result<Option<(Body, Reserved)>, Problem> {
-    let (bytes, reserved) = bytes(app, request).await?;
+) -> Result<Option<(Body, Reservation)>, Problem> {
+    let (bytes, reserved) = bytes(uploader, request).await?;
     if bytes.is_empty() {
         Ok(None)
     } else {
@@ -48,7 +68,10 @@ pub(crate) async fn optional_document(
 }
 
 /// Reads YAML, or JSON, which is a subset of it.
-pub(crate) async fn yaml(app: &App, mut request: Request) -> Result<(String, Reserved), Problem> {
+pub(crate) async fn yaml(
+    uploader: Uploader<'_>,
+    mut request: Request,
+) -> Result<(String, Reservation), Problem> {
     match media_type(request.headers()) {
         Some(name) if name.ends_with("yaml") => drop(request.headers_mut().remove(CONTENT_TYPE)),
         Some(name) if !name.ends_with("json") => {
@@ -60,7 +83,7 @@ pub(crate) async fn yaml(app: &App, mut request: Request) -> Result<(String, Res
         }
         _ => {}
     }
-    let (bytes, reserved) = bytes(app, request).await?;
+    let (bytes, reserved) = bytes(uploader, request).await?;
     Ok((
         String::from_utf8(bytes)
             .map_err(|_| Problem::invalid("body", "", "the schema is not UTF-8; save it in that encoding"))?,
@@ -68,7 +91,7 @@ pub(crate) async fn yaml(app: &App, mut request: Request) -> Result<(String, Res
     ))
 }
 
-async fn parse(bytes: Vec<u8>, reserved: Reserved) -> Result<(Body, Reserved), Problem> {
+async fn parse(bytes: Vec<u8>, reserved: Reservation) -> Result<(Body, Reservation), Problem> {
     // Validating a large body would block a runtime thread for too long.
     let body = if bytes.len() <= SMALL {
         Body::parse(bytes)
@@ -80,12 +103,18 @@ async fn parse(bytes: Vec<u8>, reserved: Reserved) -> Result<(Body, Reserved), P
     Ok((body.map_err(invalid_json)?, reserved))
 }
 
-/// Like [`document`], for a small body during startup, before the memory pools exist.
+/// Like [`document`], for a small body during startup, before the memory budget exists.
 pub(crate) async fn small_document(request: Request, time_limit: Duration) -> Result<Body, Problem> {
     check_type(request.headers())?;
     let is_compressed = gzip::is_compressed(request.headers())?;
-    let receiving = tokio::time::timeout(time_limit, receive(request.into_body(), 0, SMALL));
-    let mut bytes = receiving.await.map_err(|_| Problem::slow_body(time_limit))??;
+    let (mut body, mut bytes) = (request.into_body(), Vec::new());
+    let receiving = timeout(time_limit, async {
+        while let Some(chunk) = next_chunk(&mut body, bytes.len(), SMALL).await? {
+            bytes.extend_from_slice(&chunk);
+        }
+        Ok::<_, Problem>(())
+    });
+    receiving.await.map_err(|_| Problem::slow_body(time_limit))??;
     if is_compressed {
         bytes = gzip::decompress(&bytes, SMALL)?;
     }
@@ -96,10 +125,9 @@ fn invalid_json(error: InvalidBody) -> Problem {
     Problem::invalid_json(error.to_string(), error.line, error.column)
 }
 
-/// Reads a body that the caller parses field by field, and checks only that it is UTF-8. Memory is reserved before
-/// reading.
-pub(crate) async fn text(app: &App, request: Request) -> Result<(String, Reserved), Problem> {
-    let (bytes, reserved) = bytes(app, request).await?;
+/// Reads a body that the caller parses field by field, and checks only that it is UTF-8.
+pub(crate) async fn text(uploader: Uploader<'_>, request: Request) -> Result<(String, Reservation), Problem> {
+    let (bytes, reserved) = bytes(uploader, request).await?;
     match String::from_utf8(bytes) {
         Ok(text) => Ok((text, reserved)),
         // The JSON parser's error includes the position.
@@ -110,24 +138,25 @@ pub(crate) async fn text(app: &App, request: Request) -> Result<(String, Reserve
     }
 }
 
-async fn bytes(app: &App, request: Request) -> Result<(Vec<u8>, Reserved), Problem> {
+async fn bytes(uploader: Uploader<'_>, request: Request) -> Result<(Vec<u8>, Reservation), Problem> {
     check_type(request.headers())?;
-    read_within(app, request, app.max_body_size).await
+    let limit = uploader.app.max_body_size;
+    read_within(uploader, request, limit).await
 }
 
 /// Reads a binary body, whose limit does not depend on `maxBodySize`.
 pub(crate) async fn binary(
-    app: &App,
+    uploader: Uploader<'_>,
     request: Request,
     limit: usize,
-) -> Result<(Vec<u8>, Reserved), Problem> {
+) -> Result<(Vec<u8>, Reservation), Problem> {
     // A browser sends the types of forms and plain text without a CORS preflight.
     let is_accepted = |name: &str| matches!(name, "application/octet-stream" | "application/json");
     if let Some(name) = media_type(request.headers()).filter(|name| !is_accepted(name)) {
         let detail = "send Content-Type: application/octet-stream, or leave it out";
         return Err(Problem::unsupported_media_type("Content-Type", &name, detail));
     }
-    read_within(app, request, limit)
+    read_within(uploader, request, limit)
         .await
         .map_err(|problem| match problem.status() {
             StatusCode::PAYLOAD_TOO_LARGE => Problem::too_large_for_route(limit),
@@ -135,44 +164,73 @@ pub(crate) async fn binary(
         })
 }
 
-async fn read_within(app: &App, request: Request, limit: usize) -> Result<(Vec<u8>, Reserved), Problem> {
+async fn read_within(
+    uploader: Uploader<'_>,
+    request: Request,
+    limit: usize,
+) -> Result<(Vec<u8>, Reservation), Problem> {
     let is_compressed = gzip::is_compressed(request.headers())?;
     let content_length = parse_content_length(request.headers());
     if content_length.is_some_and(|length| length > limit as u64) {
         return Err(Problem::too_large(limit));
     }
-    // A request without a body has no Content-Length.
-    let content_length = content_length.or_else(|| request.body().is_end_stream().then_some(0));
-    let length = content_length
+    let max_length = content_length
         .and_then(|length| usize::try_from(length).ok())
         .unwrap_or(limit);
-    // Reserve for the worst case at once: requests that hold memory while waiting for more could deadlock.
-    let max_length = if is_compressed {
-        gzip::max_output(length, limit)
-    } else {
-        length
-    };
-    let reserved = reserve(app, max_length, COPIES).await?;
-    let receiving = tokio::time::timeout(app.request_timeout, receive(request.into_body(), length, limit));
-    let bytes = receiving
-        .await
-        .map_err(|_| Problem::slow_body(app.request_timeout))??;
-    if !is_compressed {
-        return Ok((bytes, reserved));
+    let (memory, time_limit) = (uploader.account.reservation(), uploader.app.request_timeout);
+    let disconnect = (max_length > SMALL).then(connections::disconnect).flatten();
+    let (mut upload, mut body) = (
+        Upload::new(memory, max_length, time_limit, disconnect),
+        request.into_body(),
+    );
+    loop {
+        let receiving = timeout_at(
+            upload.deadline(),
+            next_chunk(&mut body, upload.received().len(), limit),
+        );
+        match receiving.await.map_err(|_| Problem::slow_body(time_limit))?? {
+            Some(chunk) => upload.push(&chunk).await.map_err(no_memory)?,
+            None => break,
+        }
     }
-    let decompress = move || {
-        let bytes = gzip::decompress(&bytes, limit)?;
-        let reserved = shrink(reserved, bytes.len() * COPIES);
-        Ok((bytes, reserved))
-    };
-    tokio::task::spawn_blocking(decompress)
-        .await
-        .map_err(|_| Problem::from(pliantdb_storage::StorageError::Closed))?
+    let (bytes, mut memory) = upload.finish();
+    if is_compressed {
+        return Box::pin(decompress(bytes.into(), memory, limit)).await;
+    }
+    memory.resize(bytes.len(), COPIES).await.map_err(no_memory)?;
+    Ok((bytes, memory))
 }
 
-async fn receive(mut body: HttpBody, length: usize, limit: usize) -> Result<Vec<u8>, Problem> {
-    // Pages that are not written take no memory.
-    let mut bytes = Vec::with_capacity(length);
+/// Reserves memory for the length that the body states. Only if that is too low does it reserve for the most that is possible.
+async fn decompress(
+    compressed: Bytes,
+    mut memory: Reservation,
+    limit: usize,
+) -> Result<(Vec<u8>, Reservation), Problem> {
+    let max_length = gzip::max_output(compressed.len(), limit);
+    let mut length = gzip::stated_length(&compressed).clamp(compressed.len().min(max_length), max_length);
+    loop {
+        memory.resize(length, COPIES).await.map_err(no_memory)?;
+        let input = compressed.clone();
+        // The thread keeps the memory if the client leaves.
+        let running = tokio::task::spawn_blocking(move || (gzip::decompress(&input, length), memory));
+        let result;
+        (result, memory) = running.await.map_err(|_| Problem::from(Error::Closed))?;
+        match result {
+            Err(problem) if problem.status() == StatusCode::PAYLOAD_TOO_LARGE && length < max_length => {
+                length = max_length;
+            }
+            Err(problem) => return Err(problem),
+            Ok(bytes) => {
+                memory.resize(bytes.len(), COPIES).await.map_err(no_memory)?;
+                return Ok((bytes, memory));
+            }
+        }
+    }
+}
+
+/// The next part of a body, of which `received` bytes have arrived.
+async fn next_chunk(body: &mut HttpBody, received: usize, limit: usize) -> Result<Option<Bytes>, Problem> {
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|error| {
             let detail = format!(
@@ -187,12 +245,12 @@ async fn receive(mut body: HttpBody, length: usize, limit: usize) -> Result<Vec<
             )
         })?;
         let Ok(data) = frame.into_data() else { continue };
-        if bytes.len() + data.len() > limit {
+        if received + data.len() > limit {
             return Err(Problem::too_large(limit));
         }
-        bytes.extend_from_slice(&data);
+        return Ok(Some(data));
     }
-    Ok(bytes)
+    Ok(None)
 }
 
 fn parse_content_length(headers: &HeaderMap) -> Option<u64> {

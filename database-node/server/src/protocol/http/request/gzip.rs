@@ -41,6 +41,13 @@ pub(crate) fn max_output(length: usize, limit: usize) -> usize {
     length.saturating_mul(MAX_RATIO).min(limit)
 }
 
+/// The decompressed length of the last member, according to its trailer (RFC 1952, section 2.3.1).
+pub(crate) fn stated_length(compressed: &[u8]) -> usize {
+    compressed
+        .last_chunk()
+        .map_or(0, |length| u32::from_le_bytes(*length) as usize)
+}
+
 /// Decompresses a body, and stops as soon as the output exceeds `limit` bytes.
 pub(crate) fn decompress(compressed: &[u8], limit: usize) -> Result<Vec<u8>, Problem> {
     // Clients that set the header on every request also set it on requests without a body.

@@ -8,6 +8,7 @@ use axum::body::Body;
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use axum::http::{HeaderName, HeaderValue};
 use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
 use futures::stream;
 
 use crate::protocol::app::App;
@@ -18,7 +19,7 @@ pub(crate) const EVENT_STREAM: &str = "text/event-stream";
 pub(crate) const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
 pub(crate) enum Next {
-    Event(String),
+    Event(Bytes),
     /// The final event of the stream.
     Last(String),
 }
@@ -57,10 +58,10 @@ pub(crate) fn respond<S: Send + 'static>(
         let pending = next(source?);
         let (event, source) = tokio::select! {
             biased;
-            () = app.stopped() => (end("the server is shutting down; connect to another node, or retry shortly"), None),
+            () = app.stopped() => (end("the server is shutting down; connect to another node, or retry shortly").into(), None),
             (event, source) = pending => match event {
                 Next::Event(event) => (event, Some(source)),
-                Next::Last(event) => (event, None),
+                Next::Last(event) => (Bytes::from(event), None),
             },
         };
         Some((Ok::<_, std::convert::Infallible>(event), (app, source, next)))

@@ -411,7 +411,8 @@ async fn execute_no_content(
 const MAX_REASON: usize = 1000;
 
 pub(crate) async fn read<T: DeserializeOwned>(app: &App, request: Request) -> Result<T, Problem> {
-    let (body, _memory) = body::document(app, request).await?;
+    let uploader = body::Uploader::new(app, request.extensions().get(), None);
+    let (body, _memory) = body::document(uploader, request).await?;
     read_body(&body)
 }
 

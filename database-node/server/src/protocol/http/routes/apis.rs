@@ -1,12 +1,11 @@
 //! Custom APIs.
 
 use axum::extract::{RawQuery, Request};
-use axum::http::header::CONTENT_TYPE;
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use pliantdb_core::{Body, Request as DatabaseRequest, Response as DatabaseResponse};
 use serde_json::{Map, Value};
 
-use crate::limits::request_memory::Reserved;
+use crate::limits::memory::Reservation;
 use crate::protocol::http::Problem;
 use crate::protocol::http::exchange::{Exchange, unexpected};
 use crate::protocol::http::openapi::OpenApiRouter;
@@ -38,7 +37,7 @@ pub(crate) fn routes() -> OpenApiRouter {
 
 /// `POST /api/{db}/{name}`: the request is the body.
 pub(crate) async fn call(exchange: Exchange, request: Request) -> Result<Response, Problem> {
-    let (body, memory) = body::document(&exchange.app, request).await?;
+    let (body, memory) = body::document(exchange.uploader(), request).await?;
     execute(&exchange, body, Some(memory)).await
 }
 
@@ -64,16 +63,14 @@ fn parse_value(value: String) -> Value {
     }
 }
 
-async fn execute(exchange: &Exchange, body: Body, memory: Option<Reserved>) -> Result<Response, Problem> {
+async fn execute(exchange: &Exchange, body: Body, memory: Option<Reservation>) -> Result<Response, Problem> {
     let (database, api) = (exchange.database()?, exchange.api()?);
     let request = DatabaseRequest::Call {
         api: api.clone(),
         body,
     };
     match exchange.write(database, request, memory).await? {
-        DatabaseResponse::Called(Ok(output)) => {
-            Ok(([(CONTENT_TYPE, "application/json")], output.into_bytes()).into_response())
-        }
+        DatabaseResponse::Called(Ok(output)) => exchange.json(output.into_bytes()),
         DatabaseResponse::Called(Err(error)) => {
             let detail = format!("the API {api} refused the request; see the field \"error\" for details");
             let error = error.read().unwrap_or(Value::Null);

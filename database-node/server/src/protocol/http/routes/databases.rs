@@ -32,7 +32,7 @@ pub(crate) async fn list(exchange: Exchange) -> Result<Response, Problem> {
 /// `PUT /v1/{db}`
 pub(crate) async fn create(exchange: Exchange, request: Request) -> Result<Response, Problem> {
     let name = exchange.database_name()?;
-    let (text, _memory) = body::text(&exchange.app, request).await?;
+    let (text, _memory) = body::text(exchange.uploader(), request).await?;
     let mut fields = Object::from_body(&text)?;
     let schema = schema(&exchange, &mut fields)?;
     let layout = shards::parse_layout(fields.raw("shards"), fields.raw("slots"))?.layout;
@@ -46,7 +46,7 @@ pub(crate) async fn create(exchange: Exchange, request: Request) -> Result<Respo
 /// `PUT /v1/{db}/_schema`
 pub(crate) async fn define(exchange: Exchange, request: Request) -> Result<Response, Problem> {
     let name = exchange.database_name()?;
-    let (text, _memory) = body::text(&exchange.app, request).await?;
+    let (text, _memory) = body::text(exchange.uploader(), request).await?;
     let mut fields = Object::from_body(&text)?;
     let schema = schema(&exchange, &mut fields)?;
     let schema = Some(fields.required("schema", schema)?);

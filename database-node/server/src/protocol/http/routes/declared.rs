@@ -150,7 +150,7 @@ type Export = fn(&DatabaseName, &Model) -> (&'static str, String);
 async fn apply(exchange: Exchange, request: Request, dry_run: bool) -> Result<Response, Problem> {
     // A mistaken `?dry_run=true` must not apply.
     Parameters::read(RawQuery(request.uri().query().map(str::to_owned)), &[])?;
-    let (source, _memory) = body::yaml(&exchange.app, request).await?;
+    let (source, _memory) = body::yaml(exchange.uploader(), request).await?;
     run(exchange, Command::Apply { source, dry_run }).await
 }
 

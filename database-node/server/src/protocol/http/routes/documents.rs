@@ -2,22 +2,21 @@
 
 use axum::Json;
 use axum::extract::Request;
-use axum::http::header::{CONTENT_TYPE, ETAG, LOCATION};
+use axum::http::header::{ETAG, LOCATION};
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use pliantdb_core::protocol::DatabaseHandle;
 use pliantdb_core::{
-    Change, ChangeAction, ChangeOutcome, CollectionName, Document, DocumentId, Page,
-    Request as DatabaseRequest, Response as DatabaseResponse,
+    Change, ChangeAction, ChangeOutcome, Document, DocumentId, Error, Page, Request as DatabaseRequest,
+    Response as DatabaseResponse,
 };
-use pliantdb_storage::internal::Found;
 use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::listing;
 use crate::execution::executor::{MAX_PAGE_BYTES, too_large};
-use crate::limits::request_memory::{Reserved, SMALL, with_reservation};
+use crate::limits::memory::Reservation;
 use crate::protocol::http::Problem;
 use crate::protocol::http::exchange::{Exchange, unexpected};
 use crate::protocol::http::openapi::schema;
@@ -30,9 +29,6 @@ const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'.')
     .remove(b'_')
     .remove(b'~');
-
-/// How many copies of a document are in memory during a read: in the engine's block and in the response.
-const READ_COPIES: usize = 2;
 
 /// The response body of a write.
 #[derive(Serialize, JsonSchema)]
@@ -54,7 +50,7 @@ pub(crate) async fn read(exchange: Exchange, headers: HeaderMap) -> Result<Respo
         .with("collection", collection.as_str())
         .with("id", id.as_str())
     };
-    let (document, reserved) = look_up(&exchange, database, &collection, &id).await?;
+    let document = exchange.look_up(&database, &collection, &id).await?;
     let document = document.ok_or_else(missing)?;
     let tag = (ETAG, etag(document.revision));
     match conditions::for_read(&headers, document.revision)? {
@@ -66,37 +62,7 @@ pub(crate) async fn read(exchange: Exchange, headers: HeaderMap) -> Result<Respo
             );
             Err(Problem::precondition_failed(detail).with("currentRevision", document.revision.to_string()))
         }
-        ReadCondition::Proceed => {
-            let headers = [tag, (CONTENT_TYPE, HeaderValue::from_static("application/json"))];
-            let bytes = document.body.into_bytes();
-            let bytes = match reserved {
-                Some(reserved) => with_reservation(bytes, reserved),
-                None => bytes.into(),
-            };
-            Ok((headers, bytes).into_response())
-        }
-    }
-}
-
-/// Reads a document, after reserving memory for it if it is large.
-async fn look_up(
-    exchange: &Exchange,
-    database: DatabaseHandle,
-    collection: &CollectionName,
-    id: &DocumentId,
-) -> Result<(Option<Document>, Option<Reserved>), Problem> {
-    let look_up = |max_bytes| exchange.look_up(&database, collection, id, max_bytes);
-    // A small document needs only one lookup.
-    match look_up(SMALL).await? {
-        Found::Nothing => Ok((None, None)),
-        Found::Document(found) => Ok((Some(found), None)),
-        Found::Larger(size) => {
-            let reserved = exchange.reserve(size, READ_COPIES).await?;
-            match look_up(usize::MAX).await? {
-                Found::Document(found) => Ok((Some(found), Some(reserved))),
-                Found::Nothing | Found::Larger(_) => Ok((None, None)),
-            }
-        }
+        ReadCondition::Proceed => Ok(([tag], exchange.json(document.body.into_bytes())?).into_response()),
     }
 }
 
@@ -105,7 +71,7 @@ const MAX_IDS: usize = 1000;
 /// `POST /v1/{db}/{collection}/_get`: reads several documents from one snapshot.
 pub(crate) async fn read_many(exchange: Exchange, request: Request) -> Result<Response, Problem> {
     let (database, collection) = (exchange.database()?, exchange.collection()?);
-    let (text, memory) = body::text(&exchange.app, request).await?;
+    let (text, _memory) = body::text(exchange.uploader(), request).await?;
     let mut ids = Vec::new();
     for (at, id) in json::array("", &text)?.into_iter().enumerate() {
         let path = format!("[{at}]");
@@ -117,29 +83,37 @@ pub(crate) async fn read_many(exchange: Exchange, request: Request) -> Result<Re
         let detail = format!("at most {MAX_IDS} ids can be read in one request");
         return Err(Problem::invalid("body", &format!("{} ids", ids.len()), detail));
     }
-    // The response may need the whole pool, including the part that the body holds.
-    drop((text, memory));
-    let reserved = exchange.reserve(MAX_PAGE_BYTES, READ_COPIES).await?;
-    let Some(documents) = exchange.read_many(database, collection, ids).await? else {
-        let detail = too_large().to_string();
-        return Err(Problem::unprocessable(
-            "answer-too-large",
-            "The response is too large",
-            detail,
-        ));
+    exchange.refuse_key()?;
+    let (request, timeout) = (
+        DatabaseRequest::Get { collection, ids },
+        exchange.app.request_timeout,
+    );
+    // The executor does not limit a single document.
+    let fits = |document: &Document| document.body.as_str().len() <= MAX_PAGE_BYTES;
+    let documents = match exchange.try_read(timeout, database, request).await? {
+        Ok(DatabaseResponse::Documents(documents)) if documents.iter().all(fits) => documents,
+        Ok(DatabaseResponse::Documents(_)) | Err(Error::DocumentsTooLarge { .. }) => {
+            let detail = too_large().to_string();
+            return Err(Problem::unprocessable(
+                "answer-too-large",
+                "The response is too large",
+                detail,
+            ));
+        }
+        Ok(_) => return Err(unexpected()),
+        Err(error) => return Err(error.into()),
     };
-    let page = Page {
+    exchange.json(listing::encode(Page {
         documents,
         ..Page::default()
-    };
-    Ok(listing::page(page, reserved))
+    }))
 }
 
 /// `PUT /v1/{db}/{collection}/{id}`
 pub(crate) async fn write(exchange: Exchange, request: Request) -> Result<Response, Problem> {
     let (database, collection, id) = (exchange.database()?, exchange.collection()?, exchange.id()?);
     let precondition = conditions::for_write(request.headers())?;
-    let (body, memory) = body::document(&exchange.app, request).await?;
+    let (body, memory) = body::document(exchange.uploader(), request).await?;
     let action = ChangeAction::Put {
         id,
         body,
@@ -153,7 +127,7 @@ pub(crate) async fn write(exchange: Exchange, request: Request) -> Result<Respon
 /// `POST /v1/{db}/{collection}`
 pub(crate) async fn insert(exchange: Exchange, request: Request) -> Result<Response, Problem> {
     let (database, collection) = (exchange.database()?, exchange.collection()?);
-    let (body, memory) = body::document(&exchange.app, request).await?;
+    let (body, memory) = body::document(exchange.uploader(), request).await?;
     let location = format!("/v1/{}/{collection}/", database.name);
     let action = ChangeAction::Insert { id: None, body };
     let change = Change { collection, action };
@@ -178,7 +152,7 @@ async fn put(
     exchange: &Exchange,
     database: DatabaseHandle,
     change: Change,
-    memory: Reserved,
+    memory: Reservation,
 ) -> Result<(StatusCode, DocumentId, impl IntoResponse), Problem> {
     let request = DatabaseRequest::Transact(vec![change]);
     written(exchange.write(database, request, Some(memory)).await?)

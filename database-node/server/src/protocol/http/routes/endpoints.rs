@@ -17,7 +17,9 @@ use pliantdb_query::{Parameters, Schema, definition};
 use super::{live, tasks};
 use crate::access::Peer;
 use crate::dispatch::{Called, EndpointRequest, NotCalled};
+use crate::limits::memory::SMALL;
 use crate::protocol::app::App;
+use crate::protocol::connections;
 use crate::protocol::http::Problem;
 use crate::protocol::http::exchange::{Exchange, header, unexpected};
 use crate::protocol::http::middleware::auth;
@@ -152,7 +154,8 @@ pub(crate) async fn serve(
         (None, None)
     } else {
         conditions::reject_on_call(&parts.headers)?;
-        body::optional_document(app, Request::from_parts(parts, content))
+        let uploader = body::Uploader::new(app, Some(&exchange.caller), Some(target.database.clone()));
+        body::optional_document(uploader, Request::from_parts(parts, content))
             .await?
             .unzip()
     };
@@ -173,7 +176,13 @@ pub(crate) async fn serve(
         ControlFlow::Continue(result) => result,
     };
     match result {
-        Ok(called) => response(called, conditions.as_ref()),
+        Ok(mut called) => {
+            let length = called.body.as_str().len();
+            if called.memory.is_none() && length > SMALL {
+                called.memory = Some(exchange.hold_response(&target.database, length, None)?);
+            }
+            response(called, conditions.as_ref())
+        }
         Err(NotCalled::Task(task)) => tasks::response(&target.database, &task, wait.is_some()),
         Err(NotCalled::UnsupportedKey) => exchange.refuse_key().and_then(|()| Err(unexpected())),
         Err(NotCalled::Unknown | NotCalled::ReadOnlyRequest) => {
@@ -211,7 +220,11 @@ fn response(called: Called, conditions: Option<&HeaderMap>) -> Result<Response, 
             StatusCode::NOT_MODIFIED.into_response()
         }
         _ => {
-            let mut response = Response::new(Bytes::from_owner(SharedBody(called.body)).into());
+            let body = match called.memory {
+                Some(memory) => memory.attach(SharedBody(called.body), connections::disconnect().as_ref()),
+                None => Bytes::from_owner(SharedBody(called.body)),
+            };
+            let mut response = Response::new(body.into());
             let json = const { HeaderValue::from_static("application/json") };
             response.headers_mut().insert(CONTENT_TYPE, json);
             response

@@ -3,11 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Json;
 use axum::extract::RawQuery;
 use axum::http::HeaderMap;
 use axum::http::header::ACCEPT;
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use pliantdb_core::protocol::DatabaseHandle;
 use pliantdb_core::{
     ChangeKind, ChangesPage, CommittedTransaction, FeedCursor, FeedStart, InvalidFeedCursor, Request,
@@ -39,7 +38,7 @@ pub(crate) async fn changes(
     let accepts = headers.get(ACCEPT).and_then(|accepts| accepts.to_str().ok());
     if !accepts.is_some_and(|accepts| accepts.contains(EVENT_STREAM)) {
         let page = read(&exchange, &database, from, limit, wait.unwrap_or_default()).await?;
-        return Ok(Json(page_json(&page)).into_response());
+        return exchange.json(page_json(&page).to_string());
     }
     if wait.is_some() {
         let detail = "wait does not apply to an event stream: omit it";
@@ -62,8 +61,8 @@ pub(crate) async fn changes(
         exchange,
         database,
         limit,
-        first: Some(first.clone()),
         next: first.next,
+        first: Some(first),
     };
     Ok(events::respond(app, stream, |mut stream| {
         Box::pin(async move {
@@ -127,10 +126,16 @@ impl FeedStream {
                 let id = page.next.to_string();
                 if page.transactions.is_empty() {
                     // An event without data is not dispatched, but still updates the client's last event id.
-                    Next::Event(format!(": keep-alive\nid: {id}\n\n"))
+                    Next::Event(format!(": keep-alive\nid: {id}\n\n").into())
                 } else {
                     let data = page_json(&page).to_string();
-                    Next::Event(events::event("changes", Some(&id), &data))
+                    match self
+                        .exchange
+                        .body(events::event("changes", Some(&id), &data).into_bytes())
+                    {
+                        Ok(event) => Next::Event(event),
+                        Err(problem) => Next::Last(events::end(problem.detail())),
+                    }
                 }
             }
             Err(problem) => Next::Last(events::end(problem.detail())),

@@ -5,7 +5,6 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::{RawQuery, Request};
 use axum::http::StatusCode;
-use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use pliantdb_core::{
     Body, Expiry, KeyAction, KeyCondition, KeyListing, KeyOutcome, KeyPage, KeyStatus, Number,
@@ -14,7 +13,7 @@ use pliantdb_core::{
 use serde_json::json;
 
 use super::listing::MAX_BYTES;
-use crate::limits::request_memory::{Reserved, SMALL, with_reservation};
+use crate::limits::memory::Reservation;
 use crate::protocol::http::Problem;
 use crate::protocol::http::exchange::{Exchange, unexpected};
 use crate::protocol::http::request::body;
@@ -32,15 +31,7 @@ pub(crate) async fn read(exchange: Exchange) -> Result<Response, Problem> {
         key: key.clone(),
     };
     match exchange.read(exchange.database()?, request).await? {
-        DatabaseResponse::Value(Some(value)) => {
-            let value = value.into_bytes();
-            // The reservation bounds the memory that slow clients can hold.
-            let body = match value.len() {
-                ..=SMALL => value.into(),
-                length => with_reservation(value, exchange.reserve(length, 1).await?),
-            };
-            Ok(([(CONTENT_TYPE, "application/json")], body).into_response())
-        }
+        DatabaseResponse::Value(Some(value)) => exchange.json(value.into_bytes()),
         DatabaseResponse::Value(None) => {
             let detail = format!("there is no key {key:?} in the namespace {namespace:?}");
             Err(Problem::not_found("unknown-key", "There is no such key", detail)
@@ -63,15 +54,9 @@ pub(crate) async fn list(exchange: Exchange, query: RawQuery) -> Result<Response
         limit: parameters.limit()?,
         max_bytes: parameters.number("max_bytes", MAX_BYTES)?.unwrap_or(MAX_BYTES),
     };
-    // Room for the page and its encoded response. The first value may exceed `max_bytes`.
-    let bytes = 2 * listing.max_bytes + exchange.app.max_body_size;
-    let reserved = exchange.reserve(bytes, 1).await?;
     let request = DatabaseRequest::ListKeys { namespace, listing };
     match exchange.read(database, request).await? {
-        DatabaseResponse::Keys(page) => {
-            let body = with_reservation(encode(&page), reserved);
-            Ok(([(CONTENT_TYPE, "application/json")], body).into_response())
-        }
+        DatabaseResponse::Keys(page) => exchange.json(encode(&page)),
         _ => Err(unexpected()),
     }
 }
@@ -88,7 +73,7 @@ pub(crate) async fn set(exchange: Exchange, query: RawQuery, request: Request) -
     ];
     let parameters = Parameters::read(query, &known)?;
     let (expiry, condition) = (expiry(&parameters)?, condition(&parameters)?);
-    let (value, memory) = body::document(&exchange.app, request).await?;
+    let (value, memory) = body::document(exchange.uploader(), request).await?;
     let action = KeyAction::Set {
         value,
         expiry,
@@ -106,7 +91,7 @@ pub(crate) async fn delete(exchange: Exchange, query: RawQuery) -> Result<Respon
 
 /// `POST /v1/{db}/_kv/{namespace}/{key}/_increment`: `{"by": 1}`
 pub(crate) async fn increment(exchange: Exchange, request: Request) -> Result<Response, Problem> {
-    let (text, memory) = body::text(&exchange.app, request).await?;
+    let (text, memory) = body::text(exchange.uploader(), request).await?;
     let mut fields = Object::from_body(&text)?;
     let by = fields.raw("by").unwrap_or("1");
     let by = Number::from_json(by).ok_or_else(|| {
@@ -120,12 +105,12 @@ pub(crate) async fn increment(exchange: Exchange, request: Request) -> Result<Re
     let outcome = outcome(&exchange, KeyAction::Increment { by }, Some(memory)).await?;
     let value = outcome.current.ok_or_else(unexpected)?;
     let body = format!("{{\"value\":{}}}", value.as_str());
-    Ok(([(CONTENT_TYPE, "application/json")], body).into_response())
+    exchange.json(body)
 }
 
 /// `POST /v1/{db}/_kv/{namespace}/{key}/_expire`: `{"ttl": "10s"}`, or `{}` for never.
 pub(crate) async fn expire(exchange: Exchange, request: Request) -> Result<Response, Problem> {
-    let (text, memory) = body::text(&exchange.app, request).await?;
+    let (text, memory) = body::text(exchange.uploader(), request).await?;
     let mut fields = Object::from_body(&text)?;
     let ttl: Option<String> = fields.string("ttl")?;
     let expiry = match ttl {
@@ -178,7 +163,7 @@ fn condition(parameters: &Parameters) -> Result<KeyCondition, Problem> {
 async fn outcome(
     exchange: &Exchange,
     action: KeyAction,
-    memory: Option<Reserved>,
+    memory: Option<Reservation>,
 ) -> Result<KeyOutcome, Problem> {
     let request = DatabaseRequest::ChangeKey {
         namespace: exchange.namespace()?,
@@ -196,7 +181,7 @@ async fn change(
     exchange: &Exchange,
     parameters: &Parameters,
     action: KeyAction,
-    memory: Option<Reserved>,
+    memory: Option<Reservation>,
 ) -> Result<Response, Problem> {
     let returns_previous = parameters.flag("return_previous")?;
     let outcome = outcome(exchange, action, memory).await?;
@@ -210,7 +195,7 @@ async fn change(
         body.push_str(previous.as_str());
     }
     body.push('}');
-    Ok((status, [(CONTENT_TYPE, "application/json")], body).into_response())
+    Ok((status, exchange.json(body)?).into_response())
 }
 
 fn status_name(status: KeyStatus) -> &'static str {

@@ -2,12 +2,10 @@
 
 use axum::Json;
 use axum::extract::RawQuery;
-use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use pliantdb_core::{Document, Listing, Page, Request, Response as DatabaseResponse};
 use serde_json::json;
 
-use crate::limits::request_memory::{Reserved, with_reservation};
 use crate::protocol::http::Problem;
 use crate::protocol::http::exchange::{Exchange, unexpected};
 use crate::protocol::http::request::parameters::Parameters;
@@ -18,24 +16,13 @@ pub(crate) const MAX_BYTES: usize = 4 << 20;
 /// `GET /v1/{db}/{collection}?prefix=&after=&limit=&order=&max_bytes=`
 pub(crate) async fn list(exchange: Exchange, query: RawQuery) -> Result<Response, Problem> {
     let (database, collection) = (exchange.database()?, exchange.collection()?);
-    let mut listing = parse(query)?;
-    listing.max_first = listing.max_bytes;
-    loop {
-        // The page, its encoded response, and the one document that the engine holds.
-        let bytes = 2 * listing.max_bytes.max(listing.max_first) + exchange.app.max_body_size;
-        let reserved = exchange.reserve(bytes, 1).await?;
-        let request = Request::List {
-            collection: collection.clone(),
-            listing: listing.clone(),
-        };
-        let DatabaseResponse::Page(found) = exchange.read(database.clone(), request).await? else {
-            return Err(unexpected());
-        };
-        match found.too_large {
-            None => return Ok(page(found, reserved)),
-            // Retry with a larger reservation. Growing it while holding this one could deadlock.
-            Some(size) => listing.max_first = size,
-        }
+    let listing = parse(query)?;
+    match exchange
+        .read(database, Request::List { collection, listing })
+        .await?
+    {
+        DatabaseResponse::Page(page) => exchange.json(encode(page)),
+        _ => Err(unexpected()),
     }
 }
 
@@ -71,14 +58,8 @@ fn read(parameters: &Parameters) -> Result<Listing, Problem> {
     })
 }
 
-/// Builds a page's response, which holds its memory reservation until it is sent.
-pub(crate) fn page(page: Page, reserved: Reserved) -> Response {
-    let body = with_reservation(encode(page), reserved);
-    ([(CONTENT_TYPE, "application/json")], body).into_response()
-}
-
 /// `{"documents":[{"id","revision","body"}…],"next"}`, by hand because bodies are JSON text already.
-fn encode(page: Page) -> Vec<u8> {
+pub(crate) fn encode(page: Page) -> Vec<u8> {
     let mut out = b"{\"documents\":[".to_vec();
     for (n, document) in page.documents.iter().enumerate() {
         if n > 0 {

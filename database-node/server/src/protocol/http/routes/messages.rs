@@ -9,6 +9,7 @@ use pliantdb_core::{Error, Message, Request as DatabaseRequest, Response as Data
 use serde_json::json;
 
 use crate::dispatch::Subscription;
+use crate::protocol::connections;
 use crate::protocol::http::Problem;
 use crate::protocol::http::exchange::{Exchange, unexpected};
 use crate::protocol::http::request::body;
@@ -21,7 +22,7 @@ const MAX_PATTERNS: usize = 100;
 /// `POST /v1/{db}/_topics/{topic}`: the message is the body.
 pub(crate) async fn publish(exchange: Exchange, request: Request) -> Result<Response, Problem> {
     let (database, topic) = (exchange.database()?, exchange.topic()?);
-    let (payload, memory) = body::document(&exchange.app, request).await?;
+    let (payload, memory) = body::document(exchange.uploader(), request).await?;
     let message = Message { topic, payload };
     let request = DatabaseRequest::Publish(message);
     match exchange.write(database, request, Some(memory)).await? {
@@ -63,16 +64,19 @@ pub(crate) async fn subscribe(exchange: Exchange, query: RawQuery) -> Result<Res
 }
 
 async fn next(subscription: &Subscription) -> Next {
-    match tokio::time::timeout(KEEP_ALIVE, subscription.receive()).await {
-        Ok(Ok(Message { topic, payload })) => {
+    let Ok(message) = tokio::time::timeout(KEEP_ALIVE, subscription.receive()).await else {
+        return Next::Event(": keep-alive\n\n".into());
+    };
+    match subscription.reserve(message).await {
+        Ok((Message { topic, payload }, memory)) => {
             let data = format!("{{\"topic\":{},\"payload\":{}}}", json!(topic), payload.as_str());
-            Next::Event(events::event("message", None, &data))
+            let event = events::event("message", None, &data);
+            Next::Event(Arc::new(memory).attach(event, connections::disconnect().as_ref()))
         }
-        Ok(Err(Error::Lagged(dropped))) => {
+        Err(Error::Lagged(dropped)) => {
             let data = json!({ "dropped": dropped }).to_string();
-            Next::Event(events::event("lagged", None, &data))
+            Next::Event(events::event("lagged", None, &data).into())
         }
-        Ok(Err(error)) => Next::Last(events::end(&error.to_string())),
-        Err(_) => Next::Event(": keep-alive\n\n".to_owned()),
+        Err(error) => Next::Last(events::end(&error.to_string())),
     }
 }

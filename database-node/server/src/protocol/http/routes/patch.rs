@@ -12,7 +12,7 @@ use serde_json::{Map, Value};
 
 use super::documents;
 use crate::execution::patch::Patch;
-use crate::limits::request_memory::SMALL;
+use crate::limits::memory::SMALL;
 use crate::protocol::http::Problem;
 use crate::protocol::http::exchange::Exchange;
 use crate::protocol::http::request::{body, conditions};
@@ -33,7 +33,7 @@ pub(crate) async fn patch(exchange: Exchange, request: Request) -> Result<Respon
         Some("application/json") | None => false,
         Some(other) => return Err(unsupported(other, "this patch format is not supported")),
     };
-    let (body, memory) = body::document(&exchange.app, request).await?;
+    let (body, memory) = body::document(exchange.uploader(), request).await?;
     if !is_declared && looks_like_json_patch(&body) {
         let reason = "the body looks like a JSON Patch (RFC 6902), which is not supported and would replace the document";
         return Err(unsupported(&media_type.unwrap_or_default(), reason));

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{RawQuery, Request};
-use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, LOCATION};
+use axum::http::header::{CACHE_CONTROL, LOCATION};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::{Json, Router, routing};
@@ -166,7 +166,8 @@ async fn read(exchange: Exchange, query: RawQuery) -> Result<Response, Problem> 
         summary: TaskSummary::from(&task),
         result: result.map_err(Error::invalid)?,
     };
-    Ok(([(CACHE_CONTROL, "no-store")], Json(body)).into_response())
+    let body = exchange.json(serde_json::to_vec(&body).map_err(Error::invalid)?)?;
+    Ok(([(CACHE_CONTROL, "no-store")], body).into_response())
 }
 
 async fn find(exchange: &Exchange, wait: Duration) -> Result<Task, Problem> {
@@ -216,7 +217,7 @@ async fn run(exchange: &Exchange, command: Command) -> Result<Response, Problem>
     let body = tokio::time::timeout(exchange.app.request_timeout, running)
         .await
         .map_err(|_| Problem::unknown_outcome())??;
-    Ok(([(CONTENT_TYPE, "application/json")], body.into_bytes()).into_response())
+    exchange.json(body.into_bytes())
 }
 
 /// `GET /admin/v1/queue?period=5m`

@@ -1,8 +1,7 @@
 //! Multi-document transactions.
 
-use axum::Json;
 use axum::extract::Request;
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use pliantdb_core::{
     Change, ChangeAction, ChangeOutcome, DocumentId, Precondition, Request as DatabaseRequest,
     Response as DatabaseResponse, Revision,
@@ -17,10 +16,10 @@ use crate::protocol::http::request::json::{self, Object};
 /// `POST /v1/{db}/_transaction`
 pub(crate) async fn transact(exchange: Exchange, request: Request) -> Result<Response, Problem> {
     let database = exchange.database()?;
-    let (text, memory) = body::text(&exchange.app, request).await?;
+    let (text, memory) = body::text(exchange.uploader(), request).await?;
     // Parsing a large body would block a runtime thread for too long.
     let changes = match text.len() {
-        ..=crate::limits::request_memory::SMALL => read(&text),
+        ..=crate::limits::memory::SMALL => read(&text),
         _ => tokio::task::spawn_blocking(move || read(&text))
             .await
             .map_err(|_| Problem::from(pliantdb_core::Error::Closed))?,
@@ -33,7 +32,7 @@ pub(crate) async fn transact(exchange: Exchange, request: Request) -> Result<Res
     match response {
         DatabaseResponse::Transacted(outcomes) => {
             let outcomes: Vec<_> = outcomes.iter().map(outcome).collect();
-            Ok(Json(json!({ "outcomes": outcomes })).into_response())
+            exchange.json(json!({ "outcomes": outcomes }).to_string())
         }
         _ => Err(unexpected()),
     }

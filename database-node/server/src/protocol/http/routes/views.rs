@@ -2,7 +2,6 @@
 
 use axum::Json;
 use axum::extract::RawQuery;
-use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use pliantdb_core::protocol::DatabaseHandle;
 use pliantdb_core::{
@@ -11,8 +10,7 @@ use pliantdb_core::{
 };
 use serde_json::{Value, json};
 
-use super::listing::{MAX_BYTES, encode_document};
-use crate::limits::request_memory::with_reservation;
+use super::listing::encode_document;
 use crate::protocol::http::Problem;
 use crate::protocol::http::exchange::{Exchange, unexpected};
 use crate::protocol::http::request::parameters::Parameters;
@@ -71,13 +69,6 @@ async fn rows(
     with_documents: bool,
 ) -> Result<Response, Problem> {
     query.limit = Some(parameters.limit()?);
-    // The entries and their encoded response. One document may exceed the page size.
-    let documents = if with_documents {
-        2 * exchange.app.max_body_size
-    } else {
-        0
-    };
-    let reserved = exchange.reserve(2 * MAX_BYTES + documents, 1).await?;
     let request = Request::Query {
         query,
         with_documents,
@@ -85,12 +76,7 @@ async fn rows(
     let DatabaseResponse::Rows(rows) = exchange.read(database, request).await? else {
         return Err(unexpected());
     };
-    let body = encode(&rows).ok_or_else(unexpected)?;
-    Ok((
-        [(CONTENT_TYPE, "application/json")],
-        with_reservation(body, reserved),
-    )
-        .into_response())
+    exchange.json(encode(&rows).ok_or_else(unexpected)?)
 }
 
 async fn reduce(
@@ -99,7 +85,6 @@ async fn reduce(
     query: Query,
     is_grouped: bool,
 ) -> Result<Response, Problem> {
-    let reserved = exchange.reserve(2 * MAX_BYTES, 1).await?;
     let request = if is_grouped {
         Request::ReduceGrouped(query)
     } else {
@@ -115,8 +100,7 @@ async fn reduce(
             .first()
             .map(|group| [b"{\"value\":", group.value.as_slice(), b"}"].concat())
     };
-    let body = with_reservation(body.ok_or_else(unexpected)?, reserved);
-    Ok(([(CONTENT_TYPE, "application/json")], body).into_response())
+    exchange.json(body.ok_or_else(unexpected)?)
 }
 
 /// `DELETE /v1/{db}/{collection}/_views/{view}`: deletes the documents of the selected entries.
