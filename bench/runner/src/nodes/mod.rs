@@ -4,7 +4,7 @@
 //!
 //! `e2e/bench nodes` passes the part to run and the binaries, and lists the environment variables.
 //!
-//! The benchmarks `application`, `backup`, `rebalance`, `regression`, `shards` and `windows` run the other parts, and list their variables.
+//! The benchmarks `application`, `backup`, `isolation`, `rebalance`, `regression`, `shards` and `windows` run the other parts, and list their variables.
 
 mod admin;
 mod backup;
@@ -15,6 +15,7 @@ mod documents;
 mod etcd;
 mod failover;
 mod foreground;
+mod isolation;
 mod metrics;
 mod mongodb;
 mod open_loop;
@@ -36,7 +37,7 @@ use crate::data_directory;
 
 const USAGE: &str = "usage: benchmarks nodes quorum PLIANT-NODE GO-PROGRAMS POSTGRES-PROGRAMS, \
      benchmarks nodes documents|scale-out PLIANT-NODE GO-PROGRAMS MONGOD, \
-     benchmarks nodes application PLIANT-NODE GO-PROGRAMS [MONGOD], \
+     benchmarks nodes application|isolation PLIANT-NODE GO-PROGRAMS [MONGOD], \
      benchmarks nodes standalone-backup|sharded-backup PLIANT-NODE GO-PROGRAMS [MONGOD MONGO-TOOLS], \
      benchmarks nodes scrub PLIANT-NODE GO-PROGRAMS, \
      benchmarks nodes regression PLIANT-NODE BASELINE-NODE, \
@@ -61,6 +62,9 @@ pub fn run(arguments: &[&str]) -> Result<(), Failure> {
         ("application", [node, go]) => shards::application::run(&runtime, node, go, None, directory),
         ("application", &[node, go, mongod]) => {
             shards::application::run(&runtime, node, go, Some(mongod), directory)
+        }
+        ("isolation", [node, go, peer @ ..]) => {
+            return isolation::run(node, go, peer.first().copied(), directory);
         }
         ("scrub", [node, go]) => scrub::run(&runtime, node, go, directory),
         ("scale-out", [node, go, mongod]) => shards::scale_out::run(&runtime, node, go, mongod, directory),

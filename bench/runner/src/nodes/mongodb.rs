@@ -12,6 +12,7 @@ use std::process::Command;
 
 use load::Failure;
 
+use super::cgroup::MemoryCgroup;
 use super::peer::Members;
 
 /// A replica set or a standalone server. Dropping this kills its members.
@@ -20,6 +21,8 @@ pub struct MongoDb {
     name: String,
     members: Members,
     addresses: Vec<String>,
+    /// Dropped after `members`, because only an empty cgroup can be removed.
+    _cgroups: Vec<MemoryCgroup>,
 }
 
 /// A `mongos` process. Dropping this kills it.
@@ -29,9 +32,8 @@ pub struct Mongos {
 }
 
 /// A `mongod` or `mongos` command that listens on a free port, and its address.
-fn server(program: &Path) -> Result<(Command, String), Failure> {
+fn server(mut command: Command) -> Result<(Command, String), Failure> {
     let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
-    let mut command = Command::new(program);
     command
         .args(["--bind_ip", "127.0.0.1", "--nounixsocket"])
         .args(["--port", &address.port().to_string()])
@@ -62,11 +64,44 @@ impl MongoDb {
         count: usize,
         arguments: &[&str],
     ) -> Result<Self, Failure> {
-        let (mut members, mut addresses) = (Members::default(), Vec::new());
+        Self::launch(mongod, directory, (name, count), arguments, None)
+    }
+
+    /// Like [`MongoDb::start_set`], with a limit in bytes for each member.
+    pub fn with_memory_limit(
+        mongod: &Path,
+        directory: &Path,
+        set: (&str, usize),
+        bytes: u64,
+    ) -> Result<Self, Failure> {
+        // The default cache for that much memory, in case MongoDB misses the limit of a nested cgroup.
+        let cache = ((bytes as f64 / f64::from(1 << 30) - 1.0) / 2.0)
+            .max(0.256)
+            .to_string();
+        Self::launch(
+            mongod,
+            directory,
+            set,
+            &["--wiredTigerCacheSizeGB", &cache],
+            Some(bytes),
+        )
+    }
+
+    fn launch(
+        mongod: &Path,
+        directory: &Path,
+        (name, count): (&str, usize),
+        arguments: &[&str],
+        memory_limit: Option<u64>,
+    ) -> Result<Self, Failure> {
+        let (mut cgroups, mut members, mut addresses) = (Vec::new(), Members::default(), Vec::new());
         for number in 1..=count {
             let data = directory.join(format!("mongod-{number}"));
             std::fs::create_dir_all(&data)?;
-            let (mut command, address) = server(mongod)?;
+            let cgroup = memory_limit.map(|bytes| MemoryCgroup::create(&format!("mongod-{number}"), bytes));
+            cgroups.extend(cgroup.transpose()?);
+            let limited = cgroups.last().map(|cgroup| cgroup.command(mongod));
+            let (mut command, address) = server(limited.unwrap_or_else(|| Command::new(mongod)))?;
             command.args(arguments).arg("--dbpath").arg(&data);
             if !name.is_empty() {
                 command.args(["--replSet", name]);
@@ -78,6 +113,7 @@ impl MongoDb {
             name: name.to_owned(),
             members,
             addresses,
+            _cgroups: cgroups,
         })
     }
 
@@ -97,11 +133,16 @@ impl MongoDb {
     pub fn pids(&self) -> Vec<u32> {
         self.members.pids()
     }
+
+    /// The address and the process id of each member.
+    pub fn members(&self) -> Vec<(String, u32)> {
+        self.addresses.iter().cloned().zip(self.pids()).collect()
+    }
 }
 
 impl Mongos {
     pub fn start(mongos: &Path, directory: &Path, config: &MongoDb) -> Result<Self, Failure> {
-        let (mut command, address) = server(mongos)?;
+        let (mut command, address) = server(Command::new(mongos))?;
         let mut process = Members::default();
         process.spawn(
             command.args(["--configdb", &config.seed_list()]),

@@ -73,6 +73,23 @@ impl LoadProgram {
         }
     }
 
+    /// Like [`LoadProgram::run`], but the program logs to this one's standard error.
+    pub fn run_with_log(&self, operation: &str, arguments: &[&str]) -> Result<String, Failure> {
+        let output = self
+            .command(operation, arguments)
+            .stderr(Stdio::inherit())
+            .output()?;
+        if !output.status.success() {
+            return Err(format!(
+                "{} -operation {operation} ended with {}",
+                self.path.display(),
+                output.status
+            )
+            .into());
+        }
+        Ok(String::from_utf8(output.stdout)?)
+    }
+
     /// Runs `work` beside an operation that prints a line after its warm-up, and ends when its input is closed. Returns the
     /// result of `work` and the operation's remaining output.
     pub fn run_during<T>(

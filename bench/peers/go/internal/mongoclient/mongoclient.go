@@ -10,7 +10,7 @@ import (
 )
 
 // Connect leaves reads at the driver's defaults: read preference primary and read concern local.
-func Connect(url string, clients int) (*mongo.Client, error) {
+func Connect(url string, clients int, more ...*options.ClientOptions) (*mongo.Client, error) {
 	journal := true
 	settings := options.Client().ApplyURI(url).
 		SetWriteConcern(&writeconcern.WriteConcern{W: "majority", Journal: &journal}).
@@ -24,5 +24,5 @@ func Connect(url string, clients int) (*mongo.Client, error) {
 	if settings.RetryWrites == nil {
 		settings.SetRetryWrites(false)
 	}
-	return mongo.Connect(settings)
+	return mongo.Connect(append([]*options.ClientOptions{settings}, more...)...)
 }
