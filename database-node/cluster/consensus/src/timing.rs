@@ -5,7 +5,8 @@ use std::time::Duration;
 /// The current time on one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Now {
-    /// The monotonic clock. Its origin is arbitrary, and it may drift by up to [`Timing::drift_ppm`].
+    /// The monotonic clock. Its origin is arbitrary, and it may drift by up to [`Timing::drift_ppm`]. After a restart, it
+    /// must either continue or be far from its earlier readings, because peers still hold and echo those.
     pub monotonic: Instant,
     /// The wall clock, in milliseconds since the Unix epoch. It may be wrong or jump, so leases never depend on it.
     pub wall_ms: u64,

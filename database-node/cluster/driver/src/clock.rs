@@ -10,18 +10,23 @@ use pliantdb_cluster::Now;
 /// lease. Hosts must not be suspended.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Clock {
-    origin: Instant,
+    started: Instant,
+    /// The reading at `started`, in nanoseconds.
+    first_reading: u64,
 }
 
 impl Clock {
-    pub(crate) fn start() -> Self {
+    /// `seed` is random for each process, and places the first reading within 36 years. A clock that always started at zero
+    /// would look slow after a restart, and the readings of the previous process would look recent.
+    pub(crate) fn start(seed: u64) -> Self {
         Self {
-            origin: Instant::now(),
+            started: Instant::now(),
+            first_reading: seed >> 4,
         }
     }
 
     pub(crate) fn now(self) -> Now {
-        let monotonic = nanos(self.origin.elapsed());
+        let monotonic = self.first_reading.saturating_add(nanos(self.started.elapsed()));
         // A wall clock before 1970 reads as 0; the core then derives timestamps from earlier ones.
         let wall = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
         Now {
@@ -33,4 +38,21 @@ impl Clock {
 
 fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn readings_of_two_processes_are_far_apart() {
+        let [first, second] = [1 << 60, u64::MAX].map(|seed| Clock::start(seed).now().monotonic);
+        let century = Duration::from_hours(100 * 365 * 24);
+        assert!(second.since(first) > century / 10);
+        assert_eq!(
+            second.after(century).since(second),
+            century,
+            "the clock must not overflow"
+        );
+    }
 }

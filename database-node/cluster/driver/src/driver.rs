@@ -69,7 +69,7 @@ impl<L: OrderedStore> Driver<L> {
         watch: impl StateObserver<S>,
         on_event: impl FnMut(Event) + Send + 'static,
     ) -> Result<Self, OpenError> {
-        let clock = Clock::start();
+        let clock = Clock::start(settings.seed);
         let now = clock.now();
         let tick = settings.timing.tick;
         let (applier, found) = Applier::open(state, settings.apply_version, watch)?;

@@ -63,6 +63,11 @@ impl Leadership {
         self.confirmed.get(&replica).copied()
     }
 
+    /// The latest confirmation by any replica.
+    pub(crate) fn last_confirmed(&self) -> Option<Instant> {
+        self.confirmed.values().max().copied()
+    }
+
     /// Records that a replica with a trusted clock promised not to vote for another candidate.
     pub(crate) fn promise(&mut self, replica: ReplicaId, at: Instant) {
         let promised = self.promised.entry(replica).or_default();
@@ -73,9 +78,9 @@ impl Leadership {
         self.promised.get(&replica).copied()
     }
 
+    /// An earlier time replaces a later one, because a restarted follower has a new clock.
     pub(crate) fn record_follower_time(&mut self, replica: ReplicaId, at: Instant) {
-        let latest = self.follower_times.entry(replica).or_default();
-        *latest = at.max(*latest);
+        self.follower_times.insert(replica, at);
     }
 
     pub(crate) fn follower_time(&self, replica: ReplicaId) -> Option<Instant> {

@@ -10,11 +10,34 @@ use crate::wire::raft::{Body, LeaseStamp, RaftMessage};
 
 impl<L: OrderedStore> Group<L> {
     /// The best staleness bound that this replica can serve without further messages.
-    pub(crate) fn staleness_bound(&self) -> Option<StalenessBound> {
+    pub(crate) fn staleness_bound(&self, now: Instant) -> Option<StalenessBound> {
+        let committed = self.committed();
+        let as_leader = self
+            .quorum_confirmed_at(now)
+            .map(|as_of| StalenessBound { as_of, committed });
         let reached = self
             .next_staleness_bound
-            .filter(|next| next.committed <= self.committed());
-        reached.or(self.staleness_bound)
+            .filter(|next| next.committed <= committed);
+        as_leader.or(reached).or(self.staleness_bound)
+    }
+
+    /// Keeps the staleness bound of a leadership that has ended. No later leader had committed anything when a quorum last
+    /// confirmed this one.
+    pub(super) fn retain_staleness_bound(&mut self, leadership: &Leadership) {
+        let (own, committed) = (self.replica(), self.committed());
+        let confirmed = |replica: ReplicaId| {
+            if replica == own {
+                leadership.last_confirmed()
+            } else {
+                leadership.confirmed(replica)
+            }
+        };
+        if committed >= leadership.first_index()
+            && let Some(Some(as_of)) = self.config.members.quorum_value(confirmed)
+        {
+            self.staleness_bound = Some(StalenessBound { as_of, committed });
+            self.next_staleness_bound = None;
+        }
     }
 
     /// Whether the leader made contact recently. `leader()` is not enough, because a learner never forgets its last
@@ -28,8 +51,9 @@ impl<L: OrderedStore> Group<L> {
 
     /// Records a staleness bound. The stamp echoes a local send time, so the bound holds however long the message took
     /// to arrive.
-    pub(super) fn record_staleness_bound(&mut self, stamp: LeaseStamp) {
-        let Some(as_of) = stamp.follower_sent_at else {
+    pub(super) fn record_staleness_bound(&mut self, stamp: LeaseStamp, now: Instant) {
+        // A time in the future is from the clock of this node's previous process.
+        let Some(as_of) = stamp.follower_sent_at.filter(|as_of| *as_of <= now) else {
             return;
         };
         let (local_commit, committed) = (self.committed(), stamp.committed);

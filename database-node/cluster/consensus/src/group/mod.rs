@@ -116,7 +116,7 @@ pub(crate) struct LeaderContact {
     pub(crate) at: Instant,
 }
 
-/// Bounds a replica's staleness: a leader with a valid lease had this commit index at or after `as_of` on the local
+/// Bounds a replica's staleness: this commit index covers every write that was committed before `as_of` on the local
 /// clock.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct StalenessBound {
@@ -488,7 +488,7 @@ impl<L: OrderedStore> Group<L> {
                     stamp,
                     at: now.monotonic,
                 });
-                self.record_staleness_bound(stamp);
+                self.record_staleness_bound(stamp, now.monotonic);
                 self.record_leader_contact();
             }
             if !is_from_leader
@@ -648,7 +648,9 @@ impl<L: OrderedStore> Group<L> {
         let raft = &self.raft.raft;
         let (state, term) = (raft.state, raft.term);
         if state != StateRole::Leader || self.halt.is_some() {
-            self.leadership = None;
+            if let Some(leadership) = self.leadership.take() {
+                self.retain_staleness_bound(&leadership);
+            }
             return;
         }
         if self

@@ -343,7 +343,8 @@ impl<L: OrderedStore> Node<L> {
 
     /// Whether this node has applied all meta entries that were committed before it started. Until then it participates
     /// only in the meta group, because its other replicas may be of an obsolete incarnation (decision 8, rule 14).
-    pub(super) fn is_meta_current(&self) -> bool {
+    #[must_use]
+    pub fn is_meta_current(&self) -> bool {
         self.reporting
             .startup_index()
             .is_some_and(|start| self.meta_applied() >= start)
@@ -451,22 +452,13 @@ impl<L: OrderedStore> Node<L> {
             Freshness::AtLeast(_) => Err(Refusal::IncarnationMismatch {
                 now: group.incarnation(),
             }),
-            Freshness::Within(allowed) if group.leadership().is_none() => {
+            Freshness::Within(allowed) => {
                 // The read must see the leader's commit index as of the bound, which determines its staleness.
-                let bound = group.staleness_bound();
+                let bound = group.staleness_bound(now.monotonic);
                 let behind = bound.map_or(Duration::MAX, |bound| now.monotonic.since(bound.as_of));
                 match bound {
                     Some(bound) if behind <= allowed => Ok((group.term(), bound.committed)),
                     _ => Err(Refusal::Stale { behind, allowed }),
-                }
-            }
-            Freshness::Within(allowed) => {
-                let since = group.quorum_confirmed_at(now.monotonic);
-                let behind = since.map_or(Duration::MAX, |since| now.monotonic.since(since));
-                if behind <= allowed {
-                    Ok((group.term(), group.committed()))
-                } else {
-                    Err(Refusal::Stale { behind, allowed })
                 }
             }
             _ => Ok((group.term(), group.committed())),

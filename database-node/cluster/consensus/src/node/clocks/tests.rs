@@ -188,3 +188,27 @@ proptest! {
         prop_assert!(simulate(ppm, 16, &near).ever_drifted);
     }
 }
+
+proptest! {
+    /// Also if the restart is quick, and a message of the previous process arrives late.
+    #[test]
+    fn restart_with_a_distant_origin_is_never_reported(
+        days in 1_u64..10_000,
+        is_earlier in any::<bool>(),
+        downtime in 0..20_000 * MS,
+        delay in 0..1_000 * MS,
+    ) {
+        let (old, distance) = (1_u64 << 60, days * 86_400_000 * MS);
+        let new = if is_earlier { old - distance } else { old + distance };
+        let mut clocks = Clocks::new(Instant::default(), &Timing::default());
+        let mut received = 0;
+        for round in 0..80 {
+            let sent = round * 300 * MS + if round < 10 { 0 } else { downtime };
+            received = sent + 2 * MS + if (9..11).contains(&round) { delay } else { 0 };
+            let origin = if round < 10 || round == 12 { old } else { new };
+            let [sent, peer_time, received] = [sent, origin + sent + MS, received].map(Instant::from_nanos);
+            prop_assert_eq!(clocks.record(PEER, Sample { sent, peer_time, received }), None);
+        }
+        prop_assert!(clocks.trusts(PEER, Instant::from_nanos(received)));
+    }
+}

@@ -82,6 +82,8 @@ struct Cluster {
     tokens: u64,
     /// The offset of all wall clocks, in milliseconds.
     wall_offset_ms: u64,
+    /// How many nanoseconds a host's monotonic clock is ahead of `now`.
+    clock_leads: BTreeMap<usize, u64>,
     /// When set, snapshot installation tasks are queued here instead of run.
     deferred_installs: Option<Vec<(usize, Task)>>,
 }
@@ -112,6 +114,7 @@ impl Cluster {
             lease_states: BTreeMap::new(),
             tokens: 0,
             wall_offset_ms: 0,
+            clock_leads: BTreeMap::new(),
             deferred_installs: None,
         };
         for host in 0..nodes {
@@ -150,6 +153,14 @@ impl Cluster {
         }
     }
 
+    fn now_on(&self, host: usize) -> Now {
+        let lead = self.clock_leads.get(&host).copied().unwrap_or_default();
+        Now {
+            monotonic: self.now.after(Duration::from_nanos(lead)),
+            ..self.now()
+        }
+    }
+
     fn start(&mut self, host: usize) {
         self.starts += 1;
         let settings = Settings {
@@ -166,7 +177,7 @@ impl Cluster {
                 ..Limits::default()
             },
         };
-        let now = self.now();
+        let now = self.now_on(host);
         let machine = &mut self.hosts[host];
         let (applier, found) = Applier::open(Arc::clone(&machine.state), settings.apply_version, ()).unwrap();
         let node = Node::open(settings, Arc::clone(&machine.log), found, now).unwrap();
@@ -220,7 +231,7 @@ impl Cluster {
 
     /// Feeds an input to a node, and runs all resulting local work to completion.
     fn step(&mut self, host: usize, input: Input) {
-        let now = self.now();
+        let now = self.now_on(host);
         let mut inputs = VecDeque::from([input]);
         while let Some(input) = inputs.pop_front() {
             let Host { log, process, .. } = &mut self.hosts[host];

@@ -22,8 +22,10 @@ const AT_LEAST: &str = "At-Least";
 /// The log position that a response reflects.
 const POSITION: HeaderName = HeaderName::from_static("position");
 
-/// The upper bound for `Max-Staleness`, and its default.
+/// The upper bound for `Max-Staleness`.
 const STALENESS_LIMIT: Duration = Duration::from_secs(24 * 60 * 60);
+/// The default. A quiescent replica's staleness grows for as long as nothing is written.
+const ANY_STALENESS: Duration = Duration::from_secs(u32::MAX as u64);
 
 /// Carries a response's log position from the handler to the middleware.
 #[derive(Debug, Clone, Default)]
@@ -80,7 +82,7 @@ pub(crate) fn from_headers(parts: &Parts) -> Result<Consistency, Problem> {
     match (is_local, seconds, at_least) {
         (false, None, None) if name.as_deref() == Some("quorum") => Ok(Consistency::Quorum),
         (false, None, None) => Ok(Consistency::Linearizable),
-        (true, None, None) => Ok(Consistency::Within(STALENESS_LIMIT)),
+        (true, None, None) => Ok(Consistency::Within(ANY_STALENESS)),
         (true, Some(seconds), None) => match Duration::try_from_secs_f64(seconds) {
             Ok(staleness) if staleness <= STALENESS_LIMIT => Ok(Consistency::Within(staleness)),
             _ => {
