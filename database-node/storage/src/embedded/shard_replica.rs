@@ -19,7 +19,7 @@ use crate::layout::{keys, records};
 use crate::machine::Scope;
 use crate::reads::declared::limit::{INLINE_BYTES, Limit};
 use crate::reads::reading;
-use crate::sharding::cross_shard::export::archive_backlog;
+use crate::sharding::cross_shard::export::{archive_backlog, is_archive_idle};
 use crate::sharding::cross_shard::{
     ArchiveRead, BlockPage, DocumentKey, Observation, ShardRead, ShardSnapshot, StoredKeys, loaded_blocks,
     observe,
@@ -142,6 +142,17 @@ impl<'d> ShardReplica<'d> {
     /// The timestamp up to which the shard's writes are archived, if later ones await the archiver. May block.
     pub fn archive_backlog(self) -> Result<Option<Timestamp>, Error> {
         archive_backlog(self.0.engine.store.as_ref(), self.monitor(), self.1)
+    }
+
+    /// Whether the shard has recorded `timeline` without a gap since `after`, and has no write that awaits the archiver. May block.
+    pub fn is_archive_idle(self, timeline: u64, after: Timestamp) -> Result<bool, Error> {
+        is_archive_idle(
+            self.0.engine.store.as_ref(),
+            self.monitor(),
+            self.1,
+            timeline,
+            after,
+        )
     }
 
     /// Reads a page of archived writes, once the replica is resolved far enough. The inner error says why writes are missing.

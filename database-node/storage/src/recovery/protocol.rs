@@ -35,6 +35,7 @@ requests! {
     "hold-export": HoldExport => (),
     "start-archive": StartArchive => Timestamp,
     "read-archive": ReadArchive => ArchivePage,
+    "find-idle": FindIdle => Vec<DatabaseId>,
     "trim-archive": TrimArchive => (),
     "stop-archive": StopArchive => (),
     "poll-deletions": PollDeletions => bool,
@@ -199,7 +200,7 @@ pub struct HoldExport {
 }
 
 /// Makes every segment record its writes. All writes after the returned timestamp are recorded. It is refused while another
-/// `owner` has trimmed within the last five minutes, and otherwise replaces the previous timeline.
+/// `owner` has trimmed or sent [`FindIdle`] within the last five minutes, and otherwise replaces the previous timeline.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct StartArchive {
     pub database: DatabaseId,
@@ -231,6 +232,25 @@ pub struct ReadArchive {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ArchivePage {
     pub next: Option<Vec<u8>>,
+}
+
+/// Returns the databases that have no acknowledged write after their cursor, without appending to any log or waking any shard.
+/// It promises nothing about later writes: one can still get a timestamp before `now`, so the next read starts at the same cursor.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct FindIdle {
+    pub owner: u64,
+    /// The time of an earlier [`Description`].
+    pub now: Timestamp,
+    pub cursors: Vec<ArchiveCursor>,
+}
+
+/// Where the next [`ReadArchive`] of a database starts.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct ArchiveCursor {
+    pub database: DatabaseId,
+    pub timeline: u64,
+    pub lineage: u64,
+    pub after: Timestamp,
 }
 
 /// Deletes the records up to and including `until`.

@@ -59,7 +59,7 @@ use crate::security::login_sessions::Sessions;
 use pubsub::{Subscribers, Undelivered};
 pub(crate) use queue::QueueHandler;
 use readiness::LaggingGroups;
-use recovery::{Deletions, ExportPart};
+use recovery::{Deletions, ExportPart, IdleOwner};
 pub(crate) use replicas::ReplicaContext;
 
 /// How many pages of archived writes a node builds at once, which bounds their memory.
@@ -81,6 +81,7 @@ pub(crate) struct ClusterNode {
     /// Held while the node writes a backup itself, to bound the memory for blocks.
     backup_lock: tokio::sync::Mutex<()>,
     archive_reads: Semaphore,
+    idle_owner: IdleOwner,
     deletions: Deletions,
     lagging: LaggingGroups,
     runtime: tokio::runtime::Handle,
@@ -124,6 +125,7 @@ impl ClusterNode {
             exports: SnapshotRegistry::new(),
             backup_lock: tokio::sync::Mutex::default(),
             archive_reads: Semaphore::new(MAX_ARCHIVE_READS),
+            idle_owner: IdleOwner::default(),
             deletions: Deletions::default(),
             lagging: LaggingGroups::default(),
             runtime: tokio::runtime::Handle::current(),

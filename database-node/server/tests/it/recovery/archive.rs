@@ -31,6 +31,40 @@ fn deleted_document_is_restored_beside_the_running_database() {
 }
 
 #[test]
+fn idle_databases_get_no_log_entries_and_stay_recoverable() {
+    let ((cluster, before), store) = (shop(3, 2), Store::directory());
+    let archiver = store.archive(&cluster.urls(), &[]);
+    let entries = || {
+        let nodes = cluster.nodes.iter();
+        Vec::from_iter(nodes.map(|node| node.metric("pliantdb_cluster_log_entries_total") as u64))
+    };
+    let three_rounds = || (entries(), [(); 3].map(|()| archiver.catch_up()), entries());
+    let (_, [.., idle], _) = wait_for(three_rounds, |(first, _, last)| first == last);
+
+    // Without trims, the shards' own record of their owner expires, so the nodes refuse another before it reaches a log.
+    let other = Store::directory();
+    let refuse_rival = || {
+        let (first, rival) = (entries(), other.spawn_archiver(&cluster.urls(), &[]));
+        let is_refused = |status: &Value| status["error"].to_string().contains("another destination");
+        wait_for(|| rival.status(), is_refused);
+        rival.terminate();
+        (first, entries())
+    };
+    wait_for(refuse_rival, |(first, last)| first == last);
+
+    let after = fill(cluster.http(), "shop", 0..4);
+    let written = archiver.catch_up();
+    archiver.terminate();
+    assert_eq!(store.restored_at(&cluster, idle), before);
+    assert_eq!(store.restored_at(&cluster, written), after);
+
+    other
+        .spawn(&["archive", "--pull", &cluster.urls(), "--stop"], &[])
+        .succeeds();
+    other.archive(&cluster.urls(), &[]).terminate();
+}
+
+#[test]
 fn archive_follows_a_database_that_is_created_deleted_and_recreated() {
     let (cluster, store) = (start_cluster(1), Store::directory());
     let archiver = store.archive(&cluster.urls(), &[]);

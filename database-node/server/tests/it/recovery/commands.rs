@@ -99,6 +99,12 @@ impl Store {
 
     /// Returns when the present is recoverable.
     pub(super) fn archive(&self, urls: &str, options: &[&str]) -> Archiver {
+        let archiver = self.spawn_archiver(urls, options);
+        archiver.catch_up();
+        archiver
+    }
+
+    pub(super) fn spawn_archiver(&self, urls: &str, options: &[&str]) -> Archiver {
         let address = reserved_address();
         let listen = format!("--listen={address}");
         let process = self.spawn(
@@ -113,9 +119,7 @@ impl Store {
             ],
             options,
         );
-        let archiver = Archiver { process, address };
-        archiver.catch_up();
-        archiver
+        Archiver { process, address }
     }
 
     /// The files below a folder of a local location, the largest last.

@@ -24,7 +24,10 @@ use crate::store::{Batch, OrderedStore, Snapshot, StoreError};
 
 const KIND: &str = "archive header";
 /// Another owner can take over this long after the last trim.
-const OWNER_TIMEOUT_MS: u64 = 5 * 60 * 1000;
+pub const OWNER_TIMEOUT_MS: u64 = 5 * 60 * 1000;
+/// Why another owner cannot take over earlier.
+pub const OWNED_ELSEWHERE: &str = "the database is being archived to another destination; stop that archiver, and then run \
+     `pliant-node archive --stop` or wait five minutes";
 
 /// The part of the `bytes` of a range that falls to an overlapping segment.
 fn share(bytes: u64, of: &Range<Subslot>, to: Segment, slots: SlotCount) -> u64 {
@@ -260,11 +263,7 @@ impl Archive {
             header.owner != owner && time.millis() < header.active_at.millis() + OWNER_TIMEOUT_MS
         };
         if self.headers.values().any(is_taken) {
-            return ShardOutcome::Refused(
-                "the database is being archived to another destination; stop that archiver, and then run \
-                 `pliant-node archive --stop` or wait five minutes"
-                    .to_owned(),
-            );
+            return ShardOutcome::Refused(OWNED_ELSEWHERE.to_owned());
         }
         for segment in segments.iter() {
             let is_own = self

@@ -1,5 +1,6 @@
 //! Appends one manifest per interval. Each round starts from the store's head, so the process can be killed at any point.
 
+use std::collections::BTreeSet;
 use std::mem;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -8,7 +9,7 @@ use pliantdb_core::shorten;
 
 use super::inventory::{Archive, BackupEntry, read_backups};
 use super::jobs::{self, Context};
-use super::manifest::{Chunk, FORMAT, Manifest};
+use super::manifest::{Chunk, Manifest, format_of};
 use super::planning::index::{Event, Index};
 use super::planning::ranges::Coverage;
 use super::status::Monitor;
@@ -19,13 +20,17 @@ use crate::encryption::backup_key::WrappedKey;
 use crate::layout::catalog::DatabaseId;
 use crate::recovery::backup::BackupTarget;
 use crate::recovery::backup::checksum::Hasher;
-use crate::recovery::protocol::{self, Describe, Description, PollDeletions, Transport};
+use crate::recovery::protocol::{
+    self, ArchiveCursor, Describe, Description, FindIdle, PollDeletions, Transport,
+};
 use crate::recovery::{Object, RecoveryError};
 
 const STORE: &str = "the backup location";
 const MIN_BACKOFF: Duration = Duration::from_millis(50);
 const DELETION_POLL_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_ROUND_TIMEOUT: Duration = Duration::from_secs(15);
+/// Keeps a request within the size that nodes accept.
+const MAX_CURSORS: usize = 4096;
 
 #[derive(Debug, Clone, Copy)]
 pub struct Settings {
@@ -203,7 +208,7 @@ impl Archiver {
         let is_starting = index.timelines().any(|timeline| {
             previous
                 .timeline(timeline.id)
-                .is_none_or(|before| before.from == before.until && timeline.until > before.until)
+                .is_none_or(|before| before.is_empty() && timeline.until > before.until)
         });
         Ok(if is_starting {
             Next::Now
@@ -237,13 +242,14 @@ impl Archiver {
         draft.apply(events.iter().filter(|event| is_loss(event)));
         // The first manifest only settles the owner.
         if let Some(archive) = stored {
+            let idle = self.extend_idle(&mut draft.index, description);
             let coverage = Coverage {
                 cluster: &archive.cluster,
                 index: &draft.index,
                 backups: &self.backups,
             };
             self.workers
-                .schedule(jobs::due(&archive.head.index, coverage, description));
+                .schedule(jobs::due(&archive.head.index, coverage, description, &idle));
             self.workers
                 .run_until(Instant::now() + settings.round_timeout(), |workers| {
                     workers.is_idle(Lane::Normal)
@@ -254,6 +260,47 @@ impl Archiver {
             events.extend(results);
         }
         (draft, events)
+    }
+
+    /// Extends the timelines of the databases without new writes, and returns those databases.
+    fn extend_idle(&self, index: &mut Index, description: &Description) -> BTreeSet<DatabaseId> {
+        let cursors = Vec::from_iter(index.databases.iter().filter_map(|database| {
+            let timeline = database.open_timeline().filter(|timeline| !timeline.is_empty())?;
+            Some(ArchiveCursor {
+                database: database.id,
+                timeline: timeline.id,
+                lineage: timeline.lineage,
+                after: timeline.until,
+            })
+        }));
+        let mut idle = BTreeSet::new();
+        for cursors in cursors.chunks(MAX_CURSORS) {
+            let request = FindIdle {
+                owner: index.owner,
+                now: description.now,
+                cursors: cursors.to_vec(),
+            };
+            let call = || {
+                protocol::call(
+                    &*self.context.transport,
+                    Some(description.node.as_str()),
+                    &request,
+                    &[],
+                )
+            };
+            // Nodes of earlier releases do not know the request. The reads report any other failure.
+            if let Ok((found, _)) = self.monitor.waiting_for("the cluster", call) {
+                idle.extend(found);
+            }
+        }
+        for cursor in cursors.iter().filter(|cursor| idle.contains(&cursor.database)) {
+            index.apply(&Event::Idle {
+                timeline: cursor.timeline,
+                after: cursor.after,
+                until: description.now,
+            });
+        }
+        idle
     }
 
     fn cluster(&mut self) -> Result<String, RecoveryError> {
@@ -308,7 +355,7 @@ fn append(
         _ => store.put(at, bytes),
     };
     let manifest = Manifest {
-        format: FORMAT,
+        format: format_of(&index),
         number: stored.map_or(0, |archive| archive.next),
         index,
         accounts: put_if_changed(stored.map(|archive| &archive.head.accounts), accounts)?,

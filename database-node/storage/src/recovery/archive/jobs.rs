@@ -1,5 +1,6 @@
 //! The archiver's work on one database. A job only uploads; its event takes effect when a manifest records it.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use super::planning::index::{Event, Index, OwnBase};
 use super::planning::ranges::Coverage;
 use super::store::{Store, to_json};
 use crate::encryption::backup_key::WrappedKey;
+use crate::layout::catalog::DatabaseId;
 use crate::recovery::backup::BackupTarget;
 use crate::recovery::protocol::{
     CallError, DatabaseDescription, Description, ReadArchive, StartArchive, Transport, TrimArchive,
@@ -63,8 +65,13 @@ pub(super) enum Task {
     },
 }
 
-/// The jobs that the next manifest's index, `draft`, calls for.
-pub(super) fn due(head: &Index, draft: Coverage<'_>, description: &Description) -> Vec<Job> {
+/// The jobs that the next manifest's index, `draft`, calls for. The `idle` databases need no read.
+pub(super) fn due(
+    head: &Index,
+    draft: Coverage<'_>,
+    description: &Description,
+    idle: &BTreeSet<DatabaseId>,
+) -> Vec<Job> {
     let mut jobs = Vec::new();
     for listed in &description.databases {
         let Some(database) = draft.index.database(listed.entry.id) else {
@@ -78,17 +85,19 @@ pub(super) fn due(head: &Index, draft: Coverage<'_>, description: &Description) 
             });
             continue;
         };
-        let stored = head.timeline(timeline.id).map(|stored| stored.until);
-        if timeline.until < description.now {
+        let stored = head.timeline(timeline.id);
+        if timeline.until < description.now && !idle.contains(&listed.entry.id) {
             add(Task::Read {
                 timeline: timeline.id,
-                stored,
+                stored: stored.map(|stored| stored.until),
                 after: timeline.until,
                 until: description.now,
             });
         }
         // A base is wasted unless the nodes record, and a prune deletes it unless the head has its timeline.
-        if stored.is_some_and(|until| until > timeline.from) && draft.bases(database, timeline).is_empty() {
+        if stored.is_some_and(|stored| stored.end() > timeline.from)
+            && draft.bases(database, timeline).is_empty()
+        {
             add(Task::Base {
                 id: timeline.base_id(),
             });

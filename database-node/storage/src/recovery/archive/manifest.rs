@@ -11,8 +11,17 @@ use crate::encryption::backup_key::WrappedKey;
 use crate::recovery::backup::checksum::Hasher;
 use crate::recovery::{Object, RecoveryError};
 
-/// The format that this build writes, and the newest that it reads.
-pub(super) const FORMAT: u32 = 1;
+/// The newest format that this build reads. Format 2 adds the idle periods of timelines.
+pub(super) const FORMAT: u32 = 2;
+
+/// The oldest format that can hold an index. A release that ignored idle periods would take an earlier time for the latest.
+pub(super) fn format_of(index: &Index) -> u32 {
+    if index.timelines().any(|timeline| timeline.idle_until.is_some()) {
+        FORMAT
+    } else {
+        1
+    }
+}
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Manifest {

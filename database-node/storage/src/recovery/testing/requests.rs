@@ -8,8 +8,8 @@ use crate::layout::block::{self, Write, WriteKind};
 use crate::layout::catalog::DatabaseId;
 use crate::recovery::protocol::{
     self, ArchivePage, BeginRestore, CallError, DatabaseDescription, Describe, Description, Export,
-    ExportPage, FinishRestore, HoldExport, Load, Location, OpenExport, ReadArchive, ReadExport, Request,
-    RestoreAccounts, RestoreState, StartArchive, StopArchive, TrimArchive,
+    ExportPage, FindIdle, FinishRestore, HoldExport, Load, Location, OpenExport, ReadArchive, ReadExport,
+    Request, RestoreAccounts, RestoreState, StartArchive, StopArchive, TrimArchive,
 };
 use crate::recovery::sealing::{self, BackupKey};
 use crate::store::Change;
@@ -119,6 +119,7 @@ impl State {
             }),
             StartArchive::NAME => update(body, |request: StartArchive, _| self.start_archive(&request)),
             ReadArchive::NAME => read(body, |request: ReadArchive| self.read_archive(&request)),
+            FindIdle::NAME => update(body, |request: FindIdle, _| Ok(self.find_idle(request))),
             TrimArchive::NAME => update(body, |request: TrimArchive, _| {
                 let recording = self.database(request.database)?.recording.as_mut();
                 if let Some(recording) = recording.filter(|recording| recording.timeline == request.timeline)
@@ -270,6 +271,19 @@ impl State {
             .push(&mut list);
         }
         Ok((ArchivePage { next }, self.seal(request.key.as_ref(), &list)?))
+    }
+
+    fn find_idle(&mut self, mut request: FindIdle) -> Vec<DatabaseId> {
+        request.cursors.retain(|cursor| {
+            self.database(cursor.database).is_ok_and(|database| {
+                database.recording.as_ref().is_some_and(|recording| {
+                    (recording.timeline, database.lineage) == (cursor.timeline, cursor.lineage)
+                        && recording.horizon <= cursor.after
+                        && recording.writes.is_empty()
+                })
+            })
+        });
+        request.cursors.iter().map(|cursor| cursor.database).collect()
     }
 
     fn begin_restore(&mut self, request: BeginRestore) -> Result<RestoreState, CallError> {

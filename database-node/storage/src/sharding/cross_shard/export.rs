@@ -280,6 +280,29 @@ pub(crate) fn archive_backlog(
     Ok(horizons.into_iter().min())
 }
 
+/// Whether the shard has recorded a timeline without a gap since `after`, and has no write that awaits the archiver.
+pub(crate) fn is_archive_idle(
+    store: &impl OrderedStore,
+    monitor: &Monitor,
+    extent: Extent,
+    timeline: u64,
+    after: Timestamp,
+) -> Result<bool, Error> {
+    if archive_backlog(store, monitor, extent)?.is_some() {
+        return Ok(false);
+    }
+    // Checked last, because a gap or a trim also empties the backlog.
+    let snapshot = current(store, monitor)?;
+    let segments = SegmentMap::read(&snapshot, extent).map_err(StorageError::from)?;
+    for segment in segments.iter() {
+        let gap = Header::find_gap(&snapshot, (extent.database.id, segment), timeline, after);
+        if gap.map_err(StorageError::from)?.is_some() {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
 /// The number of the first block that each segment lacks.
 pub(crate) fn loaded_blocks(
     store: &impl OrderedStore,

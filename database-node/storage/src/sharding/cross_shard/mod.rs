@@ -36,6 +36,7 @@ pub use merge::{Merged, merge, share};
 pub use crate::engine::monitor::{Monitor, Status};
 pub use crate::layout::partitioner::Partitioner;
 pub use crate::machine::recovery::RecoveryOperation;
+pub use crate::machine::recovery::archive::{OWNED_ELSEWHERE, OWNER_TIMEOUT_MS};
 pub use crate::machine::repack::{
     RECORD_COST_BYTES, RepackOperation, RepackProgress, STEP_BYTES, SegmentStatus,
 };

@@ -28,7 +28,7 @@ const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// A shard without a leader must not delay the next check of the others.
 const ABANDON_TIMEOUT: Duration = Duration::from_secs(2);
 /// A read moves the shard's clock to its end, which would expire keys early if that were far ahead.
-const MAX_CLOCK_LEAD_MS: u64 = 1000;
+pub(super) const MAX_CLOCK_LEAD_MS: u64 = 1000;
 /// How far a shard's clock may be ahead of a node's. The writes of this period count as archived before they are.
 pub(super) const MAX_SHARD_LEAD_MS: u64 = 5000;
 /// How many databases stop recording at once.
@@ -89,6 +89,7 @@ impl ClusterNode {
             max_bytes,
         } = request;
         let source = self.source(database).await?;
+        self.check_idle_owner(owner).await?;
         let spaces = self.cluster_space().await?;
         let max_bytes = max_bytes.min(backlog_limit(&source, &spaces)?);
         let start = |slots| RecoveryOperation::StartArchive {
@@ -189,6 +190,7 @@ impl ClusterNode {
             }
             results.extend(join_all(stopping).await);
         }
+        self.release_idle_owner().await?;
         results.into_iter().try_for_each(|result| result.map(drop))
     }
 

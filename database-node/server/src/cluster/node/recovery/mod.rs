@@ -1,6 +1,7 @@
 //! Serves the requests of [`pliantdb_storage::internal::recovery::protocol`]. The receiving node coordinates, and calls the replicas.
 //!
-//! - `description`: the databases and accounts; `export`: snapshots for backups; `archive`: recorded writes
+//! - `description`: the databases and accounts; `export`: snapshots for backups; `archive`: recorded writes;
+//!   `idle`: the databases that have none
 //! - `restore`: loading a hidden database, and publishing it; `deletion`: waiting for the archive before a deletion
 //! - `keys`: the backup key; `space`: the nodes' free space; `error`: which failures a client retries
 //! - `local_backup`: the node as its own client
@@ -12,6 +13,7 @@ mod deletion;
 mod description;
 mod error;
 mod export;
+mod idle;
 mod keys;
 mod local_backup;
 mod restore;
@@ -37,6 +39,7 @@ use crate::cluster::router::{Catalog, moved, shard_of};
 pub(super) use deletion::Deletions;
 use error::{Handled, RequestError};
 pub(super) use export::ExportPart;
+pub(super) use idle::IdleOwner;
 
 /// A request that a node serves for its peers and for itself.
 trait NodeCall: Rpc + Send + 'static {
@@ -76,6 +79,7 @@ impl ClusterNode {
             HoldExport(request, _) => self.hold_export(request).await.map(without_payload),
             StartArchive(request, _) => self.start_archive(request).await.map(without_payload),
             ReadArchive(request, _) => self.read_archive(request).await,
+            FindIdle(request, _) => self.find_idle(request).await.map(without_payload),
             TrimArchive(request, _) => self.trim_archive(request).await.map(without_payload),
             StopArchive(_, _) => self.stop_archive().await.map(without_payload),
             PollDeletions(request, _) => Handled::Ok(without_payload(self.deletions.poll(request))),
@@ -107,6 +111,8 @@ impl ClusterNode {
             .or_else(|| self.handle_as::<rpc::ReadExportPart>(bytes))
             .or_else(|| self.handle_as::<rpc::HoldExportPart>(bytes))
             .or_else(|| self.handle_as::<rpc::ReadArchivePart>(bytes))
+            .or_else(|| self.handle_as::<rpc::CheckIdleShards>(bytes))
+            .or_else(|| self.handle_as::<rpc::GetIdleOwner>(bytes))
             .or_else(|| self.handle_as::<rpc::FenceWrites>(bytes))
             .or_else(|| self.handle_as::<rpc::ReadBacklog>(bytes))
             .or_else(|| self.handle_as::<rpc::LoadedBlocks>(bytes))

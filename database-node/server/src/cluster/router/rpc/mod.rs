@@ -26,7 +26,7 @@ use serde_bytes::ByteBuf;
 use crate::execution::queue_protocol::{QueueRequest, QueueResponse};
 use crate::execution::work::{RequestOptions, Served, Work};
 use crate::security::login_sessions::SharedSession;
-pub(crate) use recovery::{ArchiveState, FreeSpace, OpenedPart, SealedPage};
+pub(crate) use recovery::{ArchiveState, FreeSpace, OpenedPart, SealedPage, ShardCursor};
 
 const VERSION: u8 = 1;
 
@@ -119,6 +119,10 @@ rpcs! {
     40, Control: FenceWrites { first: GroupId, is_fenced: bool } -> [40] ArchiveState;
     /// Gets the timestamp up to which a shard's writes are archived, if later ones are not.
     41, Bulk: ReadBacklog { group: GroupId, slots: Range<Subslot> } -> [41] Option<Timestamp>;
+    /// Returns for each shard whether the node's replica has applied its whole log, and has recorded no write after the cursor.
+    50, Bulk: CheckIdleShards { owner: u64, now: Timestamp, shards: Vec<ShardCursor> } -> [50] Vec<bool>;
+    /// Gets the archive for which the node has recently found an idle shard, or makes the node forget it.
+    51, Control: GetIdleOwner { release: bool } -> [51] Option<u64>;
 }
 
 /// The tags of failures.

@@ -1,5 +1,9 @@
-//! The responses to the requests of exports, the archive and restores. Their field order is the encoding.
+//! The values in the requests and responses of exports, the archive and restores. Their field order is the encoding.
 
+use std::ops::Range;
+
+use pliantdb_cluster::Incarnation;
+use pliantdb_core::{GroupId, Subslot, Timestamp};
 use pliantdb_storage::internal::recovery::SegmentLayout;
 use pliantdb_storage::internal::shard::Bounds;
 use serde::{Deserialize, Serialize};
@@ -44,4 +48,14 @@ pub(crate) struct ArchiveState {
     pub(crate) is_recorded: bool,
     /// Whether a working archiver has yet to store a base.
     pub(crate) lacks_base: bool,
+}
+
+/// Where the archiver's next read of a shard starts.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ShardCursor {
+    pub(crate) group: GroupId,
+    pub(crate) incarnation: Incarnation,
+    pub(crate) slots: Range<Subslot>,
+    pub(crate) timeline: u64,
+    pub(crate) after: Timestamp,
 }

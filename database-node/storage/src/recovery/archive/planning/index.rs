@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! no open timeline ── Started ──▶ open ── Lost, forced failover, new master key, deletion ──▶ closed
-//!                                 ╰─ Read, Based
+//!                                 ╰─ Read, Idle, Based
 //! ```
 //! An event applies only to the state that its job started from. Duplicate and outdated events therefore have no effect.
 
@@ -64,6 +64,9 @@ pub(crate) struct Timeline {
     pub master_key: Option<String>,
     pub from: Timestamp,
     pub until: Timestamp,
+    /// A time after `until` at which the database had acknowledged no further write.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub idle_until: Option<Timestamp>,
     pub is_open: bool,
     pub base: Option<OwnBase>,
 }
@@ -93,6 +96,11 @@ pub(crate) enum Event {
         at: Timestamp,
     },
     Read(Chunk),
+    Idle {
+        timeline: u64,
+        after: Timestamp,
+        until: Timestamp,
+    },
     Based {
         lineage: u64,
         base: OwnBase,
@@ -130,16 +138,31 @@ impl Database {
     fn close(&mut self) -> Option<Timestamp> {
         let timeline = self.timelines.last_mut().filter(|timeline| timeline.is_open)?;
         timeline.is_open = false;
-        let until = timeline.until;
+        let end = timeline.end();
         // Otherwise a node that cannot record would grow the index in every interval.
-        if timeline.from == until {
+        if timeline.is_empty() {
             self.timelines.pop();
         }
-        Some(until)
+        Some(end)
     }
 }
 
 impl Timeline {
+    /// The end of its recoverable range.
+    pub(crate) fn end(&self) -> Timestamp {
+        self.idle_until.unwrap_or(self.until)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.from == self.end()
+    }
+
+    /// Moves the position at which the next read starts.
+    pub(crate) fn advance(&mut self, until: Timestamp) {
+        self.until = self.until.max(until);
+        self.idle_until.take_if(|idle_until| *idle_until <= until);
+    }
+
     /// The id of a base that starts now. It changes when a prune drops the earlier base, so the two never share objects.
     pub(crate) fn base_id(&self) -> String {
         format!("{:016x}-{:016x}", self.id, self.from.bits())
@@ -244,6 +267,11 @@ impl Index {
                 at,
             } => self.start(*timeline, *lineage, *at).is_some(),
             Event::Read(chunk) => self.extend(chunk).is_some(),
+            Event::Idle {
+                timeline,
+                after,
+                until,
+            } => self.extend_idle(*timeline, *after, *until).is_some(),
             Event::Based { lineage, base } => self.add_base(*lineage, base),
             Event::Lost {
                 timeline,
@@ -284,6 +312,7 @@ impl Index {
             master_key,
             from,
             until: from,
+            idle_until: None,
             is_open: true,
             base: None,
         });
@@ -291,14 +320,21 @@ impl Index {
     }
 
     fn extend(&mut self, chunk: &Chunk) -> Option<()> {
-        if chunk.until > self.at {
+        self.extensible(chunk.timeline, chunk.after, chunk.until)?
+            .advance(chunk.until);
+        Some(())
+    }
+
+    fn extend_idle(&mut self, id: u64, after: Timestamp, until: Timestamp) -> Option<()> {
+        let timeline = self.extensible(id, after, until)?;
+        (until > timeline.end()).then(|| timeline.idle_until = Some(until))
+    }
+
+    fn extensible(&mut self, id: u64, after: Timestamp, until: Timestamp) -> Option<&mut Timeline> {
+        if until > self.at {
             return None;
         }
-        let timeline = self
-            .timelines_mut()
-            .find(|known| known.continues_at(chunk.timeline, chunk.after))?;
-        timeline.until = chunk.until;
-        Some(())
+        self.timelines_mut().find(|known| known.continues_at(id, after))
     }
 
     fn add_base(&mut self, lineage: u64, base: &OwnBase) -> bool {

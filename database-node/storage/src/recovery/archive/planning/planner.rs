@@ -2,8 +2,6 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use pliantdb_core::Timestamp;
-
 use super::index::Index;
 use super::ranges::{BaseSource, Replay};
 use crate::recovery::archive::Time;
@@ -76,16 +74,25 @@ pub(crate) fn writes(
     head: &Manifest,
     replays: &[Replay<'_>],
 ) -> Result<HashMap<u64, Vec<Sealed>>, RecoveryError> {
-    let end = |index: &Index, replay: &Replay<'_>| {
-        index
-            .timeline(replay.timeline)
-            .map_or(Timestamp::ZERO, |timeline| timeline.until)
+    let has_begun = |index: &Index| {
+        replays.iter().any(|replay| {
+            let timeline = index.timeline(replay.timeline);
+            timeline.is_some_and(|timeline| timeline.until > replay.base_at)
+        })
     };
-    let has_begun = |index: &Index| replays.iter().any(|replay| end(index, replay) > replay.base_at);
     let is_complete = |index: &Index| {
-        replays
-            .iter()
-            .all(|replay| end(index, replay) >= replay.time.cutoff())
+        replays.iter().all(|replay| {
+            // The write that ends an idle period can have a timestamp within it, and is then in one of the next manifests.
+            let is_settled = !index.is_prompt(replay.time, Time::of(index.at));
+            index.timeline(replay.timeline).is_some_and(|timeline| {
+                let end = if is_settled {
+                    timeline.end()
+                } else {
+                    timeline.until
+                };
+                end >= replay.time.cutoff()
+            })
+        })
     };
     let first = bisect(log, head.retained(), has_begun)?.start;
     let last = bisect(log, head.retained(), is_complete)?.end.min(head.number);

@@ -65,7 +65,7 @@ impl<'a> Coverage<'a> {
     pub(crate) fn of_database(self, database: &'a Database) -> Vec<Span> {
         let spans = database.timelines.iter().filter_map(|timeline| {
             let (oldest, _) = *self.bases(database, timeline).first()?;
-            Span::new(Time::after(oldest), Time::of(timeline.until))
+            Span::new(Time::after(oldest), Time::of(timeline.end()))
         });
         union(spans.collect())
     }
@@ -76,7 +76,7 @@ impl<'a> Coverage<'a> {
             let end = self.of_database(database).last().map(|span| span.until);
             database
                 .open_timeline()
-                .is_some_and(|open| end == Some(Time::of(open.until)))
+                .is_some_and(|open| end == Some(Time::of(open.end())))
         };
         let databases = self.index.databases.iter();
         databases.filter(is_current).map(|database| database.id).collect()
@@ -160,7 +160,7 @@ impl<'a> Coverage<'a> {
             .timelines
             .iter()
             .rev()
-            .filter(|timeline| time <= Time::of(timeline.until));
+            .filter(|timeline| time <= Time::of(timeline.end()));
         timelines.find_map(|timeline| {
             let (base_at, base) = self
                 .bases(database, timeline)
@@ -181,7 +181,7 @@ impl<'a> Coverage<'a> {
         let (mut index, end) = (self.index.clone(), Timestamp::at_millis(time.0));
         index.at = index.at.max(end);
         for timeline in index.timelines_mut().filter(|timeline| timeline.is_open) {
-            timeline.until = timeline.until.max(end);
+            timeline.advance(end);
         }
         let later = Coverage {
             cluster: self.cluster,

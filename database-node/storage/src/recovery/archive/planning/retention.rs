@@ -44,7 +44,7 @@ fn shorten(
     timeline: &Timeline,
     horizon: Time,
 ) -> Option<Timeline> {
-    let end = Time::of(timeline.until);
+    let end = Time::of(timeline.end());
     if !timeline.is_open && end < horizon && database.deleted.is_none_or(|at| Time::of(at) < horizon) {
         return None;
     }
@@ -54,7 +54,9 @@ fn shorten(
     let mut kept = timeline.clone();
     let bases = coverage.bases(database, timeline);
     if let Some((at, _)) = bases.into_iter().rfind(|(at, _)| Time::after(*at) <= limit) {
-        kept.from = at.min(timeline.until);
+        kept.from = at.min(timeline.end());
+        // The base has all earlier writes of a database that was idle.
+        kept.advance(kept.from);
         kept.base = timeline.base.clone().filter(|base| base.at >= kept.from);
     }
     Some(kept)

@@ -14,7 +14,7 @@ use crate::recovery::archive::store::Store;
 use crate::recovery::archive::workers::{Lane, Workers};
 use crate::recovery::archive::{Archiver, Inventory, Selector, Settings, Time};
 use crate::recovery::backup::{self, BackupTarget, Lock};
-use crate::recovery::protocol::{self, CallError, ReadArchive, Request, Transport};
+use crate::recovery::protocol::{self, CallError, Describe, FindIdle, ReadArchive, Request, Transport};
 use crate::recovery::testing::{Contents, MemoryCluster, memory_target, vault};
 use crate::recovery::{self, RecoveryError};
 
@@ -95,6 +95,14 @@ impl Fixture {
         }
         let last = self.cluster.remove("shop", &(version % 7).to_string());
         (Time::after(last), self.cluster.contents("shop").unwrap())
+    }
+
+    /// The present, without a write.
+    fn state(&self) -> State {
+        (
+            Time::after(self.cluster.now()),
+            self.cluster.contents("shop").unwrap(),
+        )
     }
 
     fn restore(&self, time: Time) -> Result<Contents, RecoveryError> {
@@ -227,6 +235,9 @@ fn hanging_databases_hold_back_only_the_range_of_the_cluster() {
         fixture.cluster.create(&format!("other{number}"));
     }
     let range = fixture.started().monitor().status().recoverable;
+    for number in 0..12 {
+        fixture.cluster.put(&format!("other{number}"), "first", "0");
+    }
     let holding = Arc::new(Holding {
         cluster: fixture.cluster.clone(),
         released: OnceLock::new(),
@@ -276,10 +287,86 @@ fn gap_starts_a_new_base_and_keeps_the_earlier_range() {
 }
 
 #[test]
+fn idle_database_stays_recoverable_without_reads_or_trims() {
+    let fixture = Fixture::new(Some(1));
+    let (mut archiver, mut states) = (fixture.started(), vec![fixture.write()]);
+    fixture.catch_up(&mut archiver);
+    fixture.cluster.intercept(|_, name| match name {
+        Describe::NAME | FindIdle::NAME => Ok(()),
+        _ => Err(CallError::Refused(format!("unexpected request {name}"))),
+    });
+    for _ in 0..3 {
+        fixture.cluster.state.lock().now_ms += 3_600_000;
+        states.push(fixture.state());
+        fixture.catch_up(&mut fixture.archiver());
+    }
+    fixture.assert_restores(&states);
+
+    // Like a node of an earlier release.
+    fixture.cluster.intercept(|_, name| match name {
+        FindIdle::NAME => Err(CallError::Unsupported(name.to_owned())),
+        _ => Ok(()),
+    });
+    states.extend([fixture.state(), fixture.write()]);
+    fixture.catch_up(&mut archiver);
+    fixture.assert_restores(&states);
+    assert_eq!(archiver.monitor().status().gaps, Some(0));
+}
+
+#[test]
+fn write_with_a_timestamp_in_an_idle_period_is_restored() {
+    let fixture = Fixture::new(None);
+    let mut archiver = fixture.started();
+    let before = fixture.state();
+    let slow_clock = fixture.cluster.state.lock().now_ms + 10;
+    fixture.cluster.state.lock().now_ms += 1_000;
+    fixture.catch_up(&mut archiver);
+
+    let clock = std::mem::replace(&mut fixture.cluster.state.lock().now_ms, slow_clock);
+    let late = fixture.write();
+    fixture.cluster.state.lock().now_ms = clock;
+    let after = fixture.state();
+    for _ in 0..3 {
+        fixture.catch_up(&mut archiver);
+        fixture.cluster.state.lock().now_ms += 3_600_000;
+    }
+    fixture.assert_restores(&[before, late, after]);
+}
+
+#[test]
+fn idle_database_does_not_hold_back_a_prune() {
+    let fixture = Fixture::new(None);
+    let (mut archiver, (expired, _)) = (fixture.started(), fixture.state());
+    fixture.catch_up(&mut archiver);
+    fixture.cluster.state.lock().now_ms += 3_600_000;
+    fixture.catch_up(&mut archiver);
+    recovery::backup_cluster(fixture.cluster.client(), &fixture.target, None, &|_, _| {}).unwrap();
+    let kept = fixture.state();
+    fixture.catch_up(&mut archiver);
+    backup::prune(&fixture.target, &[]).unwrap();
+    let index = Inventory::read(&fixture.target)
+        .unwrap()
+        .archives
+        .remove(0)
+        .head
+        .index;
+    assert!(Time::of(index.from) > expired && index.first_manifest > 0);
+    fixture.assert_refuses(expired, "is not recoverable");
+
+    let idle = fixture.state();
+    fixture.catch_up(&mut archiver);
+    let written = fixture.write();
+    fixture.catch_up(&mut archiver);
+    fixture.assert_restores(&[kept, idle, written]);
+    assert_eq!(archiver.monitor().status().gaps, Some(0));
+}
+
+#[test]
 fn deletion_during_a_read_is_no_gap() {
     let fixture = Fixture::new(None);
     let (mut archiver, before) = (fixture.started(), fixture.write());
     fixture.catch_up(&mut archiver);
+    fixture.write();
     fixture.cluster.intercept(|cluster, name| {
         if name == ReadArchive::NAME {
             cluster.delete("shop");

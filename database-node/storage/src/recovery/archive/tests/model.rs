@@ -1,6 +1,6 @@
 //! A cluster and its archive without data or I/O. Each object is named after the range of writes that it stands for.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use pliantdb_core::{DatabaseName, SlotCount, Timestamp};
@@ -184,6 +184,7 @@ impl Model {
                 ..self.coverage()
             },
             &self.cluster,
+            &BTreeSet::new(),
         );
         for job in jobs {
             let (lineage, at) = (job.database.lineage, self.advance(0));
