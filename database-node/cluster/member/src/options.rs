@@ -31,7 +31,7 @@ pub struct Options {
     pub listen: SocketAddr,
     /// The `host:port` that peers connect to. Defaults to `listen`.
     pub advertise: Option<String>,
-    /// Whether to bootstrap or join. Ignored if the directory already belongs to a cluster.
+    /// Whether to bootstrap or join. A node that already belongs to a cluster uses only the seeds, to find peers that have moved.
     pub startup: Startup,
     /// The source of the node's certificate.
     pub certificates: Certificates,

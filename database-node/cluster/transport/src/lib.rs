@@ -17,7 +17,7 @@
 //! - `hooks`: callbacks for incoming traffic
 //! - `connection`: outgoing and incoming connections, TLS, the handshake and close codes
 //! - `streams`: framing, queueing, sending and receiving envelopes, and request/response RPC
-//! - `seeds`: peer discovery for a joining node
+//! - `seeds`: peer discovery for a joining node; `discovery`: for a member whose peers have moved
 //! - [`socket`]: dual-stack sockets and canonical peer addresses
 //! - `options`, `shared`, `runtime`, `counters`
 
@@ -26,6 +26,7 @@
 mod certificates;
 mod connection;
 mod counters;
+mod discovery;
 mod hooks;
 mod join;
 mod network;

@@ -26,7 +26,7 @@ use crate::runtime::BatchingRuntime;
 use crate::shared::{Parts, Shared};
 use crate::streams::pool::Pool;
 use crate::streams::requests::{self, RequestError};
-use crate::{seeds, socket};
+use crate::{discovery, seeds, socket};
 
 /// The length of a connection ID, which is fully random.
 const CONNECTION_ID_LENGTH: usize = 12;
@@ -192,6 +192,13 @@ impl Network {
     pub async fn join(&self, token: u128, seeds: &[String], on_peers: impl FnMut(Vec<Peer>)) {
         let joined = seeds::join(&self.shared, token, seeds, on_peers);
         self.shared.stop.run_until_cancelled(joined).await;
+    }
+
+    /// Searches for unreachable members at the `host:port` of seed nodes, and at the addresses that other members know. Returns
+    /// once the network is closed.
+    pub async fn discover(&self, seeds: &[String]) {
+        let searching = discovery::run(&self.shared, seeds);
+        self.shared.stop.run_until_cancelled(searching).await;
     }
 
     /// Sends a request to another node, outside consensus, and waits up to `deadline` for the response.

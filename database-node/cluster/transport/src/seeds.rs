@@ -8,8 +8,7 @@ use pliantdb_cluster::NodeId;
 use pliantdb_cluster::wire::Peer;
 use tokio::task::JoinSet;
 
-use crate::connection::codes::CloseCode;
-use crate::connection::dialer::{connect, set_address};
+use crate::connection::dialer::{probe, set_address};
 use crate::connection::hello::Identity;
 use crate::connection::remote::Origin;
 use crate::shared::Shared;
@@ -36,7 +35,7 @@ pub(crate) async fn join(
         for attempt in 0_usize.. {
             let mut probes = JoinSet::new();
             for seed in seeds {
-                probes.spawn(probe(Arc::clone(shared), us, seed.clone(), attempt));
+                probes.spawn(probe_seed(Arc::clone(shared), us, seed.clone(), attempt));
             }
             // Report results as they arrive, without waiting for unreachable seeds.
             while let Some(result) = probes.join_next().await {
@@ -70,17 +69,14 @@ pub(crate) async fn join(
 }
 
 /// Connects to a seed and returns the nodes that it knows.
-async fn probe(
+async fn probe_seed(
     shared: Arc<Shared>,
     us: Identity,
     seed: String,
     attempt: usize,
 ) -> (String, Result<Vec<NodeId>, String>) {
-    let welcome = match connect(&shared, us, &seed, attempt).await {
-        Ok((connection, welcome)) => {
-            connection.close(CloseCode::Done.into(), b"seed probe complete");
-            welcome
-        }
+    let welcome = match probe(&shared, us, &seed, attempt).await {
+        Ok((_, welcome)) => welcome,
         Err(reason) => return (seed, Err(reason)),
     };
     let Some(node) = welcome.identity.and_then(|identity| identity.node()) else {

@@ -23,6 +23,7 @@ use crate::counters::AtomicCounters;
 use crate::hooks::{ForeignPeer, Hooks};
 use crate::join::JoinService;
 use crate::options::Options;
+use crate::socket::canonical;
 use crate::streams::outbox::Outbox;
 
 /// No lock in this struct is held during I/O.
@@ -171,11 +172,23 @@ impl Shared {
         }
     }
 
-    /// The addresses of the other nodes, for a joining node.
+    /// The address of an open connection to or from a peer.
+    pub(crate) fn current_address(&self, remote: &Remote) -> Option<String> {
+        let connection = remote.link.borrow().connection.clone();
+        let outgoing = connection.map(|connection| canonical(connection.remote_address()));
+        let address = outgoing.or_else(|| self.claims.source_of(remote.node))?;
+        Some(address.to_string())
+    }
+
+    /// The addresses of the other nodes, for a probe or a joining node.
     pub(crate) fn addresses(&self) -> Vec<(NodeId, String)> {
         let remotes = self.remotes();
-        let addresses = remotes.iter().take(MAX_ADDRESSES);
-        addresses.map(|remote| (remote.node, remote.address())).collect()
+        let recorded = remotes.iter().map(|remote| (remote.node, remote.address()));
+        let current = remotes.iter().filter_map(|remote| {
+            let address = self.current_address(remote)?;
+            (address != remote.address()).then_some((remote.node, address))
+        });
+        recorded.chain(current).take(MAX_ADDRESSES).collect()
     }
 
     pub(crate) fn joiner(&self, token: u128) -> Option<Arc<Outbox>> {

@@ -163,8 +163,8 @@ pub struct Inputs {
     #[serde(default, deserialize_with = "from_mapping")]
     pub node_attributes: Option<Vec<Attribute>>,
 
-    /// Seed nodes of the cluster to join; ignored once the node is a member [default: none, the node bootstraps a
-    /// cluster]
+    /// Seed nodes of the cluster to join. A member uses them to find nodes whose addresses have changed [default: none,
+    /// the node bootstraps a cluster]
     #[arg(long, env = "PLIANT_JOIN", value_name = "HOST:PORT,…", value_delimiter = ',')]
     pub join: Option<Vec<String>>,
 

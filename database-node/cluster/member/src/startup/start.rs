@@ -193,9 +193,12 @@ impl PendingMember {
                 issuer,
             )));
         }
-        if let (None, Startup::Join { seeds, .. }) = (identity, startup) {
-            tasks.push(tokio::spawn(join(client.clone(), join_nonce, seeds)));
-        }
+        let seeds = match startup {
+            Startup::Join { seeds, .. } => seeds,
+            Startup::Bootstrap { .. } => Vec::new(),
+        };
+        let join_token = identity.is_none().then_some(join_nonce);
+        tasks.push(tokio::spawn(find_peers(client.clone(), join_token, seeds)));
         Ok(Member {
             client,
             driver: Mutex::new(Some(driver)),
@@ -267,14 +270,18 @@ fn prepare_directory(
     Ok((directory, identity))
 }
 
-async fn join(client: MetaClient, token: u128, seeds: Vec<String>) {
+/// Joins the cluster if there is a token, and from then on searches for peers that have moved.
+async fn find_peers(client: MetaClient, join_token: Option<u128>, seeds: Vec<String>) {
     let MetaClient { handle, network } = client;
-    network
-        .join(token, &seeds, |peers| {
-            // If the node has stopped, its owner learns that from the handle.
-            let _ = handle.join(token, peers);
-        })
-        .await;
+    if let Some(token) = join_token {
+        network
+            .join(token, &seeds, |peers| {
+                // If the node has stopped, its owner learns that from the handle.
+                let _ = handle.join(token, peers);
+            })
+            .await;
+    }
+    network.discover(&seeds).await;
 }
 
 fn hooks(

@@ -1,5 +1,6 @@
 //! Outgoing connections, with reconnection and backoff.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -16,6 +17,7 @@ use crate::connection::hello::{Hello, Identity, MAX_WELCOME, Welcome};
 use crate::connection::remote::{Origin, Remote};
 use crate::connection::{address, tls};
 use crate::shared::Shared;
+use crate::socket::canonical;
 use crate::streams::outbox::Class;
 use crate::streams::reader::{self, CloseReason};
 use crate::streams::{framing, writer};
@@ -26,7 +28,7 @@ const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 /// A connection that lasts this long resets the backoff.
 const STABLE_AFTER: Duration = Duration::from_secs(2);
-/// The head start of a peer's advertised address over its source address.
+/// The head start of a peer's advertised address over its source address or a discovered one.
 const FALLBACK_DELAY: Duration = Duration::from_millis(250);
 
 /// Records a node's address, and starts a dialer if the node is new. Returns `false` if the address is too long.
@@ -115,16 +117,17 @@ impl Dialer {
 
     /// After a failed attempt, this also tries the source address of the peer's own connection, because a node dials from
     /// the socket on which it listens. Otherwise a node that missed an address change could not respond to the peer, and
-    /// might never receive the metadata with the new address. Both attempts authenticate the peer in the same way.
+    /// might never receive the metadata with the new address. An address from a probe takes the place of the source address.
+    /// Both attempts authenticate the peer in the same way.
     async fn connect(&mut self, us: Identity, address: &str) -> Result<Connected, String> {
         self.attempts = self.attempts.wrapping_add(1);
         let (node, is_retry) = (self.remote.node, !self.last_reason.is_empty());
-        let source = self
-            .shared
-            .claims
-            .source_of(node)
-            .map(|source| source.to_string());
-        let Some(source) = source.filter(|source| is_retry && source != address) else {
+        let discovered = self.remote.discovered.lock().take();
+        let other = discovered.or_else(|| self.shared.claims.source_of(node).filter(|_| is_retry));
+        let Some(other) = other
+            .map(|other| other.to_string())
+            .filter(|other| other != address)
+        else {
             return self.connect_to(us, address).await;
         };
         let mut failure = String::new();
@@ -135,12 +138,12 @@ impl Dialer {
         };
         let fallback = async {
             tokio::time::sleep(FALLBACK_DELAY).await;
-            self.connect_to(us, &source).await
+            self.connect_to(us, &other).await
         };
         let connected = tokio::select! {
             Ok(connected) = advertised => Some(connected),
             Ok(connected) = fallback => {
-                tracing::info!(%node, address, source, "connected to peer at its source address");
+                tracing::info!(%node, address, other, "connected to peer at another address than the recorded one");
                 Some(connected)
             }
             else => None,
@@ -278,8 +281,21 @@ fn verify_peer(node: NodeId, us: Identity, welcome: &Welcome) -> Result<Identity
     Ok(them)
 }
 
+/// Performs only the handshake with the node at `host:port`, and returns its socket address and its response.
+pub(crate) async fn probe(
+    shared: &Shared,
+    us: Identity,
+    address: &str,
+    attempt: usize,
+) -> Result<(SocketAddr, Welcome), String> {
+    let (connection, welcome) = connect(shared, us, address, attempt).await?;
+    let source = canonical(connection.remote_address());
+    connection.close(CloseCode::Done.into(), b"probe complete");
+    Ok((source, welcome))
+}
+
 /// Connects to `host:port` and performs the handshake. Each `attempt` prefers another of the host's IP addresses.
-pub(crate) async fn connect(
+async fn connect(
     shared: &Shared,
     us: Identity,
     address: &str,

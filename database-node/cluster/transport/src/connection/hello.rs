@@ -45,7 +45,8 @@ pub(crate) struct Welcome {
     pub(crate) identity: Option<Identity>,
     /// A random ID generated at process start.
     pub(crate) process: u64,
-    /// For a joining node: the addresses of the other nodes, since any of them may be the meta leader.
+    /// For a joining node: the addresses of the other nodes, since any of them may be the meta leader. A node can appear
+    /// twice: first with its recorded address, and then with the one that its connection uses.
     pub(crate) nodes: Vec<(NodeId, String)>,
     /// Whether the responder serves several requests on one stream. Older nodes neither send nor read this field.
     #[serde(deserialize_with = "false_if_absent")]

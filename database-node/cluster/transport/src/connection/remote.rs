@@ -1,5 +1,6 @@
 //! Per-peer state: the address, the send queue and the outgoing connection.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
@@ -15,7 +16,7 @@ use crate::streams::pool::LIMITS;
 /// Where an address comes from. A later variant overrides an earlier one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Origin {
-    /// The source of the peer's own connection.
+    /// The source of the peer's own connection, or where a probe has found the peer.
     Connection,
     Seed,
     Metadata,
@@ -27,12 +28,14 @@ pub(crate) struct Remote {
     pub(crate) link: watch::Sender<Link>,
     /// Requests a connection even though the outbox is empty.
     pub(crate) connect_requested: Notify,
-    /// Signals that the peer has connected to this node.
+    /// Signals that the peer has connected to this node, or has responded to a probe.
     pub(crate) peer_seen: Notify,
+    /// Where a probe has found the peer. It serves one connection attempt, because another node may get the address later.
+    pub(crate) discovered: Mutex<Option<SocketAddr>>,
     /// By pool.
     pub(crate) permits: [Arc<Semaphore>; LIMITS.len()],
     pub(crate) stop: CancellationToken,
-    /// Whether the peer is known only from its own connection. It changes under the lock of all peers.
+    /// Whether the peer is known only from its own connection or from a probe. It changes under the lock of all peers.
     pub(crate) is_provisional: AtomicBool,
     address: watch::Sender<String>,
 }
@@ -59,11 +62,18 @@ impl Remote {
             link: watch::Sender::new(Link::default()),
             connect_requested: Notify::new(),
             peer_seen: Notify::new(),
+            discovered: Mutex::default(),
             permits: LIMITS.map(|limit| Arc::new(Semaphore::new(limit as usize))),
             stop,
             is_provisional: AtomicBool::new(false),
             address: watch::Sender::new(address),
         }
+    }
+
+    /// Whether the last connection or connection attempt has failed.
+    pub(crate) fn is_unreachable(&self) -> bool {
+        let link = self.link.borrow();
+        link.connection.is_none() && !link.reason.is_empty()
     }
 
     pub(crate) fn address(&self) -> String {

@@ -4,6 +4,7 @@
 
 mod addresses;
 mod certificates;
+mod discovery;
 mod envelopes;
 mod join;
 mod raw_peer;

@@ -58,7 +58,7 @@ use crate::security::login_sessions::Sessions;
 
 use pubsub::{Subscribers, Undelivered};
 pub(crate) use queue::QueueHandler;
-use readiness::LaggingGroups;
+use readiness::CatchUp;
 use recovery::{Deletions, ExportPart, IdleOwner};
 pub(crate) use replicas::ReplicaContext;
 
@@ -83,7 +83,7 @@ pub(crate) struct ClusterNode {
     archive_reads: Semaphore,
     idle_owner: IdleOwner,
     deletions: Deletions,
-    lagging: LaggingGroups,
+    catch_up: CatchUp,
     runtime: tokio::runtime::Handle,
     /// Cancelled on close.
     stop: CancellationToken,
@@ -127,7 +127,7 @@ impl ClusterNode {
             archive_reads: Semaphore::new(MAX_ARCHIVE_READS),
             idle_owner: IdleOwner::default(),
             deletions: Deletions::default(),
-            lagging: LaggingGroups::default(),
+            catch_up: CatchUp::default(),
             runtime: tokio::runtime::Handle::current(),
             stop: CancellationToken::new(),
         });

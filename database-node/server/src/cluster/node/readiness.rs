@@ -1,15 +1,20 @@
-//! Tracks whether the local replicas have caught up since startup. The node serves requests meanwhile by forwarding
-//! them, but a rolling restart must wait until it has caught up.
+//! Tracks whether the node has caught up since startup.
+//!
+//! Until it has reached the meta leader, it takes part in no shard and cannot bound the staleness of its replicas, so it serves
+//! nothing. It then forwards requests while its replicas catch up, but a rolling restart must wait for those. A node that loses
+//! contact later stays ready, because it still serves local reads.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::iter;
+use pliantdb_cluster::Node;
 use pliantdb_cluster::routing::MAX_BACKOFF;
 use pliantdb_core::GroupId;
-use pliantdb_core::sync::{Mutex, MutexGuard};
+use pliantdb_core::sync::Mutex;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
@@ -18,24 +23,31 @@ use super::ClusterNode;
 /// How many databases fetch their read index concurrently.
 const MAX_CONCURRENT: usize = 64;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// After this long without progress, for example without a leader, the node reports ready anyway. Otherwise a
-/// leaderless cluster would have no ready nodes.
+const META_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// After this long without progress, the node reports ready anyway. Otherwise one shard without a leader would take the
+/// node out of service for all others.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The groups whose local replicas have not yet reached their leaders' positions at startup.
 #[derive(Default)]
-pub(super) struct LaggingGroups(Mutex<BTreeSet<GroupId>>);
-
-impl LaggingGroups {
-    fn groups(&self) -> MutexGuard<'_, BTreeSet<GroupId>> {
-        self.0.lock()
-    }
+pub(super) struct CatchUp {
+    is_meta_current: AtomicBool,
+    /// The groups whose local replicas have not yet reached their leaders' positions at startup.
+    lagging: Mutex<BTreeSet<GroupId>>,
 }
 
 impl ClusterNode {
-    /// Whether every replica assigned to this node exists and has caught up once since startup.
-    pub(crate) fn has_caught_up(&self) -> bool {
-        self.lagging.groups().is_empty()
+    /// Fails with the reason until every replica assigned to this node exists and has caught up once since startup.
+    pub(crate) fn check_caught_up(&self) -> Result<(), &'static str> {
+        if !self.catch_up.is_meta_current.load(Ordering::Relaxed) {
+            return Err(
+                "this node has not reached the meta leader since it started; start a majority of the nodes, and if their \
+                 addresses have changed, name one with --join",
+            );
+        }
+        if !self.catch_up.lagging.lock().is_empty() {
+            return Err("this node is still catching up with its databases' leaders after starting");
+        }
+        Ok(())
     }
 
     /// Starts tracking the replicas that are currently assigned to this node.
@@ -43,21 +55,34 @@ impl ClusterNode {
         let Ok(catalog) = self.catalog() else { return };
         let groups = catalog.meta.shards().map(|(group, ..)| group);
         let held: BTreeSet<_> = groups.filter(|group| self.holds(*group)).collect();
-        self.lagging.groups().clone_from(&held);
+        self.catch_up.lagging.lock().clone_from(&held);
         let cluster = Arc::clone(self);
-        tokio::spawn(async move {
+        let tracking = async move {
+            cluster.wait_until_meta_is_current().await;
             let catching_up =
                 iter(held).for_each_concurrent(MAX_CONCURRENT, |group| cluster.wait_until_caught_up(group));
             tokio::select! {
                 () = catching_up => {}
-                () = cluster.stop.cancelled() => {}
                 () = cluster.stalled() => {
-                    let databases = cluster.lagging.groups().len();
+                    let databases = cluster.catch_up.lagging.lock().len();
                     tracing::warn!(databases, "Lagging replicas are making no progress; reporting ready anyway");
                 }
             }
-            cluster.lagging.groups().clear();
-        });
+            cluster.catch_up.lagging.lock().clear();
+        };
+        tokio::spawn(self.stop.clone().run_until_cancelled_owned(tracking));
+    }
+
+    async fn wait_until_meta_is_current(&self) {
+        loop {
+            let handle = self.router.handle.clone();
+            match spawn_blocking(move || handle.inspect(Node::is_meta_current)).await {
+                Ok(Ok(true)) => return self.catch_up.is_meta_current.store(true, Ordering::Relaxed),
+                Ok(Ok(false)) => sleep(META_POLL_INTERVAL).await,
+                // The node has stopped.
+                _ => return,
+            }
+        }
     }
 
     /// Waits until the local replica has reached its leader's current read index.
@@ -68,7 +93,7 @@ impl ClusterNode {
         {
             sleep(MAX_BACKOFF).await;
         }
-        self.lagging.groups().remove(&id);
+        self.catch_up.lagging.lock().remove(&id);
     }
 
     /// Whether this node should have a usable replica. The target of a move has none until the throttled copy ends.
@@ -86,7 +111,7 @@ impl ClusterNode {
         let (mut last, mut since) = (None, Instant::now());
         while since.elapsed() < STALL_TIMEOUT {
             sleep(POLL_INTERVAL).await;
-            let (handle, lagging) = (self.router.handle.clone(), self.lagging.groups().clone());
+            let (handle, lagging) = (self.router.handle.clone(), self.catch_up.lagging.lock().clone());
             let inspect = move || {
                 handle.inspect(move |node| {
                     let replicas = node.replicas().into_iter();

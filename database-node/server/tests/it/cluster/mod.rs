@@ -1,6 +1,7 @@
 //! Multi-node cluster tests.
 
 mod abandoned_writes;
+mod addresses;
 mod administration;
 mod admission;
 mod backup;

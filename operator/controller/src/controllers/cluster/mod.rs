@@ -44,6 +44,7 @@ use self::roles::RolePlan;
 use self::status::StatusParts;
 use self::validate::{FieldError, ValidCluster, validate};
 use crate::metrics::Outcome;
+use crate::nodes::NodeReport;
 use crate::runtime::apply::check_owner;
 use crate::runtime::backoff::{ActiveBackoff, FailureKey};
 use crate::runtime::context::Context;
@@ -163,8 +164,10 @@ impl Reconciliation<'_> {
         // Orphaned pods can be stopped only through their new StatefulSet.
         let has_orphans = self.observed.sets.values().any(|set| set.is_being_recreated());
         // The running nodes may have the only copy of their key.
-        let holds_key =
-            self.observed.master_key.conflict.is_some() && self.observed.pods().any(pods::is_serving);
+        let is_member = |report: &NodeReport| matches!(report, NodeReport::Member(_));
+        let is_running =
+            self.observed.pods().any(pods::is_serving) || self.observed.nodes.values().any(is_member);
+        let holds_key = self.observed.master_key.conflict.is_some() && is_running;
         !has_orphans && !holds_key
     }
 

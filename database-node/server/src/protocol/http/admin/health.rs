@@ -28,14 +28,8 @@ pub(crate) async fn ready(State(app): State<Arc<App>>) -> Result<&'static str, P
     if let Some(Err(error)) = app.databases.cluster_node().map(|node| node.check_upgraded()) {
         return Err(not_ready(error.to_string()));
     }
-    if app
-        .databases
-        .cluster_node()
-        .is_some_and(|node| !node.has_caught_up())
-    {
-        return Err(not_ready(
-            "this node is still catching up with its databases' leaders after starting",
-        ));
+    if let Some(Err(reason)) = app.databases.cluster_node().map(|node| node.check_caught_up()) {
+        return Err(not_ready(reason));
     }
     if matches!(&app.databases, Databases::Remote(remote) if !remote.has_contact()) {
         return Err(not_ready(

@@ -59,7 +59,7 @@ pub(super) fn degraded(
         .or_else(|| unavailable_shards(observed))
         // These already describe the outage in more detail.
         .filter(|_| is_running && !matches!(failure, Some(("LeaderLost" | "DataLost", _))));
-    let redundancy = health::lost_quorum(observed)
+    let redundancy = health::lost_quorum(observed, now)
         .or_else(|| health::under_replicated_shards(plan::cluster_status(&observed.nodes)?))
         .filter(|_| is_running);
     let unready = readiness_timeout::overdue_pods(observed, now).filter(|_| is_running);

@@ -1,5 +1,6 @@
 //! Describes outages and lost redundancy that the pods' readiness does not show. Pure.
 
+use jiff::Timestamp;
 use pliantdb_core::admin::ClusterStatus;
 use pliantdb_core::admin::health::GroupHealth;
 
@@ -69,12 +70,14 @@ pub fn full_disks(observed: &Observed) -> Option<Finding> {
     })
 }
 
-/// Reports a missing meta leader, unless all nodes are still starting.
-pub fn lost_quorum(observed: &Observed) -> Option<Finding> {
+/// Reports a missing meta leader, unless all nodes are still starting. A node does not become ready without a meta leader.
+pub fn lost_quorum(observed: &Observed, now: Timestamp) -> Option<Finding> {
     let status = plan::cluster_status(&observed.nodes)?;
     let has_lost_volume = |name| matches!(observed.nodes.get(name), Some(NodeReport::Uninitialized { .. }));
-    let has_started =
-        observed.pods().any(pods::is_serving) || status.nodes.iter().any(|node| has_lost_volume(&node.name));
+    let has_waited = |since: Timestamp| now.duration_since(since).as_secs_f64() >= RESTART_SECONDS;
+    let has_started = observed.pods().any(pods::is_serving)
+        || observed.pods().filter_map(pods::unready_since).any(has_waited)
+        || status.nodes.iter().any(|node| has_lost_volume(&node.name));
     (!status.supervised && has_started).then(|| {
         let message = format!(
             "the meta group has no leader, because too many nodes are down or cannot reach each other. See \

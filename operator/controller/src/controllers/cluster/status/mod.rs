@@ -79,6 +79,7 @@ pub fn status(
             result,
             members.mode.as_ref(),
             parts.restore,
+            now,
         )),
         Some(progressing(cluster, observed, result, parts.rebalance)),
         Some(degraded(cluster, observed, result, now)),

@@ -1,5 +1,6 @@
 //! The `Ready` condition.
 
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use pliant_crds::{ConditionType, Mode, ModeStatus, PliantCluster, RestoreStatus};
@@ -17,6 +18,7 @@ pub(super) fn ready(
     result: &ReconcileResult,
     mode: Option<&ModeStatus>,
     restore: Option<&RestoreStatus>,
+    now: Timestamp,
 ) -> ConditionUpdate {
     let (desired, ready) = (cluster.spec.total_nodes(), ready_desired_nodes(cluster, observed));
     let type_ = ConditionType::Ready;
@@ -54,7 +56,7 @@ pub(super) fn ready(
     }
     if ready >= desired {
         if let Some((reason, message)) =
-            unavailable_shards(observed).or_else(|| health::lost_quorum(observed))
+            unavailable_shards(observed).or_else(|| health::lost_quorum(observed, now))
         {
             return ConditionUpdate {
                 type_,

@@ -163,6 +163,23 @@ fn unhealthy_shards_are_named_although_all_pods_are_ready() {
 }
 
 #[test]
+fn lost_quorum_is_reported_although_no_pod_becomes_ready() {
+    let mut nodes = plan::samples::quorum(&["shop-0", "shop-1", "shop-2"]);
+    nodes.supervised = false;
+    let mut observed = Observed {
+        nodes: plan::samples::reports(&nodes),
+        ..observed(false)
+    };
+    let pod = serde_json::from_value(samples::unready_pod(0, 0)).expect("a pod");
+    observed.sets.get_mut("shop").expect("a set").pods = vec![pod];
+    for (second, degraded) in [(30, "AsExpected"), (60, "QuorumLost")] {
+        let result = ReconcileResult::new(Activity::Idle);
+        let status = report(&samples::cluster(), &observed, &result, second);
+        assert_eq!(reason(&status, ConditionType::Degraded).1, degraded);
+    }
+}
+
+#[test]
 fn copied_forced_promotion_is_refused_even_while_paused() {
     let mut cluster = samples::cluster();
     let promotion = json!({"request": "r1", "node": "shop-1", "force": "AcceptSplitBrain"});
