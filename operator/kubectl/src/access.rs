@@ -122,11 +122,16 @@ impl Access {
         Ok(self.api::<Pod>().list(&labelled).await?.items)
     }
 
-    /// The name of a ready pod of a cluster.
+    /// The name of a ready pod of a cluster, or else of a running one: nodes that restart without a quorum stay unready.
     pub(crate) async fn ready_pod(&self, cluster: &str) -> Result<String, Failure> {
         self.cluster(cluster).await?;
         let pods = self.pods(cluster).await?;
         let ready = pods.iter().find(|pod| objects::is_ready(pod));
+        let is_running = |pod: &&Pod| {
+            let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
+            pod.metadata.deletion_timestamp.is_none() && phase == Some("Running")
+        };
+        let ready = ready.or_else(|| pods.iter().find(is_running));
         ready.map(ResourceExt::name_any).ok_or_else(|| {
             let message =
                 format!("no node of {cluster} is ready; for details, run: kubectl pliant status {cluster}");

@@ -69,7 +69,9 @@ impl<L: OrderedStore> Driver<L> {
         watch: impl StateObserver<S>,
         on_event: impl FnMut(Event) + Send + 'static,
     ) -> Result<Self, OpenError> {
-        let clock = Clock::start(settings.seed);
+        // Release 0.1.2 would take a distant reading for the present, so its origin stays while a rollback is possible.
+        let may_roll_back = settings.limits.max_apply_version <= pliantdb_core::MIN_APPLY_VERSION;
+        let clock = Clock::start(if may_roll_back { 0 } else { settings.seed });
         let now = clock.now();
         let tick = settings.timing.tick;
         let (applier, found) = Applier::open(state, settings.apply_version, watch)?;

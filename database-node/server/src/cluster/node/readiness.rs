@@ -52,8 +52,10 @@ impl ClusterNode {
 
     /// Starts tracking the replicas that are currently assigned to this node.
     pub(super) fn track_catch_up(self: &Arc<Self>) {
-        let Ok(catalog) = self.catalog() else { return };
-        let groups = catalog.meta.shards().map(|(group, ..)| group);
+        // A node whose meta replica is being replaced has no catalog, and must still become ready.
+        let catalog = self.catalog();
+        let shards = catalog.iter().flat_map(|catalog| catalog.meta.shards());
+        let groups = shards.map(|(group, ..)| group);
         let held: BTreeSet<_> = groups.filter(|group| self.holds(*group)).collect();
         self.catch_up.lagging.lock().clone_from(&held);
         let cluster = Arc::clone(self);

@@ -204,11 +204,11 @@ impl Archiver {
         if let Some(gap) = index.last_gap.as_ref().filter(|_| index.gaps > previous.gaps) {
             tracing::warn!(database = %gap.database, at = %gap.at, reason = %gap.reason, "The archive has a gap; taking a new base");
         }
-        // A timeline needs two more rounds before its base starts.
+        // A timeline needs two more rounds before its base starts, and one more when its idle period ends.
         let is_starting = index.timelines().any(|timeline| {
-            previous
-                .timeline(timeline.id)
-                .is_none_or(|before| before.is_empty() && timeline.until > before.until)
+            previous.timeline(timeline.id).is_none_or(|before| {
+                (before.is_empty() || before.idle_until.is_some()) && timeline.until > before.until
+            })
         });
         Ok(if is_starting {
             Next::Now

@@ -91,7 +91,8 @@ pub(super) fn due(
                 timeline: timeline.id,
                 stored: stored.map(|stored| stored.until),
                 after: timeline.until,
-                until: description.now,
+                // A chunk that reached back into the idle period would change the plan of a restore to a time within it.
+                until: timeline.idle_until.unwrap_or(description.now),
             });
         }
         // A base is wasted unless the nodes record, and a prune deletes it unless the head has its timeline.
