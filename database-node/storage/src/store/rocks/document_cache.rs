@@ -37,8 +37,8 @@ const PREFIX_BYTES: usize = 7;
 /// A point in the store's history.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Version {
-    batch: u64,
-    bulk_changes: u64,
+    pub(super) batch: u64,
+    pub(super) bulk_changes: u64,
 }
 
 struct Entry {
@@ -189,10 +189,14 @@ impl DocumentCache {
         result
     }
 
+    /// Whether no bulk change has begun since the snapshot noted its version, or was running then.
+    pub(super) fn is_current(&self, snapshot: Version) -> bool {
+        self.announced_bulk_changes.load(Ordering::Acquire) == snapshot.bulk_changes
+    }
+
     /// `None` if the snapshot must bypass the cache for this key.
     pub(super) fn bucket<'a>(&'a self, key: &'a [u8], snapshot: Version) -> Option<Bucket<'a>> {
-        let is_current = self.announced_bulk_changes.load(Ordering::Acquire) == snapshot.bulk_changes;
-        (is_current && is_document(key)).then(|| Bucket {
+        (self.is_current(snapshot) && is_document(key)).then(|| Bucket {
             cache: self,
             key,
             hash: xxh3_64(key),

@@ -10,8 +10,6 @@ use pliantdb_core::sync::Mutex;
 use rocksdb::{DB, DBRawIterator, ReadOptions};
 use self_cell::self_cell;
 
-use crate::store::StoreError;
-
 const CAPACITY: usize = 32;
 
 self_cell!(
@@ -46,13 +44,13 @@ impl IteratorPool {
 
     /// Runs `read` with an iterator over `snapshot` up to `end`. Every call must have the same `options`.
     /// `bulk_changes` must be counted after the snapshot was taken, and be `None` while one runs.
-    pub(super) fn read<T>(
+    pub(super) fn read<T, E>(
         &self,
         (snapshot, bulk_changes): (&rocksdb::Snapshot<'_>, Option<u64>),
         end: Vec<u8>,
         options: impl Fn() -> ReadOptions,
-        read: impl FnOnce(&mut DBRawIterator<'_>) -> Result<T, StoreError>,
-    ) -> Result<T, StoreError> {
+        read: impl FnOnce(&mut DBRawIterator<'_>) -> Result<T, E>,
+    ) -> Result<T, E> {
         let options = || {
             let mut options = options();
             options.set_iterate_upper_bound(end.as_slice());

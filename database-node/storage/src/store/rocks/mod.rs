@@ -1,9 +1,11 @@
 //! The RocksDB store.
 
 mod compaction_pacing;
+mod cursor;
 mod damage;
 mod document_cache;
 mod errors;
+mod gaps;
 mod ingestion;
 mod instance;
 mod iterator_pool;
@@ -65,6 +67,7 @@ pub struct RocksStore {
     cache: Cache,
     /// Every change to the database that can affect a document must invalidate it.
     documents: document_cache::DocumentCache,
+    gaps: Mutex<gaps::Gaps>,
     /// Exists during bulk inserts. It is locked after `written`.
     key_filter: Mutex<Option<key_filter::KeyFilter>>,
     /// Options for normal and for cache-only reads. They are reused, because creating them costs a tenth of a read.
@@ -271,6 +274,7 @@ impl RocksStore {
             memory,
             cache,
             documents: document_cache::DocumentCache::new(memory.document_cache()),
+            gaps: Mutex::default(),
             key_filter: Mutex::default(),
             read_options: ReadOptions::default(),
             cached_read_options,
@@ -321,6 +325,13 @@ impl RocksStore {
     #[must_use]
     pub fn torn(&self) -> &[TornLog] {
         &self.torn
+    }
+
+    /// Removes the keys of the batch that `write` applies from the caches. Calls must not overlap.
+    fn invalidate<T>(&self, batch: &Batch, write: impl FnOnce() -> T) -> T {
+        let number = self.documents.version().batch + 1;
+        self.gaps.lock().announce(batch, number);
+        self.documents.invalidate(batch, write)
     }
 
     /// Records that everything written so far is durable.
@@ -539,7 +550,7 @@ impl OrderedStore for RocksStore {
         let mut options = WriteOptions::default();
         if !self.kind.has_wal() {
             options.disable_wal(true);
-            let write = |db: &DB| self.documents.invalidate(batch, || db.write_opt(rocks, &options));
+            let write = |db: &DB| self.invalidate(batch, || db.write_opt(rocks, &options));
             self.instance().change(write)?;
             *written += 1;
             let number = *written;
@@ -562,8 +573,7 @@ impl OrderedStore for RocksStore {
         // RocksDB syncs the WAL before it makes a batch visible, so readers never see a write that a crash can undo.
         options.set_sync(durability == Durability::Synced);
         let logged = rocks.size_in_bytes() as u64;
-        self.documents
-            .invalidate(batch, || self.db().write_opt(rocks, &options))
+        self.invalidate(batch, || self.db().write_opt(rocks, &options))
             .map_err(store_error)?;
         self.wal_bytes.fetch_add(logged, Ordering::Relaxed);
         if self.kind.recycles_wal() {

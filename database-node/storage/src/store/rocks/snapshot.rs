@@ -1,20 +1,23 @@
-//! RocksDB snapshots and cursors.
+//! RocksDB snapshots.
 
 use std::cell::Cell;
 use std::sync::{Arc, OnceLock};
 
 use pliantdb_core::Order;
+use pliantdb_core::sync::Mutex;
 use rocksdb::perf::{PerfStatsLevel, set_perf_stats};
-use rocksdb::{DBRawIterator, ReadOptions, ReadTier};
+use rocksdb::{DBRawIterator, ErrorKind, ReadOptions, ReadTier};
 use self_cell::self_cell;
 
 use super::RocksStore;
+use super::cursor::{MAX_SKIPS, RocksCursor};
 use super::document_cache::{Bucket, DocumentCache, Version};
+use super::gaps::Gaps;
 use super::instance::Instance;
 use super::reclamation::ReaderGuard;
 use super::value_files::{Reader, ValueFiles, read_value};
 use crate::store::repair::ReadPrefix;
-use crate::store::{Cursor, Holds, KeyRange, OrderedStore, Snapshot, StoreError, key_prefixes};
+use crate::store::{Holds, KeyRange, OrderedStore, Snapshot, StoreError, key_prefixes};
 
 /// With more keys, a merged scan is faster, because it can stop at the end of a page.
 const FEW_KEYS: usize = 64;
@@ -31,7 +34,7 @@ fn disable_perf_counters() {
 
 /// A snapshot of a [`RocksStore`].
 pub struct RocksSnapshot<'a> {
-    instance: &'a Instance,
+    pub(super) instance: &'a Instance,
     /// Shared by all point reads.
     get_options: OnceLock<ReadOptions>,
     snapshot: rocksdb::Snapshot<'a>,
@@ -39,8 +42,9 @@ pub struct RocksSnapshot<'a> {
     tier: ReadTier,
     reader: ReaderGuard,
     documents: &'a DocumentCache,
+    gaps: &'a Mutex<Gaps>,
     version: Version,
-    files: Option<Reader<'a>>,
+    pub(super) files: Option<Reader<'a>>,
 }
 
 impl<'a> RocksSnapshot<'a> {
@@ -56,21 +60,23 @@ impl<'a> RocksSnapshot<'a> {
             tier,
             reader,
             documents: &store.documents,
+            gaps: &store.gaps,
             version,
             files,
         }
     }
 
-    fn cursor(
+    /// An iterator at the first key of `range` in `order`.
+    pub(super) fn iterator(
         &self,
         mut options: ReadOptions,
-        range: KeyRange,
+        range: &KeyRange,
         order: Order,
-    ) -> Result<RocksCursor<'_>, StoreError> {
+    ) -> DBRawIterator<'_> {
         // If the upper bound is below the start, RocksDB returns an empty scan and no error.
         options.set_total_order_seek(true);
-        if let Some(end) = range.end {
-            options.set_iterate_upper_bound(end);
+        if let Some(end) = &range.end {
+            options.set_iterate_upper_bound(end.as_slice());
         }
         if order == Order::Descending {
             options.set_iterate_lower_bound(range.start.as_slice());
@@ -81,22 +87,33 @@ impl<'a> RocksSnapshot<'a> {
             // Seeks to the last key below the upper bound.
             Order::Descending => iterator.seek_to_last(),
         }
-        let (instance, prefix) = (self.instance, ReadPrefix::of(&range.start));
         iterator
-            .status()
-            .map_err(|error| instance.read_error(prefix, error))?;
-        let mut cursor = RocksCursor {
-            instance,
-            prefix,
-            iterator,
-            order,
-            files: self.files.as_ref(),
-            resolved: None,
-        };
-        cursor.resolve().map(|()| cursor)
     }
 
-    fn options(&self) -> ReadOptions {
+    /// See [`Gaps::first_unknown`].
+    pub(super) fn first_unknown(&self, range: &KeyRange, order: Order) -> KeyRange {
+        if self.documents.is_current(self.version) {
+            self.gaps.lock().first_unknown(range, order, self.version)
+        } else {
+            range.clone()
+        }
+    }
+
+    /// Reports a range in which this snapshot has no key.
+    pub(super) fn report_gap(&self, range: KeyRange) {
+        if self.documents.is_current(self.version) {
+            self.gaps.lock().report(range, self.version);
+        }
+    }
+
+    /// The options of an iterator that stops at [`MAX_SKIPS`].
+    pub(super) fn stopping_options(&self) -> ReadOptions {
+        let mut options = self.options();
+        options.set_max_skippable_internal_keys(MAX_SKIPS);
+        options
+    }
+
+    pub(super) fn options(&self) -> ReadOptions {
         disable_perf_counters();
         let mut options = ReadOptions::default();
         options.set_read_tier(self.tier);
@@ -139,13 +156,11 @@ impl Snapshot for RocksSnapshot<'_> {
     }
 
     fn scan(&self, range: KeyRange, order: Order) -> Result<RocksCursor<'_>, StoreError> {
-        self.cursor(self.options(), range, order)
+        RocksCursor::open(self, range, order)
     }
 
     fn scan_bulk(&self, range: KeyRange) -> Result<RocksCursor<'_>, StoreError> {
-        let mut options = self.options();
-        options.fill_cache(false);
-        self.cursor(options, range, Order::Ascending)
+        RocksCursor::open_bulk(self, &range)
     }
 
     fn few_keys(&self, prefixes: &[Vec<u8>]) -> Result<Option<Vec<Vec<u8>>>, StoreError> {
@@ -161,31 +176,32 @@ impl Snapshot for RocksSnapshot<'_> {
             return Ok(prefixes.is_empty().then(Vec::new));
         };
         let options = || {
-            let mut options = self.options();
+            let mut options = self.stopping_options();
             options.set_prefix_same_as_start(true);
             options
         };
-        if self.tier == ReadTier::BlockCache {
+        let seek = |iterator: &mut DBRawIterator<'_>| seek_prefixes(iterator, prefixes);
+        let found = if self.tier == ReadTier::BlockCache {
             let state = (&self.snapshot, self.documents.settled_bulk_changes());
-            return self.instance.iterators.read(state, end, options, |iterator| {
-                seek_prefixes(self.instance, iterator, prefixes)
-            });
+            self.instance.iterators.read(state, end, options, seek)
+        } else {
+            let mut options = options();
+            options.set_iterate_upper_bound(end);
+            seek(&mut self.snapshot.raw_iterator_opt(options))
+        };
+        match found {
+            Ok(found) => Ok(found),
+            // A scan can jump over the deleted entries.
+            Err((_, error)) if error.kind() == ErrorKind::Incomplete => Ok(None),
+            Err((prefix, error)) => Err(self.instance.read_error(prefix, error)),
         }
-        let mut options = options();
-        options.set_iterate_upper_bound(end);
-        seek_prefixes(
-            self.instance,
-            &mut self.snapshot.raw_iterator_opt(options),
-            prefixes,
-        )
     }
 }
 
 fn seek_prefixes(
-    instance: &Instance,
     iterator: &mut DBRawIterator<'_>,
     prefixes: &[Vec<u8>],
-) -> Result<Option<Vec<Vec<u8>>>, StoreError> {
+) -> Result<Option<Vec<Vec<u8>>>, (ReadPrefix, rocksdb::Error)> {
     let mut found = Vec::new();
     for prefix in prefixes {
         if key_prefixes::entry_prefix(prefix) != Some(prefix) {
@@ -202,7 +218,7 @@ fn seek_prefixes(
         }
         iterator
             .status()
-            .map_err(|error| instance.read_error(ReadPrefix::of(prefix), error))?;
+            .map_err(|error| (ReadPrefix::of(prefix), error))?;
     }
     Ok(Some(found))
 }
@@ -247,52 +263,6 @@ impl Snapshot for KeptRocksSnapshot {
 
     fn few_keys(&self, prefixes: &[Vec<u8>]) -> Result<Option<Vec<Vec<u8>>>, StoreError> {
         self.0.borrow_dependent().few_keys(prefixes)
-    }
-}
-
-/// A position in a [`RocksSnapshot`].
-pub struct RocksCursor<'a> {
-    instance: &'a Instance,
-    prefix: ReadPrefix,
-    iterator: DBRawIterator<'a>,
-    order: Order,
-    files: Option<&'a Reader<'a>>,
-    /// The current value, if it is in a file of its own.
-    resolved: Option<Vec<u8>>,
-}
-
-impl RocksCursor<'_> {
-    fn resolve(&mut self) -> Result<(), StoreError> {
-        if let Some(files) = self.files {
-            self.resolved = self
-                .iterator
-                .item()
-                .map_or(Ok(None), |(key, stored)| files.resolve(key, stored))?;
-        }
-        Ok(())
-    }
-}
-
-impl Cursor for RocksCursor<'_> {
-    fn entry(&self) -> Option<(&[u8], &[u8])> {
-        let (key, stored) = self.iterator.item()?;
-        Some((key, self.resolved.as_deref().unwrap_or(stored)))
-    }
-
-    fn advance(&mut self) -> Result<(), StoreError> {
-        // Both do nothing past the end.
-        match self.order {
-            Order::Ascending => self.iterator.next(),
-            Order::Descending => self.iterator.prev(),
-        }
-        // A failed iterator is also invalid, so check its status.
-        if self.iterator.valid() {
-            self.resolve()
-        } else {
-            self.iterator
-                .status()
-                .map_err(|error| self.instance.read_error(self.prefix, error))
-        }
     }
 }
 

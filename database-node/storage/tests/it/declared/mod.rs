@@ -10,6 +10,7 @@ mod migration_constraints;
 mod migration_losses;
 mod migration_references;
 mod migrations;
+mod queues;
 mod references;
 mod shard_by;
 
