@@ -100,8 +100,8 @@ pub use definition::schema::{
 pub use definition::view::{Emit, Map, Reduce, ReduceFn, View, ViewDefinition, ViewId, ViewPolicy};
 pub use error::{Error, Refusal};
 pub use machine::command::{
-    APPLY_VERSION, Command, DocumentAction, DocumentChange, Emitted, IndexedDocument, MIN_APPLY_VERSION,
-    Operation, Precondition, SCAN_CHECKS, ViewEntry, WriteAction,
+    APPLY_VERSION, BuildCheckpoint, BuildPosition, Command, DocumentAction, DocumentChange, Emitted,
+    IndexedDocument, MIN_APPLY_VERSION, Operation, Precondition, SCAN_CHECKS, ViewEntry, WriteAction,
 };
 pub use machine::group_id::GroupId;
 pub use machine::outcome::{ChangeOutcome, Outcome, Rejection};

@@ -6,6 +6,7 @@ pub use crate::embedded::shard_replica::ShardReplica;
 pub use crate::encryption::secret_key::SecretKey;
 pub use crate::engine::broker::Broker;
 pub use crate::engine::proposer::{Done, Proposer};
+pub use crate::engine::views::BUILD_TURN;
 pub use crate::engine::writer::QUEUE_CAPACITY;
 pub use crate::engine::writes::{generate_document_id, into_response};
 pub use crate::layout::accounts::SharedAccounts;

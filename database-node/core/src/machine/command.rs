@@ -1,11 +1,13 @@
 //! Commands: self-contained state changes that can be logged, replicated and applied on any node.
 
+use std::ops::Range;
+
 use serde::{Deserialize, Serialize};
 
 use crate::access::AccountsChange;
 use crate::{
     Body, CollectionName, DatabaseName, DocumentId, KeyAction, KeyName, NamespaceName, RequestId, Revision,
-    SchemaName, SlotCount, Timestamp, ViewDefinition, ViewId,
+    SchemaName, SlotCount, Subslot, Timestamp, ViewDefinition, ViewId,
 };
 
 /// The version of the rules by which this build applies commands.
@@ -24,7 +26,8 @@ use crate::{
 /// promise timestamps to readers. Version 7 adds `shardBy` and `maxShards`. Version 8 ingests snapshots, and suspends a move
 /// when its permit closes. Version 9 extends declared schemas, as by relations in expressions and indexes on expressions.
 /// Version 10 adds backups and restores by shard, and the archive of writes. Version 11 adds packed segments, repacks, and
-/// shard boundaries within a slot, and a request record names its subslot. Version 12 makes write endpoints serializable.
+/// shard boundaries within a slot, and a request record names its subslot. Version 12 makes write endpoints serializable,
+/// checkpoints view builds, and accepts writes while a unique view is built.
 pub const APPLY_VERSION: u16 = 12;
 
 /// The lowest apply version at which a cluster serves clients. Below it, nodes only replicate and apply their logs, until
@@ -156,6 +159,15 @@ pub enum Operation {
     },
     /// Changes users, roles or API keys.
     ChangeAccounts(AccountsChange),
+    /// Records how far a view's build has come, so that any replica can resume it. From apply version 12.
+    CheckpointView {
+        /// The database.
+        database: DatabaseName,
+        /// The view.
+        view: ViewId,
+        /// One for each segment in which the build has advanced.
+        checkpoints: Vec<BuildCheckpoint>,
+    },
 }
 
 impl Operation {
@@ -214,6 +226,7 @@ impl Operation {
             | Self::Transact { database, .. }
             | Self::BuildView { database, .. }
             | Self::FailView { database, .. }
+            | Self::CheckpointView { database, .. }
             | Self::ChangeKey { database, .. }
             | Self::ExpireKeys { database, .. }
             | Self::TrimChanges { database, .. }
@@ -238,6 +251,7 @@ impl Operation {
             Self::ChangeKey { key, action, .. } => size_of_key_change(key, action),
             Self::ExpireKeys { keys, .. } => keys.len() * 32,
             Self::FailView { reason, .. } => reason.len(),
+            Self::CheckpointView { checkpoints, .. } => checkpoints.len() * 64,
             Self::TrimChanges { .. } | Self::ForgetRequests { .. } => 8,
             Self::Once { write, .. } => write.size() + write.outcome_size(),
             Self::ChangeAccounts(change) => change.size(),
@@ -407,6 +421,29 @@ pub struct IndexedDocument {
     pub revision: Revision,
     /// The entries.
     pub entries: Vec<ViewEntry>,
+}
+
+/// The progress of a view's build in one segment.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BuildCheckpoint {
+    /// The segment's subslots.
+    pub slots: Range<Subslot>,
+    /// The view has the entries of all documents up to here.
+    pub position: BuildPosition,
+    /// The number of documents that the build has processed.
+    pub documents: u64,
+}
+
+/// A position among a collection's documents, in ID order.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum BuildPosition {
+    /// Before the first document.
+    #[default]
+    Start,
+    /// Directly after this ID.
+    After(DocumentId),
+    /// After the last document.
+    End,
 }
 
 /// A condition on a document's current state. If it does not hold, the write is rejected and changes nothing.

@@ -98,8 +98,8 @@ pub enum Rejection {
         /// The document that already has the key.
         existing: DocumentId,
     },
-    /// A view is still being built, so it cannot serve a query or check uniqueness yet. Retry when it is ready. The
-    /// embedded database waits automatically.
+    /// A view is still being built, so a query or a write must wait for it. Retry when it is ready. The embedded database
+    /// waits automatically.
     #[error("the view {view} of the collection {collection:?} is being built; retry when it is ready")]
     ViewBuilding {
         /// The collection.

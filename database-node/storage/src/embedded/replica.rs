@@ -92,7 +92,7 @@ impl Database {
         recount::complete_counts(&self.engine, self.entry()?, keep_running)
     }
 
-    /// Whether a view whose code this process has is waiting to be built. If so, call [`Database::run_maintenance`] on
+    /// Whether a view whose code this process has is waiting to be built. If so, call [`Database::build_views`] on
     /// the group's leader soon.
     ///
     /// # Errors
@@ -111,22 +111,25 @@ impl Database {
             .is_ok_and(|state| state.metadata.declared_builds().next().is_some())
     }
 
-    /// Proposes pending maintenance: entries for views that are being built, and the removal of expired values, changes
-    /// older than `retention` and expired request ids. Call it on the group's leader every few seconds. View builds
-    /// stop early when `keep_running` returns `false`.
+    /// Continues the builds of views for about the time `turn`, or until `keep_running` returns `false`. Call it on the group's
+    /// leader. Returns whether another call would continue them at once.
+    #[must_use]
+    pub fn build_views(&self, turn: Duration, keep_running: &dyn Fn() -> bool) -> bool {
+        self.entry().is_ok()
+            && !self.engine.monitor.status().is_loading
+            && self.engine.views().build_views(turn, keep_running)
+    }
+
+    /// Proposes the removal of expired values, changes older than `retention` and expired request ids. Call it on the group's
+    /// leader every few seconds.
     ///
     /// # Errors
     /// The error of the first failed proposal. The next call does the remaining work.
-    pub fn run_maintenance(
-        &self,
-        retention: Duration,
-        keep_running: &dyn Fn() -> bool,
-    ) -> Result<(), StorageError> {
+    pub fn run_maintenance(&self, retention: Duration) -> Result<(), StorageError> {
         self.entry()?;
         if self.engine.monitor.status().is_loading {
             return Ok(());
         }
-        self.engine.views().build_views(keep_running);
         let state = self.engine.state(self.name());
         let state = state.map_err(|_| StorageError::UnknownDatabase(self.name().clone()))?;
         housekeeping::propose_due(&self.engine, self.name(), &state, retention)

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use pliantdb_core::sync::Mutex;
 use pliantdb_core::{DatabaseName, Operation, Order, Timestamp};
 
+use crate::engine::views::BUILD_TURN;
 use crate::engine::{Engine, recount};
 use crate::error::StorageError;
 use crate::layout::catalog::StoredDatabase;
@@ -91,12 +92,14 @@ fn run<S: OrderedStore>(
     let interval = EXPIRY_INTERVAL.min(trim_interval);
     let (mut expired, mut trimmed, mut purged) = (Instant::now(), Instant::now(), Instant::now());
     while keep_running() {
-        engine.views().build_views(&keep_running);
+        let can_continue = engine.views().build_views(BUILD_TURN, &keep_running);
         let is_busy = engine
             .databases()
             .iter()
             .any(|(_, state)| state.metadata.declared_builds().next().is_some());
-        match wakeups.recv_timeout(if is_busy {
+        match wakeups.recv_timeout(if can_continue {
+            Duration::ZERO
+        } else if is_busy {
             interval.min(BUILD_INTERVAL)
         } else {
             interval

@@ -84,6 +84,7 @@ impl<S: OrderedStore> Engine<S> {
         let id = id.filter(|_| !additions.is_preliminary());
         let operation =
             meter::limited(|| operation(name, &state, (&schematic, declared.as_deref()), request, id))??;
+        self.views().check_short_builds(&state, &operation)?;
         Ok((operation, additions))
     }
 

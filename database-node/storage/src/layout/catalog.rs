@@ -115,6 +115,12 @@ impl DatabaseMetadata {
         versions.flatten().collect()
     }
 
+    /// The views that are being built.
+    pub(crate) fn builds(&self) -> impl Iterator<Item = ViewId> {
+        let building = self.views.iter().filter(|view| view.state == ViewState::Building);
+        building.map(|view| view.id)
+    }
+
     /// The views of the Rust schema.
     pub(crate) fn rust_views(&self) -> impl Iterator<Item = &ViewRecord> {
         self.views.iter().filter(|view| !view.is_declared())

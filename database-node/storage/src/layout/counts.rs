@@ -26,6 +26,8 @@ use crate::store::{
 pub(crate) const VIEW: u32 = 0;
 const COUNTER: u8 = 0;
 const OFFSET: u8 = 1;
+/// The kind of the records of [`super::checkpoints`].
+pub(super) const CHECKPOINT: u8 = 2;
 
 /// Documents, and the bytes of their keys and values.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

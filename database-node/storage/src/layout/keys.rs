@@ -15,6 +15,7 @@
 //!   7 partials    view u32 | level u8 | first entry      reduced values of runs of entries; local, rebuildable
 //!   8 stale       view u32 | timestamp u64 | entry       entries that partials do not include yet; local
 //!                 0 u32 | kind u8 | collection 00        a counter of documents (`counts`); local
+//!                 0 u32 | 2 | view u32                   the checkpoint of a view's build (`checkpoints`); local
 //!   9 values      namespace 00 key                       the key-value store
 //!  10 expiries    milliseconds u64 | namespace 00 key    its expiry index
 //!  11 requests    request id (16 bytes)                  the outcome of a write, for deduplication; its subslot may follow

@@ -3,6 +3,7 @@
 pub(crate) mod accounts;
 pub mod block;
 pub(crate) mod catalog;
+pub(crate) mod checkpoints;
 pub(crate) mod counts;
 pub(crate) mod extent;
 pub(crate) mod inspect;

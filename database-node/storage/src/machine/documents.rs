@@ -115,10 +115,12 @@ impl<S: OrderedStore> Applier<'_, S> {
                 }
                 _ => &[],
             };
-            // The keys may conflict with a document that the build has not indexed yet.
+            // If a key belongs to a document that is not indexed yet, the build fails at that document.
             if view.definition.policy == ViewPolicy::Unique
                 && view.state == ViewState::Building
                 && !entries.is_empty()
+                && !super::replay_rules::claims_keys_during_builds(self.version)
+                && !self.is_resolving
             {
                 let (collection, view) = (collection.clone(), view.definition.name.clone());
                 return Err(Rejection::ViewBuilding { collection, view }.into());

@@ -290,6 +290,9 @@ pub(crate) struct Applier<'a, S> {
     max_version: u16,
     /// The apply version of the current command.
     version: u16,
+    /// Whether the command applies a committed intent. A leader with an outdated view of the cluster can give it a lower version
+    /// than the prepare had.
+    is_resolving: bool,
     pub(crate) pending: Pending<'a, S>,
     /// The catalog before the batch.
     shared: &'a Catalog,
@@ -320,6 +323,7 @@ impl<'a, S: OrderedStore> Applier<'a, S> {
             scope,
             max_version,
             version: OLDEST_VERSION,
+            is_resolving: false,
             pending: Pending::new(store),
             shared: catalog,
             changed: None,
@@ -388,6 +392,11 @@ impl<'a, S: OrderedStore> Applier<'a, S> {
                 view,
                 reason,
             } => self.fail_view(database, *view, reason.clone())?,
+            Operation::CheckpointView {
+                database,
+                view,
+                checkpoints,
+            } => self.checkpoint_view(database, *view, checkpoints)?,
             Operation::ChangeKey {
                 database,
                 namespace,

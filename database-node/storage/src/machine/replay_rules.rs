@@ -9,6 +9,7 @@ use pliantdb_query::CORRECTED_SCHEMA_VERSION;
 
 const COMPACT_RECORD_VERSION: u16 = 2;
 const SHARED_LOCKS_VERSION: u16 = 6;
+pub(crate) const ONLINE_BUILDS_VERSION: u16 = 12;
 
 /// Whether a request record omits a value that the request itself contains.
 pub(super) const fn compacts_request_records(version: u16) -> bool {
@@ -38,4 +39,9 @@ pub(super) const fn copies_schema_records(version: u16) -> bool {
 /// Whether a write is checked against a unique index whose build has failed.
 pub(super) const fn enforces_failed_indexes(version: u16) -> bool {
     version >= CORRECTED_SCHEMA_VERSION
+}
+
+/// Whether a write can claim keys of a unique view that is being built. Before, it is rejected.
+pub(super) const fn claims_keys_during_builds(version: u16) -> bool {
+    version >= ONLINE_BUILDS_VERSION
 }

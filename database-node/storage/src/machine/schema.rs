@@ -8,7 +8,7 @@ use crate::error::StorageError;
 use crate::layout::catalog::{DatabaseEntry, DatabaseMetadata, StoredDatabase, ViewRecord, ViewState};
 use crate::layout::segment::Descriptor;
 use crate::layout::segment_map::SegmentMap;
-use crate::layout::{keys, records};
+use crate::layout::{checkpoints, keys, records};
 use crate::machine::schema_records;
 use crate::store::OrderedStore;
 
@@ -219,7 +219,15 @@ impl<S: OrderedStore> Applier<'_, S> {
             self.scope.metadata_key(entry),
             records::encode_metadata(&metadata)?,
         );
-        let segments = self.database(name)?.segments.clone();
+        let before = self.database(name)?;
+        let segments = before.segments.clone();
+        let has_ended = |view: &ViewId| metadata.builds().all(|other| other != *view);
+        for view in before.metadata.builds().filter(has_ended) {
+            for segment in segments.iter() {
+                self.pending
+                    .delete_unread(checkpoints::key(entry.id, segment, view));
+            }
+        }
         self.catalog_mut()
             .insert(name.clone(), StoredDatabase::new(segments, metadata));
         Ok(())

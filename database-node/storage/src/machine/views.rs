@@ -4,7 +4,8 @@ use std::collections::HashMap;
 use std::iter::once;
 
 use pliantdb_core::{
-    DatabaseName, DocumentId, IndexedDocument, Rejection, Revision, Timestamp, ViewEntry, ViewId, ViewPolicy,
+    BuildCheckpoint, DatabaseName, DocumentId, IndexedDocument, Rejection, Revision, Timestamp, ViewEntry,
+    ViewId, ViewPolicy,
 };
 
 use super::{Applier, Pending};
@@ -15,7 +16,7 @@ use crate::layout::location::{self, EntryLocation};
 use crate::layout::partitioner::Partitioner;
 use crate::layout::segment::Segment;
 use crate::layout::segment_map::SegmentMap;
-use crate::layout::{keys, records};
+use crate::layout::{checkpoints, keys, records};
 use crate::store::key_prefixes::Space;
 use crate::store::{OrderedStore, PointReader, SequentialReader};
 
@@ -274,6 +275,27 @@ impl<S: OrderedStore> Applier<'_, S> {
                 view.state = ViewState::Ready;
                 view.previous.take()
             })?;
+        }
+        Ok(())
+    }
+
+    /// Ignores a checkpoint whose view is no longer being built, or whose segment has been repacked.
+    pub(super) fn checkpoint_view(
+        &mut self,
+        database: &DatabaseName,
+        id: ViewId,
+        reached: &[BuildCheckpoint],
+    ) -> Result<(), StorageError> {
+        let state = self.database(database)?;
+        if !state.metadata.builds().any(|view| view == id) {
+            return Ok(());
+        }
+        for checkpoint in reached {
+            let segment = state.segments.get(checkpoint.slots.start);
+            if let Some(segment) = segment.filter(|segment| segment.range() == checkpoint.slots) {
+                let key = checkpoints::key(state.entry.id, segment, id);
+                self.pending.put_unread(key, checkpoints::encode(checkpoint)?);
+            }
         }
         Ok(())
     }

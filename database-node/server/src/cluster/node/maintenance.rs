@@ -1,5 +1,5 @@
-//! Background maintenance of the local replicas. Every node refreshes views. The leader also builds views, upgrades
-//! schemas to a newer registered version and removes expired data.
+//! Background maintenance of the local replicas. Every node refreshes views. The leader also upgrades schemas to a newer
+//! registered version and removes expired data. It builds views on a second thread, where the databases take turns.
 
 use std::cell::Cell;
 use std::sync::{Arc, Weak};
@@ -7,6 +7,8 @@ use std::thread;
 use std::time::Duration;
 
 use pliantdb_core::GroupId;
+use pliantdb_storage::Database;
+use pliantdb_storage::internal::BUILD_TURN;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
@@ -14,8 +16,10 @@ use super::ClusterNode;
 use crate::cluster::admin::SCHEMAS;
 
 const INTERVAL: Duration = Duration::from_millis(500);
-/// Every this many rounds, all databases are maintained. Other rounds only visit those with views to build.
+/// Every this many rounds, all databases are maintained. Other rounds only visit those that are being repacked.
 const FULL_ROUND_EVERY: u32 = 4;
+/// The interval between rounds of builds, unless one can continue at once.
+const BUILD_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Bounds the wait for a proposal, so that one database does not starve the others. A later round retries.
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(1);
@@ -24,7 +28,7 @@ thread_local! {
     static IS_MAINTENANCE_THREAD: Cell<bool> = const { Cell::new(false) };
 }
 
-/// The current thread's timeout for proposals. Only the maintenance thread has one.
+/// The current thread's timeout for proposals. Only the maintenance threads have one.
 pub(super) fn proposal_timeout() -> Option<Duration> {
     IS_MAINTENANCE_THREAD.get().then_some(PROPOSAL_TIMEOUT)
 }
@@ -44,12 +48,46 @@ pub(super) async fn wait_bounded<T>(
     stop.run_until_cancelled(bounded).await.flatten()
 }
 
-/// Starts the maintenance thread, which exits when `cluster` is closed or dropped.
+/// Starts the maintenance threads, which exit when `cluster` is closed or dropped.
 pub(super) fn start(cluster: &Arc<ClusterNode>, retention: Duration) {
-    let cluster = Arc::downgrade(cluster);
+    let (maintained, building) = (Arc::downgrade(cluster), Arc::downgrade(cluster));
     let builder = thread::Builder::new().name("maintenance".to_owned());
-    if let Err(error) = builder.spawn(move || run(&cluster, retention)) {
-        tracing::error!(%error, "Failed to start the maintenance thread; views will not be built and data will not expire");
+    if let Err(error) = builder.spawn(move || run(&maintained, retention)) {
+        tracing::error!(%error, "Failed to start the maintenance thread; data will not expire");
+    }
+    let builder = thread::Builder::new().name("view-builds".to_owned());
+    if let Err(error) = builder.spawn(move || run_builds(&building)) {
+        tracing::error!(%error, "Failed to start the build thread; views will not be built");
+    }
+}
+
+fn run_builds(cluster: &Weak<ClusterNode>) {
+    let mut can_continue = false;
+    IS_MAINTENANCE_THREAD.set(true);
+    loop {
+        if !std::mem::take(&mut can_continue) {
+            thread::sleep(BUILD_INTERVAL);
+        }
+        let Some(cluster) = cluster.upgrade().filter(|cluster| !cluster.stop.is_cancelled()) else {
+            return;
+        };
+        if cluster.check_upgraded().is_err() {
+            continue;
+        }
+        for (group, database) in cluster.router.groups.local() {
+            let database = database.blocking();
+            // If leadership changes during a turn, the new leader resumes from the last checkpoint.
+            if (database.has_declared_builds() || database.has_views_to_build().unwrap_or(false))
+                && cluster.is_serving(group.id, database)
+                && cluster.leads(group.id)
+            {
+                let pacer = cluster.router.handle.pacer();
+                can_continue |= database.build_views(BUILD_TURN, &|| {
+                    pacer.pace();
+                    !cluster.stop.is_cancelled()
+                });
+            }
+        }
     }
 }
 
@@ -82,14 +120,7 @@ fn run(cluster: &Weak<ClusterNode>, retention: Duration) {
                 return;
             }
             let database = database.blocking();
-            let is_served = cluster
-                .catalog()
-                .is_ok_and(|catalog| catalog.map_of(group.id).is_some());
-            if !is_served
-                || database
-                    .shard()
-                    .is_some_and(|shard| shard.slots().is_empty() || shard.monitor().status().is_loading)
-            {
+            if !cluster.is_serving(group.id, database) {
                 continue;
             }
             let pacer = cluster.router.handle.pacer();
@@ -98,14 +129,11 @@ fn run(cluster: &Weak<ClusterNode>, retention: Duration) {
                 is_running()
             };
             // Check leadership per database, because the previous ones may have taken a while.
-            if (is_due || database.has_declared_builds() || database.has_views_to_build().unwrap_or(false))
-                && cluster.leads(group.id)
-            {
-                // If leadership changes midway, the new leader continues the work.
+            if is_due && cluster.leads(group.id) {
                 if can_upgrade && let Err(error) = cluster.schemas.upgrade(database) {
                     tracing::debug!(group = %group.id, %error, "Schema upgrade failed; retrying later");
                 }
-                if let Err(error) = database.run_maintenance(retention, &paced) {
+                if let Err(error) = database.run_maintenance(retention) {
                     tracing::debug!(group = %group.id, %error, "Database maintenance failed; retrying later");
                 }
             }
@@ -133,6 +161,15 @@ impl ClusterNode {
                 let mut nodes = meta.nodes().values();
                 nodes.all(|node| node.attributes.get(SCHEMAS) == own.as_ref())
             })
+    }
+
+    /// Whether a local replica is part of its database's shard map, and has its data.
+    fn is_serving(&self, group: GroupId, database: &Database) -> bool {
+        self.catalog()
+            .is_ok_and(|catalog| catalog.map_of(group).is_some())
+            && !database
+                .shard()
+                .is_some_and(|shard| shard.slots().is_empty() || shard.monitor().status().is_loading)
     }
 
     /// Whether this node leads a group, as far as it knows.

@@ -124,14 +124,17 @@ impl Replica<'_> {
                 database.prepare(&request, id, &retry).await
             };
             let (additions, outcome) = match prepared {
-                Ok((operation, additions)) => match self.propose(operation).await? {
-                    Err(building @ Rejection::ViewBuilding { .. }) if self.is_batched => {
-                        return Err(Failure::retryable(building.to_string()));
-                    }
-                    outcome => (additions, into_response(outcome.map_err(StorageError::from))),
-                },
+                Ok((operation, additions)) => {
+                    let outcome = self.propose(operation).await?;
+                    (additions, into_response(outcome.map_err(StorageError::from)))
+                }
                 Err(error) => (Additions::default(), Err(error)),
             };
+            if let Err(Error::Rejected(building @ Rejection::ViewBuilding { .. })) = &outcome
+                && self.is_batched
+            {
+                return Err(Failure::retryable(building.to_string()));
+            }
             if let Some(result) = retry.settle_write(&additions, outcome).await {
                 return Ok(result?);
             }

@@ -17,6 +17,7 @@ mod feed_cursors;
 mod forwarding;
 mod full_disk;
 pub(crate) mod guide;
+mod index_builds;
 mod leader_transfer;
 pub(crate) mod nodes;
 mod queue;

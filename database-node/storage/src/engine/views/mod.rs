@@ -15,8 +15,9 @@ mod update;
 
 use std::borrow::Cow;
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Instant;
 
 use pliantdb_core::sync::Mutex;
 use pliantdb_core::{
@@ -24,6 +25,7 @@ use pliantdb_core::{
     ViewPolicy, ViewSchema,
 };
 
+pub use self::build::BUILD_TURN;
 pub(crate) use self::deletion::delete_matching;
 use self::partials::MarkedFrom;
 pub(crate) use self::point_in_time::ViewsAt;
@@ -54,6 +56,11 @@ pub(crate) struct ViewRuntime {
     documents: AtomicU64,
     /// Whether the build has finished all segments, so that only the change of the view's state is left.
     is_built: AtomicBool,
+    eager_build: Mutex<build::EagerBuild>,
+    /// Locked after `up_to`.
+    lazy_build: Mutex<Option<build::LazyBuild>>,
+    /// Until when writes wait for the build of a unique view. The first write decides it.
+    writes_wait_until: OnceLock<Instant>,
     conversion: Mutex<conversion::ConversionCursor>,
 }
 
@@ -292,8 +299,9 @@ impl<S: OrderedStore> Views<'_, S> {
 
     /// Whether a database has an unfinished view that this process can build.
     pub(crate) fn has_views_to_build(&self, name: &DatabaseName) -> Result<bool, Error> {
-        let views = self.known_views(&self.engine.state(name)?);
-        Ok(views.iter().any(|view| view.record.state == ViewState::Building))
+        let state = self.engine.state(name)?;
+        let is_building = |view: &ResolvedView| view.record.state == ViewState::Building;
+        Ok(state.metadata.builds().next().is_some() && self.known_views(&state).iter().any(is_building))
     }
 
     /// The unfinished views of a database's declared schema.

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use pliantdb_core::{
     Body, Change, ChangeAction, Collection, DatabaseName, Emit, Freshness, Key, KeySelection, Map, Order,
@@ -173,7 +174,7 @@ fn engine(documents: u64) -> Arc<Engine<CountingStore>> {
         put(&engine, first..documents.min(first + 1000));
     }
     engine.define_schema::<Step>(&name()).unwrap();
-    engine.views().build_views(&|| true);
+    engine.views().build_views(Duration::MAX, &|| true);
     engine
 }
 

@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering;
 use pliantdb_core::{CollectionName, DatabaseName, Error, ViewName, ViewStatus};
 
 use super::{ViewRuntime, Views, store_result};
-use crate::layout::catalog::{StoredDatabase, ViewState};
-use crate::layout::{counts, keys};
+use crate::layout::catalog::{StoredDatabase, ViewRecord, ViewState};
+use crate::layout::{checkpoints, counts, keys};
 use crate::store::{OrderedStore, StoreError};
 
 impl<S: OrderedStore> Views<'_, S> {
@@ -28,35 +28,39 @@ impl<S: OrderedStore> Views<'_, S> {
         Ok(match &record.state {
             ViewState::Ready => ViewStatus::Ready,
             ViewState::Failed(reason) => ViewStatus::Failed(reason.clone()),
-            ViewState::Building => ViewStatus::Building {
-                documents: runtime.documents.load(Ordering::Relaxed),
-                slots_done: store_result(self.slots_done(&state, collection, &runtime))?,
-                slots: self.engine.scope.extent(state.entry).slot_count(),
-                serves_previous: record.previous.is_some(),
-            },
+            ViewState::Building => {
+                let (documents, total) = store_result(self.build_progress(&state, record, &runtime))?;
+                let slots = state.segments.extent().slot_count();
+                ViewStatus::Building {
+                    documents,
+                    // A segment interleaves its slots, so this is the processed share of the documents.
+                    slots_done: if runtime.is_built.load(Ordering::Acquire) {
+                        slots
+                    } else {
+                        (documents.min(total) * u64::from(slots) / total.max(1)) as u16
+                    },
+                    slots,
+                    serves_previous: record.previous.is_some(),
+                }
+            }
         })
     }
 
-    /// Expresses a build's progress in slots. A segment interleaves them, so this is the processed share of the documents.
-    fn slots_done(
+    /// The numbers of processed documents and of all documents. Only the leader knows more than the last checkpoints.
+    fn build_progress(
         &self,
         state: &StoredDatabase,
-        collection: &CollectionName,
+        view: &ViewRecord,
         runtime: &ViewRuntime,
-    ) -> Result<u16, StoreError> {
-        let slots = state.segments.extent().slot_count();
-        if runtime.is_built.load(Ordering::Acquire) {
-            return Ok(slots);
-        }
-        let (snapshot, mut total) = (self.engine.store.snapshot(), 0);
+    ) -> Result<(u64, u64), StoreError> {
+        let (snapshot, database) = (self.engine.store.snapshot(), state.entry.id);
+        let (mut done, mut total) = (0, 0);
         for segment in state.at(&snapshot)?.segments.iter() {
-            let tally = counts::read(
-                &snapshot,
-                &keys::collection(state.entry.id, segment, collection, 0),
-            )?;
-            total += tally.map_or(0, |tally| tally.documents.unsigned_abs());
+            let collection = keys::collection(database, segment, &view.definition.collection, 0);
+            total += counts::read(&snapshot, &collection)?.map_or(0, |tally| tally.documents.unsigned_abs());
+            done += checkpoints::read(&snapshot, database, segment, view.id)?
+                .map_or(0, |stored| stored.documents);
         }
-        let done = runtime.documents.load(Ordering::Relaxed).min(total);
-        Ok((done * u64::from(slots) / total.max(1)) as u16)
+        Ok((done.max(runtime.documents.load(Ordering::Relaxed)), total))
     }
 }

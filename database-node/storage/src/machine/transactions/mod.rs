@@ -15,10 +15,10 @@ mod scan_checks;
 use std::sync::Arc;
 
 use pliantdb_core::{
-    ChangeOutcome, Command, Outcome, Rejection, RequestId, Revision, Timestamp, ViewEntry, ViewId,
+    ChangeOutcome, Command, Operation, Outcome, Rejection, RequestId, Revision, Timestamp, ViewEntry, ViewId,
 };
 
-use super::{Applier, DEDUP_WINDOW_MS, Pending, views};
+use super::{Applier, DEDUP_WINDOW_MS, Pending, replay_rules, views};
 use crate::error::StorageError;
 use crate::layout::catalog::{StoredDatabase, ViewRecord, ViewState};
 use crate::layout::extent::Extent;
@@ -29,7 +29,7 @@ use crate::machine::recovery::RecoveryOperation;
 use crate::machine::seeded_bugs::{SeededBug, has};
 use crate::store::OrderedStore;
 use crate::store::key_prefixes::Space;
-use coordination::needs_coordination;
+use coordination::{building_unique_view, needs_coordination};
 use intent::Intent;
 use operation::{
     Action, Decision, EntryResult, Part, Prepared, ShardCommand, ShardOperation, ShardOutcome, TransactionId,
@@ -76,7 +76,20 @@ impl<S: OrderedStore> Applier<'_, S> {
             let state = operation.database().and_then(|name| self.database(name).ok());
             state.is_some_and(|state| needs_coordination(operation, &state, &extent.range()))
         };
+        // After a merge, a whole database can have intents. Their claims must stay valid until they are resolved.
+        let changes_locked_keys = || {
+            let (Operation::BuildView { database, view, .. } | Operation::FailView { database, view, .. }) =
+                operation
+            else {
+                return false;
+            };
+            replay_rules::claims_keys_during_builds(*version)
+                && self.locks.transactions().next().is_some()
+                && (self.database(database))
+                    .is_ok_and(|state| building_unique_view(&state.metadata, *view).is_some())
+        };
         self.recovery.is_loading
+            || changes_locked_keys()
             || (self.locks.blocks_operation(operation, *version) && !has(SeededBug::WriteIgnoresLocks))
             || (self.has_router && !extent.is_whole() && involves_others())
     }
@@ -309,10 +322,12 @@ impl<S: OrderedStore> Applier<'_, S> {
             if let Decision::Committed(at) = decision
                 && (intent.prepared_at < at || has(SeededBug::LatePrepareApplied))
             {
-                self.try_part(extent, &intent.part, at, true)?
-                    .map_err(|refusal| {
-                        corrupt("intent", format_args!("it no longer applies: {refusal:?}"))
-                    })?;
+                self.is_resolving = true;
+                let applied = self.try_part(extent, &intent.part, at, true);
+                self.is_resolving = false;
+                applied?.map_err(|refusal| {
+                    corrupt("intent", format_args!("it no longer applies: {refusal:?}"))
+                })?;
                 written_at = Some(at);
             }
         }

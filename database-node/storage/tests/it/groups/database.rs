@@ -1,5 +1,6 @@
 //! The full `Database` API on top of a replica.
 
+mod builds;
 mod conversion;
 mod segments;
 
@@ -199,9 +200,8 @@ impl Proposer for SingleReplica {
 }
 
 fn run_maintenance(database: &Database) {
-    database
-        .run_maintenance(Duration::from_secs(3600), &|| true)
-        .unwrap();
+    assert!(!database.build_views(Duration::MAX, &|| true));
+    database.run_maintenance(Duration::from_secs(3600)).unwrap();
 }
 
 fn assert_has_shapes(database: &Database, shapes: u64) {
@@ -376,7 +376,7 @@ fn removing_replica_closes_its_database() {
     assert_eq!(database.snapshot().map(drop), Err(Error::Closed));
     assert_eq!(database.schema().map(drop), Err(Error::Closed));
     assert_eq!(
-        database.run_maintenance(Duration::from_secs(3600), &|| true),
+        database.run_maintenance(Duration::from_secs(3600)),
         Err(StorageError::Closed)
     );
     let name = (shapes_collection(), "5".parse().unwrap());
@@ -442,7 +442,7 @@ async fn async_database_on_replica() {
         .await
         .unwrap();
     database
-        .run(|database| Ok(database.run_maintenance(Duration::from_secs(3600), &|| true)?))
+        .run(|database| Ok(database.build_views(Duration::MAX, &|| true)))
         .await
         .unwrap();
     let writes = (0..200).map(|id| {

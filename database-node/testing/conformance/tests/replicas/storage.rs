@@ -118,7 +118,8 @@ impl Replicas {
         for name in self.names() {
             let Ok(database) = self.find(&name) else { continue };
             // The database may have been deleted concurrently.
-            let _ = database.run_maintenance(feed::RETENTION, should_continue);
+            while database.build_views(pliantdb_storage::internal::BUILD_TURN, should_continue) {}
+            let _ = database.run_maintenance(feed::RETENTION);
             database.refresh();
         }
     }

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 use std::{env, fs};
 
 use rustix::process::{Signal, getpid, kill_process};
@@ -104,7 +105,7 @@ fn build_until_killed(step: usize, directory: &Path) {
     });
     node.engine.define_schema::<Item>(&name()).unwrap();
     put(node.engine.as_ref(), 0..6, 1);
-    node.engine.views().build_views(&|| true);
+    node.engine.views().build_views(Duration::MAX, &|| true);
 }
 
 #[test]
@@ -115,7 +116,7 @@ fn build_resumes_after_a_kill_at_each_step() {
     }
     let model = start(MemoryStore::default());
     model.engine.define_schema::<Item>(&name()).unwrap();
-    model.engine.views().build_views(&|| true);
+    model.engine.views().build_views(Duration::MAX, &|| true);
     put(model.engine.as_ref(), 0..12, 1);
     put(model.engine.as_ref(), 12..MIN_DOCUMENTS, 0);
     let expected = view_records(model.engine.as_ref());
@@ -159,7 +160,7 @@ fn build_resumes_after_a_kill_at_each_step() {
         engine.define_schema::<Item>(&name()).unwrap();
         // An update removes ingested entries only if their emitted records have survived too.
         put(engine, 6..12, 1);
-        engine.views().build_views(&|| true);
+        engine.views().build_views(Duration::MAX, &|| true);
         assert!(view_records(engine) == expected, "{state}");
         node.close();
     }

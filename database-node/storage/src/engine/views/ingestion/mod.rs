@@ -12,11 +12,11 @@ mod tests;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use pliantdb_core::{DatabaseName, DocumentId, Error, ViewPolicy};
+use pliantdb_core::{DatabaseName, Error, ViewPolicy};
 use pliantdb_query::{RawDocument, meter};
 
 use self::table::{Append, CHUNK_BYTES};
-use super::build::SegmentDocuments;
+use super::build::{SegmentBuild, Turn};
 use super::{ResolvedView, ViewRuntime, store_result};
 use crate::engine::Engine;
 use crate::engine::writer::Writer;
@@ -33,6 +33,8 @@ const MIN_DOCUMENTS: u64 = 16_384;
 const MAX_DOCUMENT_BYTES: usize = 32 << 10;
 /// The memory that an entry needs beyond its key and value: in the batch, in the sort and for the Bloom filter.
 const ENTRY_OVERHEAD: usize = 64;
+/// A run may take this long even if its turn is shorter, because each costs a flush and later compactions.
+const MIN_RUN_TIME: Duration = Duration::from_secs(1);
 /// How long a run waits for compaction to catch up.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 const STALL_BACKOFF: Duration = Duration::from_millis(20);
@@ -44,7 +46,7 @@ pub(super) struct Ingestion<'a, S> {
     writer: &'a Writer,
     view: &'a ResolvedView,
     runtime: &'a ViewRuntime,
-    keep_running: &'a dyn Fn() -> bool,
+    turn: &'a Turn<'a>,
     source: TableSource,
 }
 
@@ -56,7 +58,7 @@ impl<'a, S: OrderedStore> Ingestion<'a, S> {
         view: &'a ResolvedView,
         runtime: &'a ViewRuntime,
         snapshot: &impl Snapshot,
-        keep_running: &'a dyn Fn() -> bool,
+        turn: &'a Turn<'a>,
     ) -> Option<Self> {
         let (definition, segments) = (&view.record.definition, &view.state.segments);
         // Only commands claim unique keys, mark partials as stale and mirror into a repack. System collections have no
@@ -75,7 +77,7 @@ impl<'a, S: OrderedStore> Ingestion<'a, S> {
             tables: engine.store.tables()?,
             view,
             runtime,
-            keep_running,
+            turn,
             source: TableSource {
                 database: name.clone(),
                 collection: definition.collection.clone(),
@@ -87,47 +89,33 @@ impl<'a, S: OrderedStore> Ingestion<'a, S> {
         })
     }
 
-    /// Indexes a prefix of a segment's documents, and returns its last id. Commands must index the rest. They also report
-    /// any lasting error.
-    pub(super) fn index(&mut self, snapshot: &impl Snapshot, segment: Segment) -> Option<DocumentId> {
+    pub(super) fn is_worthwhile(&self, snapshot: &impl Snapshot, segment: Segment) -> bool {
         let collection = keys::collection(self.view.state.entry.id, segment, &self.source.collection, 0);
-        if counts::read(snapshot, &collection)
-            .ok()??
-            .documents
-            .unsigned_abs()
-            < MIN_DOCUMENTS
-        {
-            return None;
-        }
-        let mut done = None;
-        loop {
-            let processed = self.runtime.documents.load(Ordering::Relaxed);
-            let run = self.ingest_run(snapshot, segment, done.as_ref());
-            remove_tables(self.store);
-            match run {
-                Ok(Some(last)) => done = Some(last),
-                Ok(None) => return done,
-                Err(error) => {
-                    tracing::debug!(database = %self.source.database, view = %self.view.record.definition.name, %error, "View build continues without ingestion");
-                    self.runtime.documents.store(processed, Ordering::Relaxed);
-                    return done;
-                }
-            }
-        }
+        matches!(counts::read(snapshot, &collection), Ok(Some(tally)) if tally.documents.unsigned_abs() >= MIN_DOCUMENTS)
     }
 
-    /// Returns the run's last id, or `None` if no documents remain.
-    fn ingest_run(
-        &mut self,
-        snapshot: &impl Snapshot,
-        segment: Segment,
-        after: Option<&DocumentId>,
-    ) -> Result<Option<DocumentId>, Error> {
-        let (entries, last) = table::write(self.store, self.tables, EMITTED_TABLE, |append| {
-            self.map_run(snapshot, segment, after, append)
+    /// Indexes the next documents of a segment. Returns `false` if commands must do so instead. They also report any lasting error.
+    pub(super) fn run(&mut self, snapshot: &impl Snapshot, progress: &mut SegmentBuild) -> bool {
+        let (processed, mut advanced) = (self.runtime.documents.load(Ordering::Relaxed), progress.clone());
+        let run = self.ingest_run(snapshot, &mut advanced);
+        remove_tables(self.store);
+        match &run {
+            Ok(()) => *progress = advanced,
+            Err(error) => {
+                tracing::debug!(database = %self.source.database, view = %self.view.record.definition.name, %error, "View build continues without ingestion");
+                self.runtime.documents.store(processed, Ordering::Relaxed);
+            }
+        }
+        run.is_ok()
+    }
+
+    fn ingest_run(&mut self, snapshot: &impl Snapshot, progress: &mut SegmentBuild) -> Result<(), Error> {
+        let segment = progress.segment;
+        let entries = table::write(self.store, self.tables, EMITTED_TABLE, |append| {
+            self.map_run(snapshot, progress, append)
         })?;
         if entries.is_empty() {
-            return Ok(last);
+            return Ok(());
         }
         self.check(entries.size())?;
         table::write(self.store, self.tables, ENTRIES_TABLE, |append| {
@@ -136,7 +124,7 @@ impl<'a, S: OrderedStore> Ingestion<'a, S> {
         drop(entries);
         let start = Instant::now();
         while self.store.is_near_write_stall() {
-            if start.elapsed() > STALL_TIMEOUT || !(self.keep_running)() {
+            if start.elapsed() > STALL_TIMEOUT || !(self.turn.keep_running)() {
                 return Err(Error::Busy);
             }
             std::thread::sleep(STALL_BACKOFF);
@@ -144,24 +132,23 @@ impl<'a, S: OrderedStore> Ingestion<'a, S> {
         // The writer thread repeats the flush and the validation while writes wait, but only for the latest commits.
         store_result(self.store.make_room())?;
         self.check(0)?;
-        self.writer.ingest(self.source.clone())?;
-        Ok(last)
+        Ok(self.writer.ingest(self.source.clone())?)
     }
 
-    /// Appends a run's emitted records, which are already in order. Returns its unsorted entries and its last id.
+    /// Appends a run's emitted records, which are already in order. Returns its unsorted entries.
     fn map_run(
         &mut self,
         snapshot: &impl Snapshot,
-        segment: Segment,
-        after: Option<&DocumentId>,
+        progress: &mut SegmentBuild,
         append: Append<'_>,
-    ) -> Result<(Batch, Option<DocumentId>), Error> {
-        let mut documents = store_result(SegmentDocuments::scan_after(snapshot, self.view, segment, after))?;
+    ) -> Result<Batch, Error> {
+        let segment = progress.segment;
+        let mut documents = store_result(progress.remaining(snapshot, self.view))?;
         let mut indexed = SequentialReader::new(snapshot);
         let [mut entry_key, mut emitted_key] =
             [Space::Entries, Space::Emitted].map(|space| self.prefix(segment, space));
         let (prefix_length, capacity) = (entry_key.len(), self.tables.sort_bytes());
-        let (mut entries, mut emitted, mut last) = (Batch::default(), Batch::default(), None);
+        let (mut entries, mut emitted) = (Batch::default(), Batch::default());
         // Growing would copy the run. Unused capacity does not become resident.
         entries.reserve(capacity / ENTRY_OVERHEAD, capacity);
         let (view, mut mapped) = (self.view, Vec::new());
@@ -183,10 +170,9 @@ impl<'a, S: OrderedStore> Ingestion<'a, S> {
                 }
                 None => store_result(documents.next())?.map(|document| (document.id.clone(), Some(document))),
             };
+            progress.advance(next.as_ref().map(|(id, _)| id));
             let Some((id, unmapped)) = next else { break };
-            if !(self.keep_running)() {
-                return Err(Error::Closed);
-            }
+            self.turn.count_document()?;
             emitted_key.truncate(prefix_length);
             emitted_key.extend_from_slice(id.as_str().as_bytes());
             if store_result(indexed.get(&emitted_key, prefix_length))?.is_some() {
@@ -219,10 +205,12 @@ impl<'a, S: OrderedStore> Ingestion<'a, S> {
                 append(table::take_chunk(&mut emitted))?;
             }
             self.runtime.documents.fetch_add(1, Ordering::Relaxed);
-            last = Some(id);
+            if self.turn.start.elapsed() >= self.turn.length.max(MIN_RUN_TIME) {
+                break;
+            }
         }
         append(emitted)?;
-        Ok((entries, last))
+        Ok(entries)
     }
 
     /// Fails if the disk has no space for `bytes`, or if the run is already outdated.

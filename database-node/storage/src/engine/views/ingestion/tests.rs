@@ -100,7 +100,7 @@ fn build_while_writing(path: &Path, ids: Range<u64>) -> u64 {
     engine.define_schema::<Item>(&name()).unwrap();
     put(engine, 0..6, 1);
     let before = engine.store.inner().stats().wal_bytes;
-    engine.views().build_views(&|| {
+    engine.views().build_views(Duration::MAX, &|| {
         if calls.replace(calls.get() + 1) == MIN_DOCUMENTS - 100 {
             put(engine, ids.clone(), 1);
         }
@@ -108,7 +108,7 @@ fn build_while_writing(path: &Path, ids: Range<u64>) -> u64 {
     });
     let model = start(MemoryStore::default());
     model.engine.define_schema::<Item>(&name()).unwrap();
-    model.engine.views().build_views(&|| true);
+    model.engine.views().build_views(Duration::MAX, &|| true);
     for (ids, offset) in [(0..MIN_DOCUMENTS, 0), (0..6, 1), (ids, 1)] {
         put(model.engine.as_ref(), ids, offset);
     }

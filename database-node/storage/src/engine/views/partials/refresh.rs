@@ -7,7 +7,7 @@ use pliantdb_core::{Error, Order, Timestamp};
 use super::{LEVELS, MAX_STALE, MarkedFrom, Reducer, SegmentPartials, level_of};
 use crate::engine::views::update::BATCH_BYTES;
 use crate::engine::views::{ResolvedView, ViewRuntime, Views, store_result};
-use crate::layout::catalog::StoredDatabase;
+use crate::layout::catalog::{StoredDatabase, ViewState};
 use crate::layout::records::{self, Partial};
 use crate::layout::segment::Segment;
 use crate::machine::Pending;
@@ -84,6 +84,8 @@ impl<S: OrderedStore> Views<'_, S> {
             .known_views(state)
             .iter()
             .filter(|view| view.record.definition.reduces)
+            // The build of a lazy view writes no markers.
+            .filter(|view| !view.is_lazy() || view.record.state != ViewState::Building)
         {
             if let Err(error) = self.refresh_outputs_of(view, *first) {
                 tracing::debug!(view = %view.record.definition.name, %error, "Computing partial reduce results for a repack failed; retrying later");
