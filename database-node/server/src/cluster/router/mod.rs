@@ -293,6 +293,15 @@ impl Router {
         group: &Arc<Group>,
         operation: Operation,
     ) -> Result<Result<Outcome, Rejection>, Failure> {
+        let is_about_local_history = match operation {
+            Operation::CheckpointView { .. } => true,
+            Operation::BuildView { is_last, .. } => is_last && !self.replica(group).has_timestamp_positions(),
+            _ => false,
+        };
+        // Another leader may lack the entries that it refers to, after a forced failover.
+        if is_about_local_history {
+            return self.replica(group).propose(operation).await;
+        }
         let choose = |catalog: &Catalog| {
             let map = catalog.map_of(group.id)?;
             let own = if SchemaChange::of(&operation).is_some() {

@@ -75,12 +75,11 @@ impl<'a> RocksCursor<'a> {
         Ok(())
     }
 
-    /// Replaces an iterator that has stopped at [`MAX_SKIPS`] with one at the next key. A cache miss has the same error, and
-    /// occurs again.
+    /// Replaces an iterator that has stopped at [`MAX_SKIPS`] with one at the next key.
     #[cold]
     fn resume(&mut self, error: rocksdb::Error) -> Result<(), rocksdb::Error> {
         let (snapshot, order) = (self.snapshot, self.order);
-        let (ErrorKind::Incomplete, Some(mut range)) = (error.kind(), self.remaining.clone()) else {
+        let Some(mut range) = self.remaining.clone().filter(|_| has_stopped(&error)) else {
             return Err(error);
         };
         if self.new_gaps < MAX_NEW_GAPS {
@@ -114,7 +113,10 @@ impl<'a> RocksCursor<'a> {
         let mut has_jumped = false;
         let found = loop {
             let part = snapshot.first_unknown(&range, order);
-            has_jumped |= part != range;
+            has_jumped |= match order {
+                Order::Ascending => part.start != range.start,
+                Order::Descending => part.end != range.end,
+            };
             if part.is_empty() {
                 break None;
             }
@@ -130,6 +132,11 @@ impl<'a> RocksCursor<'a> {
         self.new_gaps += u8::from(!has_jumped);
         Ok(found)
     }
+}
+
+/// Whether an iterator has stopped at [`MAX_SKIPS`]. A cache miss has the same kind of error.
+pub(super) fn has_stopped(error: &rocksdb::Error) -> bool {
+    error.kind() == ErrorKind::Incomplete && error.as_ref().contains("Too many internal keys skipped")
 }
 
 impl Cursor for RocksCursor<'_> {

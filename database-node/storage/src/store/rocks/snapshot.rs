@@ -6,11 +6,11 @@ use std::sync::{Arc, OnceLock};
 use pliantdb_core::Order;
 use pliantdb_core::sync::Mutex;
 use rocksdb::perf::{PerfStatsLevel, set_perf_stats};
-use rocksdb::{DBRawIterator, ErrorKind, ReadOptions, ReadTier};
+use rocksdb::{DBRawIterator, ReadOptions, ReadTier};
 use self_cell::self_cell;
 
 use super::RocksStore;
-use super::cursor::{MAX_SKIPS, RocksCursor};
+use super::cursor::{MAX_SKIPS, RocksCursor, has_stopped};
 use super::document_cache::{Bucket, DocumentCache, Version};
 use super::gaps::Gaps;
 use super::instance::Instance;
@@ -192,7 +192,7 @@ impl Snapshot for RocksSnapshot<'_> {
         match found {
             Ok(found) => Ok(found),
             // A scan can jump over the deleted entries.
-            Err((_, error)) if error.kind() == ErrorKind::Incomplete => Ok(None),
+            Err((_, error)) if has_stopped(&error) => Ok(None),
             Err((prefix, error)) => Err(self.instance.read_error(prefix, error)),
         }
     }

@@ -173,10 +173,18 @@ impl<S: OrderedStore> Views<'_, S> {
         finished.map(drop).map_err(build_error)
     }
 
-    /// Fails the view if a document is corrupt, because a retry would not help. A cluster repairs its replicas instead.
+    /// Fails the view if a document is corrupt, because a retry would not help. A cluster repairs damaged files instead.
     fn fail_if_corrupt<T>(&self, view: &ResolvedView, read: Result<T, StoreError>) -> Result<T, Error> {
+        let is_repaired = || {
+            self.engine.scope.is_shard()
+                && self
+                    .engine
+                    .store
+                    .repair()
+                    .is_some_and(|repair| repair.damage().is_some())
+        };
         match read {
-            Err(error @ StoreError::Corrupt(_)) if !self.engine.scope.is_shard() => Err(view.failed(error)),
+            Err(error @ StoreError::Corrupt(_)) if !is_repaired() => Err(view.failed(error)),
             read => store_result(read),
         }
     }

@@ -40,7 +40,8 @@ impl<S: OrderedStore> Views<'_, S> {
                 let wait = if is_short { MAX_WAIT } else { Duration::ZERO };
                 *runtime.writes_wait_until.get_or_init(|| Instant::now() + wait)
             };
-            if Instant::now() < deadline {
+            // A replacement must not suspend the constraint of its predecessor.
+            if view.previous.is_some() || Instant::now() < deadline {
                 let (collection, view) = (view.definition.collection.clone(), view.definition.name.clone());
                 return Err(Rejection::ViewBuilding { collection, view }.into());
             }
