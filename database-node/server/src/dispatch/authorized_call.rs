@@ -20,7 +20,7 @@ impl Dispatcher {
         &self,
         caller: &Caller,
         request: &EndpointRequest,
-        (schema, endpoint): (&Schema, &Endpoint),
+        (schema, endpoint): (&Arc<Schema>, &Endpoint),
         call: Call,
     ) -> Result<Called, NotCalled> {
         let is_read = !endpoint.is_write() && !endpoint.definition().is_queued();
@@ -33,10 +33,14 @@ impl Dispatcher {
                 Some(call) => call,
                 None => {
                     caller.await_accounts().await?;
-                    self.check_call(caller, request, Some(schema), &mut true)?.2
+                    Box::pin(self.check_call(caller, request, Some(schema), &mut true))
+                        .await?
+                        .2
                 }
             };
-            let mut called = self.run_once(caller, request, (schema, endpoint), call).await?;
+            let mut called = self
+                .run_once(caller, request, (schema.as_ref(), endpoint), call)
+                .await?;
             if !is_read {
                 return Ok(called);
             }

@@ -140,7 +140,7 @@ impl Dispatcher {
                 .await
             {
                 Ok((schema, endpoint, call)) => match self
-                    .run_call(caller, request, (schema.as_ref(), endpoint), call)
+                    .run_call(caller, request, (schema, endpoint), call)
                     .await
                 {
                     // A shard can apply a schema change a moment after another.

@@ -276,7 +276,7 @@ impl Dispatcher {
         caller: Caller,
         command: ServerRequest,
         options: RequestOptions,
-        memory: Option<Reserved>,
+        memory: Option<Reservation>,
     ) -> Result<Outcome, Error> {
         if let ServerRequest::Request {
             database,

@@ -6,13 +6,14 @@ use std::mem::discriminant;
 use pliantdb_core::access::{Action, Need, Resource};
 use pliantdb_core::protocol::{DatabaseHandle, ServerRequest};
 use pliantdb_core::{
-    Body, CollectionName, Consistency, DatabaseName, Document, DocumentId, Error, Position, Request, Response,
+    Body, CollectionName, Consistency, DatabaseName, Document, DocumentId, Error, FeedStart, Position,
+    Request, Response,
 };
 use pliantdb_storage::internal::Found;
 
 use super::{Dispatcher, Outcome};
 use crate::access::Caller;
-use crate::limits::memory::{Read, Reservation};
+use crate::limits::memory::{Read, Reservation, SMALL};
 
 /// An estimate of what each item of a response takes apart from its strings.
 const ITEM_BYTES: usize = 48;
@@ -48,13 +49,13 @@ impl Dispatcher {
                 })?;
             }
             let (response, position) = attempt(request.clone()).await?;
-            if read.finish(length(&response)) {
+            if read.finish(length(&response)) || runs_once(request) {
                 return Ok(Outcome::of((response, position), read.into_memory()));
             }
         }
     }
 
-    /// Reads one document. It costs less than a general request.
+    /// Reads one document. It costs less than a general request, and reserves memory before it copies a large document.
     pub(crate) async fn look_up(
         &self,
         caller: &Caller,
@@ -65,6 +66,7 @@ impl Dispatcher {
         let need = Need::Action(Action::Read, Resource::Collection(&database.name, collection));
         caller.check_need(&need)?;
         let mut read = self.begin_read(caller, &database.name, Some(collection), consistency);
+        let mut max_bytes = SMALL;
         loop {
             if read.start().await? {
                 caller.await_accounts().await?;
@@ -73,17 +75,35 @@ impl Dispatcher {
             let key = (collection.clone(), id.clone());
             let (document, position) = match self
                 .databases
-                .look_up(database, key, usize::MAX, consistency)
+                .look_up(database, key, max_bytes, consistency)
                 .await?
             {
                 (Found::Document(document), position) => (Some(document), position),
-                (Found::Nothing | Found::Larger(_), position) => (None, position),
+                (Found::Nothing, position) => (None, position),
+                (Found::Larger(size), _) => {
+                    // Either this or the next start reserves the memory.
+                    let _ = read.finish(size);
+                    // A document that grows steadily would otherwise never fit.
+                    max_bytes = size + size / 8;
+                    continue;
+                }
             };
             if read.finish(documents_length(document.as_slice())) {
                 return Ok((document, position, read.into_memory()));
             }
         }
     }
+}
+
+/// Whether a read must not run again, even if its response gets no memory. The feed would start later and skip changes.
+pub(super) fn runs_once(request: &Request) -> bool {
+    matches!(
+        request,
+        Request::Changes {
+            from: FeedStart::Now,
+            ..
+        }
+    )
 }
 
 /// What determines the size of a request's response. `None` if that is always small, or if the request waits for an event.

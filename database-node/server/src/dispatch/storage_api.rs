@@ -55,12 +55,13 @@ impl Dispatcher {
             Work::Request(request) => reads::target(request),
             _ => None,
         };
+        let runs_once = matches!(&work, Work::Request(request) if reads::runs_once(request));
         let mut read = self.begin_read(caller, &database.name, target, options.consistency);
         loop {
             read.start().await?;
             let served = Box::pin(self.databases.execute(database, work.clone(), options)).await?;
             let response = encode(Ok(StorageResponse::Served(served)))?;
-            if read.finish(response.as_str().len()) {
+            if read.finish(response.as_str().len()) || runs_once {
                 return Ok((response, read.into_memory()));
             }
         }

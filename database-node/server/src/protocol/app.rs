@@ -189,9 +189,9 @@ impl App {
         self.databases.now_ms()
     }
 
-    /// The account for a request that is still arriving, and so is not authorized yet. It must not count against a database in
-    /// which the caller has no permission.
-    pub(crate) fn upload_account(&self, caller: &Caller, database: Option<&DatabaseName>) -> Account {
+    /// The account for a request that is not authorized yet. It must not count against a database in which the caller has no
+    /// permission.
+    pub(crate) fn request_account(&self, caller: &Caller, database: Option<&DatabaseName>) -> Account {
         let database = database.filter(|name| caller.may(&Need::Any(name)));
         self.memory.requests(database, caller.memory_key())
     }

@@ -31,14 +31,14 @@ pub(crate) type Sender = mpsc::Sender<Box<Outgoing>>;
 #[derive(Clone)]
 pub(super) struct Outbox {
     sender: Sender,
-    /// In an `Arc`, because cloning a token takes its lock.
+    /// `None` for a peer. In an `Arc`, because cloning a token takes its lock.
     disconnect: Option<Arc<CancellationToken>>,
 }
 
 impl Outbox {
-    /// `may_evict` is whether the memory budget may close the connection if it is slow.
-    pub(super) fn new(sender: Sender, may_evict: bool) -> Self {
-        let disconnect = may_evict.then(Arc::default);
+    /// A peer is a stateless server or a worker. It is never disconnected, because one slow tenant must not affect its others.
+    pub(super) fn new(sender: Sender, is_peer: bool) -> Self {
+        let disconnect = (!is_peer).then(Arc::default);
         Self { sender, disconnect }
     }
 
@@ -46,10 +46,13 @@ impl Outbox {
         self.disconnect.as_deref()
     }
 
-    pub(super) async fn evicted(&self) {
-        match self.disconnect() {
-            Some(disconnect) => disconnect.cancelled().await,
-            None => std::future::pending().await,
+    pub(super) fn evicted(&self) -> impl Future<Output = ()> + Send + use<> {
+        let disconnect = self.disconnect.clone();
+        async move {
+            match disconnect {
+                Some(disconnect) => disconnect.cancelled().await,
+                None => std::future::pending().await,
+            }
         }
     }
 
@@ -89,7 +92,12 @@ impl Outbox {
                 "the response has {length} bytes; the limit is {MAX_SERVER_MESSAGE}: request less data at a time"
             )));
         }
-        let memory = account.hold_response(length.max(MIN_MEMORY), memory)?;
+        let length = length.max(MIN_MEMORY);
+        let memory = match memory {
+            // A peer's response is never dropped. One of an earlier release would send its write again.
+            None if self.disconnect.is_none() => account.record(length),
+            reserved => account.hold_response(length, reserved)?,
+        };
         Ok(Arc::new(memory).attach(bytes, self.disconnect()))
     }
 

@@ -26,8 +26,10 @@ use crate::protocol::session::{self, Session};
 use crate::security::certificate::{self, Certificate};
 use crate::telemetry::metrics::Protocol;
 
-/// How many messages that are too large for the lane a client may send concurrently.
-const MAX_LARGE_STREAMS: u32 = 3;
+/// How many messages that are too large for the lane a client may send concurrently. Each adds a stream window.
+pub(crate) fn large_streams(memory_limit: u64) -> u32 {
+    (memory_limit / (64 << 20)).clamp(3, 16) as u32
+}
 
 /// The receive window of a stream, in bytes. It grows with the memory limit, because it is buffered outside the budget.
 pub(crate) fn stream_window(memory_limit: u64) -> u32 {
@@ -61,6 +63,7 @@ mod code {
 pub(crate) struct Limits {
     pub(crate) connections: usize,
     pub(crate) stream_window: u32,
+    pub(crate) large_streams: u32,
     /// How long a client may take to complete the handshake.
     pub(crate) hello_timeout: Duration,
     /// How long a response may wait for a stalled client, and how long a large request may take to arrive.
@@ -224,8 +227,10 @@ async fn run_session(
     } = authenticated;
     lane.allow(app.max_body_size.min(LANE_MESSAGE));
     // It covers every stream, so that one that waits for memory never blocks another.
-    connection.set_receive_window(VarInt::from_u32((1 + MAX_LARGE_STREAMS) * limits.stream_window));
-    connection.set_max_concurrent_uni_streams(VarInt::from_u32(MAX_LARGE_STREAMS));
+    connection.set_receive_window(VarInt::from_u32(
+        (1 + limits.large_streams) * limits.stream_window,
+    ));
+    connection.set_max_concurrent_uni_streams(VarInt::from_u32(limits.large_streams));
     let _open = app.metrics.track_connection(Protocol::Quic);
     let (out, outgoing) = mpsc::channel(32);
     let backlog = limits.stream_window as usize;
@@ -252,9 +257,13 @@ async fn run_session(
             (code::REFUSED, reason)
         }
     };
+    let evicted = session.evicted();
     drop(session);
-    // Wait until the queue is flushed or the send times out.
-    let _ = writer.await;
+    tokio::select! {
+        // It ends when the queue is flushed or the send times out.
+        _ = writer => {}
+        () = evicted => return close_slow(&connection),
+    }
     if code == code::DONE && connection.close_reason().is_none() {
         let _ = tokio::time::timeout(CLOSE_TIMEOUT, connection.closed()).await;
     }

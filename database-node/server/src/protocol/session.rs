@@ -231,8 +231,7 @@ impl Session {
         backlog: usize,
     ) -> Self {
         Self {
-            // One slow tenant must not disconnect a stateless server.
-            out: Outbox::new(out, !caller.is_peer()),
+            out: Outbox::new(out, caller.is_peer()),
             backlog,
             last_database: Mutex::default(),
             permits: Arc::new(Semaphore::new(Audience::of(&caller).max_in_flight(&app))),
@@ -248,14 +247,15 @@ impl Session {
         self.out.send_ordered(FromServer::Leaving, None).await;
     }
 
-    /// Resolves when the connection must close at once, because it is slow and others need its memory.
-    pub(crate) async fn evicted(&self) {
-        self.out.evicted().await;
+    /// Resolves when the connection must close at once, because it is slow and others need its memory. It can
+    /// outlive the session, as queued responses do.
+    pub(crate) fn evicted(&self) -> impl Future<Output = ()> + Send + use<> {
+        self.out.evicted()
     }
 
     pub(super) fn receiver(&self) -> MessageReceiver {
         let database = self.last_database.lock().clone();
-        let account = self.app.upload_account(&self.caller, database.as_ref());
+        let account = self.app.request_account(&self.caller, database.as_ref());
         MessageReceiver {
             memory: account.reservation().with_backlog(self.backlog),
             disconnect: self.out.disconnect().cloned(),
@@ -335,7 +335,8 @@ impl Session {
         if database.is_some() && database != last.as_ref() {
             *last = database.cloned();
         }
-        self.app.memory.requests(database, self.caller.memory_key())
+        drop(last);
+        self.app.request_account(&self.caller, database)
     }
 
     async fn reserve_small(&self, account: &Account, length: usize) -> Result<Reservation, Error> {

@@ -308,6 +308,7 @@ impl Opened {
         let limits = quic::Limits {
             connections: self.settings.max_connections,
             stream_window: quic::stream_window(self.capacity.memory),
+            large_streams: quic::large_streams(self.capacity.memory),
             hello_timeout: self.settings.header_timeout,
             send_timeout: self.settings.request_timeout,
         };

@@ -45,7 +45,8 @@ impl Link {
         })
     }
 
-    /// The inner result is the storage node's. Of the outer errors, only [`Error::Disconnected`] leaves the outcome unknown.
+    /// The inner result is the storage node's. Of the outer errors, only [`Error::Disconnected`] and
+    /// [`Error::UnknownOutcome`] leave the outcome unknown.
     pub(super) async fn call(&self, request: &Body) -> Result<Result<StorageResponse, Error>, Error> {
         let request = ServerRequest::Request {
             database: DatabaseName::default_database().into(),

@@ -120,13 +120,14 @@ impl Remote {
                     return Err(Failure::Ambiguous(error.to_string()).into());
                 }
                 Ok(Err(error)) | Err(error @ Error::Invalid(_)) => return Err(error),
-                Err(error @ Error::Disconnected(_))
+                Err(error @ (Error::Disconnected(_) | Error::UnknownOutcome(_)))
                     if matches!(access, Access::NonIdempotent | Access::Write(None)) =>
                 {
                     return Err(Failure::Ambiguous(error.to_string()).into());
                 }
                 Err(error) => {
-                    may_have_written |= matches!(error, Error::Disconnected(_)) && access != Access::Read;
+                    may_have_written |= matches!(error, Error::Disconnected(_) | Error::UnknownOutcome(_))
+                        && access != Access::Read;
                     error
                 }
             };

@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::shared::SharedResult;
 pub(crate) use self::subscription::LiveSubscription;
-use crate::limits::memory::{Account, MemoryBudget, Reservation};
+use crate::limits::memory::{Account, LiveReservation, MemoryBudget};
 use crate::telemetry::live_metrics::LiveMetrics;
 
 const EVALUATIONS: Capacity = Capacity {
@@ -34,7 +34,7 @@ type Key = (DatabaseHandle, Vec<u8>);
 /// A response body. It counts against the memory budget until the slowest subscriber has sent it.
 pub(crate) struct LiveBody {
     pub(crate) body: Body,
-    _memory: Reservation,
+    _memory: LiveReservation,
 }
 
 /// The live results of this process.
@@ -57,7 +57,7 @@ impl LiveResults {
         }
     }
 
-    /// Subscribers share results, so all those of a database count as one caller.
+    /// The account whose windows limit the evaluations of a database.
     fn account(&self, database: &DatabaseName) -> Account {
         self.memory.responses(Some(database), database)
     }
@@ -65,7 +65,7 @@ impl LiveResults {
     /// It does not wait, because only the end of a stream may free any memory.
     fn retain(&self, database: &DatabaseName, body: &Body) -> Result<Arc<LiveBody>, Error> {
         let bytes = body.as_str().len();
-        let Some(memory) = self.account(database).try_reserve(bytes) else {
+        let Some(memory) = self.memory.reserve_live(database, bytes) else {
             self.metrics.refusals.inc();
             return Err(Error::Unavailable(format!(
                 "this node has no memory left for a live result of {bytes} bytes; subscribe with a lower limit, or on another node"

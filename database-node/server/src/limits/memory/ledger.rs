@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::SMALL;
+use super::live::LivePool;
 
 /// How long an account must have starved, and a transfer must have lasted, before a client is disconnected.
 pub(super) const EVICTION_DELAY: Duration = Duration::from_secs(2);
@@ -23,6 +24,8 @@ pub(super) const EVICTION_DELAY: Duration = Duration::from_secs(2);
 const EVICTION_INTERVAL: Duration = Duration::from_millis(500);
 /// Large bodies leave this fraction of the capacity to small ones.
 const SMALL_DIVISOR: usize = 8;
+/// Small bodies take at most this fraction of the capacity, because their clients are never disconnected.
+const MAX_SMALL_DIVISOR: usize = 4;
 /// The limit for responses beyond the shares, as a fraction of the capacity.
 const OVERDRAFT_DIVISOR: usize = 8;
 
@@ -71,6 +74,7 @@ pub(super) struct Waiter {
     pub(super) since: Instant,
     /// What its connection buffers meanwhile, outside the budget.
     pub(super) backlog: usize,
+    /// Dropping it refuses the demand.
     pub(super) granted: oneshot::Sender<()>,
 }
 
@@ -129,6 +133,15 @@ impl Usage {
     }
 }
 
+/// Whether the shares and the capacity allow a demand.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Fit {
+    No,
+    Yes,
+    /// Only by exceeding the capacity by what is parked.
+    Overshoot,
+}
+
 /// The reservations of one size class.
 #[derive(Default)]
 struct Class {
@@ -137,7 +150,7 @@ struct Class {
     total: Usage,
     /// Each account's waiters, by id.
     queues: HashMap<u64, BTreeMap<u64, Waiter>>,
-    /// The least that the database of a starved waiter holds. Databases that hold as much yield to it.
+    /// The lowest [`Class::load`] of a starved waiter. Accounts with at least that load yield to it.
     starved_at: Option<usize>,
     /// The one reservation that may exceed the capacity by what is parked.
     overshooting: Option<u64>,
@@ -146,6 +159,13 @@ struct Class {
 impl Class {
     fn usage(&self, scope: u64) -> Usage {
         self.scopes.get(&scope).copied().unwrap_or_default()
+    }
+
+    /// What an account's database or caller holds, whichever is more. A lower load has priority.
+    fn load(&self, scopes: Scopes) -> usize {
+        self.usage(scopes.database)
+            .held
+            .max(self.usage(scopes.caller).held)
     }
 
     fn own(&self, id: u64) -> Usage {
@@ -202,6 +222,7 @@ pub(super) struct Ledger {
     capacity: usize,
     small: Class,
     large: Class,
+    live: LivePool,
     transfers: HashMap<u64, Transfer>,
     last_id: u64,
     last_eviction: Option<Instant>,
@@ -215,6 +236,7 @@ impl Ledger {
             capacity,
             small: Class::default(),
             large: Class::default(),
+            live: LivePool::new(capacity),
             transfers: HashMap::new(),
             last_id: 0,
             last_eviction: None,
@@ -240,22 +262,22 @@ impl Ledger {
         }
     }
 
-    /// What the other size class leaves.
+    /// What the other size class and the live results leave.
     fn limit(&self, is_large: bool) -> usize {
-        let for_small = self.capacity / SMALL_DIVISOR;
-        self.capacity.saturating_sub(if is_large {
-            self.small.total.held.max(for_small)
+        let (capacity, for_small) = (self.capacity, self.capacity / SMALL_DIVISOR);
+        capacity.saturating_sub(if is_large {
+            self.small.total.held.max(for_small) + self.live.displaced()
         } else {
-            self.large.total.held.min(self.capacity - for_small)
+            let for_large = capacity - capacity / MAX_SMALL_DIVISOR;
+            self.large.total.held.clamp(for_large, capacity - for_small)
         })
     }
 
-    /// Grants a demand if the shares and the capacity allow it, whatever else waits.
-    pub(super) fn grant_if_fits(&mut self, Demand { id, scopes, size }: Demand) -> bool {
+    /// `class` is that of the demand's size, or a copy of it.
+    fn fit(&self, class: &Class, Demand { id, scopes, size }: Demand) -> Fit {
         // A body that the settings allow must not wait forever.
         let bytes = size.bytes.min(self.capacity / 2);
         let limit = self.limit(size.is_large);
-        let class = self.class_mut(size.is_large);
         let own = class.own(id);
         let others = class.total.minus(own);
         let is_within_share = |(scope, quarters): (u64, usize)| {
@@ -264,18 +286,27 @@ impl Ledger {
             usage.active() == 0 || usage.held + bytes <= available / 4 * quarters
         };
         if !scopes.all().into_iter().zip([2, 3, 3]).all(is_within_share) {
-            return false;
+            return Fit::No;
         }
-        if others.held + bytes > limit {
-            let may_overshoot = own.held > 0
-                && others.active() + bytes <= limit
-                && class.overshooting.is_none_or(|other| other == id);
-            if !may_overshoot {
-                return false;
-            }
-            class.overshooting = Some(id);
+        if others.held + bytes <= limit {
+            return Fit::Yes;
         }
-        class.set(id, scopes, Usage::of(size.bytes));
+        let may_overshoot = own.held > 0
+            && others.active() + bytes <= limit
+            && class.overshooting.is_none_or(|other| other == id);
+        if may_overshoot { Fit::Overshoot } else { Fit::No }
+    }
+
+    /// Grants a demand if the shares and the capacity allow it, whatever else waits.
+    pub(super) fn grant_if_fits(&mut self, demand: Demand) -> bool {
+        let fit = self.fit(self.class(demand.size.is_large), demand);
+        let class = self.class_mut(demand.size.is_large);
+        match fit {
+            Fit::No => return false,
+            Fit::Yes => {}
+            Fit::Overshoot => class.overshooting = Some(demand.id),
+        }
+        class.set(demand.id, demand.scopes, Usage::of(demand.size.bytes));
         true
     }
 
@@ -285,8 +316,8 @@ impl Ledger {
         if !class.queues.is_empty() {
             let queue = class.queues.get(&demand.scopes.account);
             let is_behind = queue.is_some_and(|queue| queue.range(..demand.id).next().is_some());
-            let held = class.usage(demand.scopes.database).held;
-            let yields = class.starved_at.is_some_and(|least| held >= least) && !class.is_starved(demand);
+            let load = class.load(demand.scopes);
+            let yields = class.starved_at.is_some_and(|least| load >= least) && !class.is_starved(demand);
             if is_behind || yields {
                 return false;
             }
@@ -341,17 +372,17 @@ impl Ledger {
         true
     }
 
-    /// Serves the starved accounts in order of arrival, and then the databases that hold the least.
+    /// Serves the starved accounts in order of arrival, and then those with the lowest load.
     fn grant_waiters(&mut self, is_large: bool) {
         loop {
             let class = self.class_mut(is_large);
             class.starved_at = None;
             let rank = |waiter: &Waiter| {
-                let held = class.usage(waiter.demand.scopes.database).held;
-                ((!class.is_starved(waiter.demand)).then_some(held), waiter.demand)
+                let load = class.load(waiter.demand.scopes);
+                ((!class.is_starved(waiter.demand)).then_some(load), waiter.demand)
             };
             let mut heads: Vec<_> = class.heads().map(rank).collect();
-            heads.sort_unstable_by_key(|(held, demand)| (*held, demand.id));
+            heads.sort_unstable_by_key(|(load, demand)| (*load, demand.id));
             let mut has_granted = false;
             for (_, demand) in heads {
                 let is_granted = self.grant_in_turn(demand);
@@ -360,13 +391,35 @@ impl Ledger {
                     // A cancelled waiter corrects its size itself.
                     let _ = waiter.granted.send(());
                     has_granted = true;
+                    if is_large {
+                        self.restart_transfers(demand.id);
+                    }
                 } else if class.is_starved(demand) {
-                    let held = class.usage(demand.scopes.database).held;
-                    class.starved_at = Some(class.starved_at.unwrap_or(held).min(held));
+                    let load = class.load(demand.scopes);
+                    class.starved_at = Some(class.starved_at.unwrap_or(load).min(load));
                 }
             }
             if !has_granted {
                 return;
+            }
+        }
+    }
+
+    /// Counts a live result if its pool has the memory.
+    pub(super) fn add_live(&mut self, database: u64, bytes: usize) -> bool {
+        self.live.add(database, bytes)
+    }
+
+    pub(super) fn remove_live(&mut self, database: u64, bytes: usize) {
+        self.live.remove(database, bytes);
+        self.grant_waiters(true);
+    }
+
+    /// The time that an upload has waited for memory must not make its client slow.
+    fn restart_transfers(&mut self, reservation: u64) {
+        for transfer in self.transfers.values_mut() {
+            if transfer.reservation == reservation {
+                transfer.since = Instant::now();
             }
         }
     }
@@ -381,8 +434,7 @@ impl Ledger {
         self.transfers.remove(&id);
     }
 
-    /// Called regularly while any reservation waits. Disconnects slow clients for the starved account whose database holds the
-    /// least.
+    /// Called regularly while any reservation waits. Ends slow transfers for the starved account with the lowest load.
     pub(super) fn relieve(&mut self, now: Instant) {
         if self.last_eviction.is_some_and(|at| now < at + EVICTION_INTERVAL) {
             return;
@@ -396,21 +448,28 @@ impl Ledger {
             .heads()
             .filter(|waiter| now >= waiter.since + EVICTION_DELAY && class.is_starved(waiter.demand))
             .map(|waiter| waiter.demand)
-            .min_by_key(|demand| (class.usage(demand.scopes.database).held, demand.id));
+            .min_by_key(|demand| (class.load(demand.scopes), demand.id));
         let victims = starved
             .map(|demand| self.victims(demand, now))
             .unwrap_or_default();
-        for transfer in self.transfers.values() {
-            if victims.contains(&transfer.reservation) && !transfer.disconnect.is_cancelled() {
-                transfer.disconnect.cancel();
-                self.evictions += 1;
+        for (id, scopes) in victims {
+            if self.large.own(id).parked > 0 {
+                // It waits for the node and not for its client, so only this request fails.
+                self.large.dequeue(id, scopes);
+                continue;
+            }
+            for transfer in self.transfers.values() {
+                if transfer.reservation == id && !transfer.disconnect.is_cancelled() {
+                    transfer.disconnect.cancel();
+                    self.evictions += 1;
+                }
             }
         }
     }
 
     /// The slow reservations to end for a demand, the largest and then the newest first. A victim's database, caller or account
     /// keeps more than the demand's holds, so that two of them never disconnect each other in turn.
-    fn victims(&self, demand: Demand, now: Instant) -> Vec<u64> {
+    fn victims(&self, demand: Demand, now: Instant) -> Vec<(u64, Scopes)> {
         let class = &self.large;
         let slow = self
             .transfers
@@ -424,24 +483,29 @@ impl Ledger {
                 ))
             })
             .collect();
-        candidates.sort_unstable_by_key(|(id, (scopes, usage))| {
-            Reverse((class.usage(scopes.database).held, usage.held, *id))
-        });
+        candidates
+            .sort_unstable_by_key(|(id, (scopes, usage))| Reverse((class.load(*scopes), usage.held, *id)));
         candidates.dedup_by_key(|(id, _)| *id);
-        let (mut victims, mut freed) = (Vec::new(), HashMap::<u64, usize>::new());
-        let mut missing = demand.size.bytes.saturating_sub(class.own(demand.id).held);
-        for (id, (scopes, usage)) in candidates {
-            let keeps_more = |(theirs, ours): (u64, u64)| {
-                let lost = freed.get(&theirs).copied().unwrap_or(0) + usage.held;
-                class.usage(theirs).held > lost + class.usage(ours).held
-            };
-            let is_larger = class.usage(scopes.database).held >= class.usage(demand.scopes.database).held;
-            if missing > 0 && is_larger && scopes.all().into_iter().zip(demand.scopes.all()).any(keeps_more) {
-                for scope in scopes.all() {
-                    *freed.entry(scope).or_default() += usage.held;
-                }
-                missing = missing.saturating_sub(usage.held);
-                victims.push(id);
+        // The class without the victims.
+        let mut rest = Class {
+            reservations: class.reservations.clone(),
+            scopes: class.scopes.clone(),
+            total: class.total,
+            overshooting: class.overshooting,
+            ..Class::default()
+        };
+        let growth = demand.size.bytes.saturating_sub(class.own(demand.id).held);
+        let mut victims = Vec::new();
+        for (id, &(scopes, usage)) in candidates {
+            if class.total.held - rest.total.held >= growth || self.fit(&rest, demand) != Fit::No {
+                break;
+            }
+            let keeps_more =
+                |(theirs, ours): (u64, u64)| rest.usage(theirs).held > usage.held + class.usage(ours).held;
+            let is_larger = class.load(scopes) >= class.load(demand.scopes);
+            if is_larger && scopes.all().into_iter().zip(demand.scopes.all()).any(keeps_more) {
+                rest.set(id, scopes, Usage::default());
+                victims.push((id, scopes));
             }
         }
         victims
@@ -455,7 +519,7 @@ impl Ledger {
         let queues = self.small.queues.values().chain(self.large.queues.values());
         Stats {
             capacity: self.capacity,
-            reserved: self.small.total.held + self.large.total.held,
+            reserved: self.small.total.held + self.large.total.held + self.live.held(),
             waiting: queues.map(BTreeMap::len).sum(),
             refusals: self.refusals,
             evictions: self.evictions,

@@ -6,9 +6,11 @@
 //! - `upload`: reserves a request's memory while it arrives
 //! - `read`: reserves the memory of a response, whose size is unknown until it exists
 //! - `window`: limits how many such responses are built at once
+//! - `live`: the pool for the results of live endpoints
 //! - `ledger`: decides which reservation is granted, and which slow client is disconnected
 
 mod ledger;
+mod live;
 mod read;
 mod reservation;
 #[cfg(test)]
@@ -26,8 +28,8 @@ use pliantdb_core::sync::Mutex;
 pub(crate) use ledger::Stats;
 use ledger::{Ledger, Scopes};
 pub(crate) use read::Read;
-pub(crate) use reservation::Reservation;
 use reservation::Transfer;
+pub(crate) use reservation::{LiveReservation, Reservation};
 pub(crate) use upload::Upload;
 pub(crate) use window::Slot;
 use window::Windows;
@@ -37,7 +39,7 @@ pub(crate) const SMALL: usize = 64 << 10;
 
 /// The budget's share of the process's memory limit.
 const MEMORY_DIVISOR: u64 = 4;
-/// Enough for one account to replace a live result of the maximum size.
+/// Half of it holds a page of the maximum size.
 const MIN_CAPACITY: u64 = 40 << 20;
 
 /// The budget of one process. Clones share state.

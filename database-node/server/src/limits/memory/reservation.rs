@@ -1,10 +1,11 @@
 //! The memory of one request or response.
 
+use std::hash::BuildHasher;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use pliantdb_core::Error;
+use pliantdb_core::{DatabaseName, Error};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
@@ -47,13 +48,6 @@ impl Account {
         let mut memory = self.reservation();
         memory.resize(length, copies).await?;
         Ok(memory)
-    }
-
-    /// Reserves memory for a body within the account's share, without waiting.
-    pub(crate) fn try_reserve(&self, length: usize) -> Option<Reservation> {
-        let mut memory = self.reservation();
-        let is_granted = memory.change(Size::of(length, 1), Ledger::grant_if_fits);
-        is_granted.then_some(memory)
     }
 
     /// Counts a body that something else has admitted, so that later reservations allow for it.
@@ -100,7 +94,7 @@ impl Reservation {
     /// Changes the reservation to `copies` copies of a body, and waits if that needs more memory than the account may take.
     ///
     /// # Errors
-    /// [`Error::Busy`] if the wait times out, or if too many connections wait.
+    /// [`Error::Busy`] if the wait times out, if too many connections wait, or if others need the memory that it holds.
     pub(crate) async fn resize(&mut self, length: usize, copies: usize) -> Result<(), Error> {
         self.resize_to(Size::of(length, copies)).await
     }
@@ -174,11 +168,14 @@ impl Reservation {
         let (waiting, deadline) = (Waiting(self), now + budget.0.timeout);
         while is_queued && Instant::now() < deadline {
             let tick = deadline.min(Instant::now() + RELIEF_INTERVAL);
-            if timeout_at(tick, &mut grant).await.is_ok() {
-                waiting.0.size = size;
-                return Ok(());
+            match timeout_at(tick, &mut grant).await {
+                Ok(Ok(())) => {
+                    waiting.0.size = size;
+                    return Ok(());
+                }
+                Ok(Err(_)) => break,
+                Err(_) => budget.0.ledger.lock().relieve(Instant::now()),
             }
-            budget.0.ledger.lock().relieve(Instant::now());
         }
         budget.0.ledger.lock().count_refusal();
         Err(Error::Busy)
@@ -241,6 +238,32 @@ struct Waiting<'r>(&'r mut Reservation);
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
         self.0.set(self.0.size);
+    }
+}
+
+/// The memory of a live result, released on drop.
+pub(crate) struct LiveReservation {
+    budget: MemoryBudget,
+    database: u64,
+    bytes: usize,
+}
+
+impl MemoryBudget {
+    /// Reserves memory for a live result, without waiting. Only other live results can make it fail.
+    pub(crate) fn reserve_live(&self, database: &DatabaseName, bytes: usize) -> Option<LiveReservation> {
+        let database = self.0.hasher.hash_one(database);
+        let is_granted = self.0.ledger.lock().add_live(database, bytes);
+        is_granted.then(|| LiveReservation {
+            budget: self.clone(),
+            database,
+            bytes,
+        })
+    }
+}
+
+impl Drop for LiveReservation {
+    fn drop(&mut self) {
+        self.budget.0.ledger.lock().remove_live(self.database, self.bytes);
     }
 }
 

@@ -116,7 +116,57 @@ async fn slow_clients_are_disconnected_only_for_an_account_that_holds_less() {
     let started = tokio::time::Instant::now();
     let _write = account(&budget, "quiet", 8).reserve(16 * MIB, 4).await.unwrap();
     assert!(started.elapsed() >= EVICTION_DELAY);
-    assert_eq!(budget.stats().evictions, 6, "the database keeps one transfer");
+    assert_eq!(budget.stats().evictions, 3, "28 of the 64 MiB were free");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_upload_that_waits_for_memory_is_refused_instead_of_disconnected() {
+    let (budget, disconnect) = (budget(), CancellationToken::new());
+    let (busy, quiet) = (account(&budget, "a", 0), account(&budget, "quiet", 1));
+    let _resident = now(&busy, 40 * MIB).unwrap();
+    let upload = async {
+        let mut memory = now(&busy, 16 * MIB).unwrap();
+        let _transfer = memory.transfer(&disconnect);
+        memory.resize(32 * MIB, 1).await
+    };
+    let (uploaded, written) = tokio::join!(upload, quiet.reserve(16 * MIB, 4));
+    assert_eq!((uploaded, written.err()), (Err(Error::Busy), None));
+    assert!(!disconnect.is_cancelled());
+}
+
+#[tokio::test]
+async fn a_caller_at_its_share_gets_no_priority_in_another_database() {
+    let budget = budget();
+    let _held = ["a", "b"].map(|database| fill(&account(&budget, database, 0), MIB));
+    let third = account(&budget, "c", 0);
+    let mut waiting = pin!(third.reserve(MIB, 1));
+    assert!(poll!(&mut waiting).is_pending());
+    assert_eq!(fill(&account(&budget, "quiet", 1), MIB).len(), (112 - 84) / 2);
+}
+
+#[tokio::test]
+async fn small_bodies_take_at_most_a_quarter() {
+    let budget = budget();
+    let accounts = (0..50).map(|number| account(&budget, &format!("a{number}"), number));
+    let held: Vec<_> = accounts.flat_map(|account| fill(&account, SMALL)).collect();
+    assert_eq!(held.len() * SMALL, 32 * MIB);
+    assert!(now(&account(&budget, "quiet", 50), 64 * MIB).is_some());
+}
+
+#[tokio::test]
+async fn live_results_take_at_most_a_quarter_whatever_else_is_reserved() {
+    let budget = budget();
+    let live = |database: &str, bytes: usize| budget.reserve_live(&database.parse().unwrap(), bytes);
+    let all = now(&account(&budget, "other", 0), 112 * MIB).unwrap();
+    let first = live("a", 24 * MIB).unwrap();
+    assert!(live("a", 1).is_none());
+    let second = live("b", 8 * MIB).unwrap();
+    assert!(live("c", 1).is_none());
+    drop(all);
+    assert_eq!(fill(&account(&budget, "a", 0), MIB).len(), (112 - 32) / 2);
+    drop((first, second));
+    assert_eq!(budget.stats().reserved, 0);
+    assert!(live("a", 24 * MIB).is_some());
 }
 
 #[tokio::test]

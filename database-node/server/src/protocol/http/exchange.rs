@@ -47,6 +47,8 @@ pub(crate) struct Exchange {
     pub(crate) app: Arc<App>,
     pub(crate) caller: Caller,
     segments: Segments,
+    /// Whether the method promises to change nothing.
+    is_read_only: bool,
     number: Option<u32>,
     key: Option<IdempotencyKey>,
     consistency: Consistency,
@@ -99,6 +101,7 @@ impl Exchange {
             app: Arc::clone(app),
             caller,
             segments,
+            is_read_only: parts.method.is_safe(),
             number: header(
                 parts,
                 DATABASE_NUMBER,
@@ -263,7 +266,13 @@ impl Exchange {
             .app
             .memory
             .responses(Some(database), self.caller.memory_key());
-        Ok(Arc::new(account.hold_response(length, reserved)?))
+        match account.hold_response(length, reserved) {
+            Ok(memory) => Ok(Arc::new(memory)),
+            Err(_) if self.is_read_only => Err(Problem::busy(
+                "the node has no memory for this response, because earlier responses are still unread; retry shortly",
+            )),
+            Err(_) => Err(Problem::dropped_response()),
+        }
     }
 }
 

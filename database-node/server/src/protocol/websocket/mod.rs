@@ -91,8 +91,13 @@ async fn connection(stream: Upgraded, peer: SocketAddr, audience: Audience, app:
             close_reason(close_code::PROTOCOL, &reason)
         }
     };
+    let evicted = session.evicted();
     drop(session);
-    if let Ok(Some(writer)) = writer.await {
+    let flushed = tokio::select! {
+        flushed = writer => flushed,
+        () = evicted => return,
+    };
+    if let Ok(Some(writer)) = flushed {
         close(writer, &reason).await;
     }
 }

@@ -29,10 +29,9 @@ pub(crate) struct Uploader<'a> {
 }
 
 impl<'a> Uploader<'a> {
-    /// A login has no caller yet.
     pub(crate) fn new(app: &'a App, caller: Option<&Caller>, database: Option<DatabaseName>) -> Self {
         let account = match caller {
-            Some(caller) => app.upload_account(caller, database.as_ref()),
+            Some(caller) => app.request_account(caller, database.as_ref()),
             None => app.memory.requests(None, ()),
         };
         Self { app, account }
@@ -103,7 +102,7 @@ async fn parse(bytes: Vec<u8>, reserved: Reservation) -> Result<(Body, Reservati
     Ok((body.map_err(invalid_json)?, reserved))
 }
 
-/// Like [`document`], for a small body during startup, before the memory budget exists.
+/// Like [`document`], for a small body outside the memory budget: during startup, or before authentication.
 pub(crate) async fn small_document(request: Request, time_limit: Duration) -> Result<Body, Problem> {
     check_type(request.headers())?;
     let is_compressed = gzip::is_compressed(request.headers())?;
@@ -114,9 +113,10 @@ pub(crate) async fn small_document(request: Request, time_limit: Duration) -> Re
         }
         Ok::<_, Problem>(())
     });
-    receiving.await.map_err(|_| Problem::slow_body(time_limit))??;
+    let received = receiving.await.map_err(|_| Problem::slow_body(time_limit))?;
+    received.map_err(|problem| with_route_limit(problem, SMALL))?;
     if is_compressed {
-        bytes = gzip::decompress(&bytes, SMALL)?;
+        bytes = gzip::decompress(&bytes, SMALL).map_err(|problem| with_route_limit(problem, SMALL))?;
     }
     Body::parse(bytes).map_err(invalid_json)
 }
@@ -158,10 +158,15 @@ pub(crate) async fn binary(
     }
     read_within(uploader, request, limit)
         .await
-        .map_err(|problem| match problem.status() {
-            StatusCode::PAYLOAD_TOO_LARGE => Problem::too_large_for_route(limit),
-            _ => problem,
-        })
+        .map_err(|problem| with_route_limit(problem, limit))
+}
+
+/// Keeps a problem from naming `maxBodySize` if the route has its own limit.
+fn with_route_limit(problem: Problem, limit: usize) -> Problem {
+    match problem.status() {
+        StatusCode::PAYLOAD_TOO_LARGE => Problem::too_large_for_route(limit),
+        _ => problem,
+    }
 }
 
 async fn read_within(

@@ -130,6 +130,18 @@ impl Problem {
         )
     }
 
+    /// A write was executed, but its response got no memory.
+    pub(crate) fn dropped_response() -> Self {
+        let detail = "the request was executed, but the node dropped its response, because earlier responses are still \
+             unread: read the current state before retrying, and read responses faster";
+        Self::new(
+            StatusCode::INTERNAL_SERVER_ERROR,
+            "unknown-outcome",
+            "The outcome of the write is unknown",
+            detail,
+        )
+    }
+
     fn stopping(detail: &str) -> Self {
         Self::new(
             StatusCode::SERVICE_UNAVAILABLE,

@@ -113,7 +113,7 @@ async fn log_in(
 ) -> Result<Response, Problem> {
     let peer = peer.map_or(Peer::UNKNOWN, |Extension(peer)| peer);
     let client = auth::client_address(app.access(), peer, request.headers())?;
-    let Login { user, password } = read(&app, request).await?;
+    let Login { user, password } = read_body(&body::small_document(request, app.request_timeout).await?)?;
     let credentials = Credentials::Password { user, password };
     let (caller, session) = app.access().log_in(Some(&credentials), client).await?;
     let token = session.as_ref().map(Secret::expose);
