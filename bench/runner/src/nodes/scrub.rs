@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use load::comparison::{rate_line, round};
 use load::{Failure, env_number};
-use pliantdb_core::admin::Mode;
+use pliantdb_testkit::cluster::Mode;
 use serde_json::json;
 use tokio::runtime::Runtime;
 

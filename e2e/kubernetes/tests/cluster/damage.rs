@@ -23,12 +23,12 @@ fn document(number: u64) -> (String, String) {
 
 /// Flips a bit in the middle of a running node's largest table.
 fn flip_bit(cluster: &Database<'_>, pod: &str) {
-    let files = fs::read_dir(cluster.path(pod, "/var/lib/pliantdb/data")).unwrap();
+    let files = fs::read_dir(cluster.path(pod, "/var/lib/pliantdb/data")).expect("a table file");
     // A node that has cleared its store continues in `state.N`.
     let stores = files
         .flatten()
         .filter(|entry| entry.file_name().to_string_lossy().starts_with("state"));
-    let tables = stores.flat_map(|store| fs::read_dir(store.path()).unwrap().flatten());
+    let tables = stores.flat_map(|store| fs::read_dir(store.path()).expect("a table file").flatten());
     let tables = tables.filter(|entry| {
         entry
             .path()
@@ -38,11 +38,18 @@ fn flip_bit(cluster: &Database<'_>, pod: &str) {
     let (size, path) = tables
         .filter_map(|entry| Some((entry.metadata().ok()?.len(), entry.path())))
         .max()
-        .unwrap();
+        .expect("a table file");
     assert!(size > 100_000, "{} has no documents", path.display());
-    let (file, mut byte) = (File::options().read(true).write(true).open(path).unwrap(), [0]);
-    file.read_exact_at(&mut byte, size / 2).unwrap();
-    file.write_all_at(&[byte[0] ^ 1], size / 2).unwrap();
+    let (file, mut byte) = (
+        File::options()
+            .read(true)
+            .write(true)
+            .open(path)
+            .expect("a table file"),
+        [0],
+    );
+    file.read_exact_at(&mut byte, size / 2).expect("a table file");
+    file.write_all_at(&[byte[0] ^ 1], size / 2).expect("a table file");
 }
 
 fn repair_events(namespace: &Namespace, pod: &str) -> usize {

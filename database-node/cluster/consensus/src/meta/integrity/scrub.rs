@@ -94,11 +94,11 @@ impl Scrub {
                 None => finding.is_repaired = true,
                 // Only a comparison with all other replicas shows that a difference is gone.
                 Some(Verdict::Intact) => {
-                    finding.is_repaired |= finding.verdict == Verdict::Damaged || is_unanimous
+                    finding.is_repaired |= finding.verdict == Verdict::Damaged || is_unanimous;
                 }
                 Some(Verdict::Unchecked) => {}
                 Some(Verdict::Disputed) => {
-                    (finding.verdict, finding.is_repaired) = (Verdict::Disputed, false)
+                    (finding.verdict, finding.is_repaired) = (Verdict::Disputed, false);
                 }
                 Some(Verdict::Damaged | Verdict::Differs) => finding.is_repaired = false,
             }
