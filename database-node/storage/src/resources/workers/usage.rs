@@ -181,7 +181,7 @@ mod tests {
         assert_eq!(run(5, 200, false), Unrestricted);
         assert_eq!(run(1, 200, true), SpareOneCore);
         assert_eq!(run(5, 1, true), Unrestricted);
-        assert_eq!(run(50, 100, false), SpareOneCore);
-        assert_eq!(run(60, 100, false), Unrestricted);
+        assert_eq!(run(10, 100, false), SpareOneCore);
+        assert_eq!(run(15, 100, false), Unrestricted);
     }
 }
