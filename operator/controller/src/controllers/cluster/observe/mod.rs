@@ -19,6 +19,7 @@ use pliant_crds::PliantCluster;
 use self::fetch::fetch;
 use self::poller::PollTarget;
 use super::execute::steps::Nodes;
+use super::status::integrity::IntegrityDigest;
 use super::status::members::MembershipStatus;
 use super::{Reconciliation, plan, rebalance, roles};
 use crate::runtime::backoff::FailureKey;
@@ -75,7 +76,7 @@ impl<'a> Reconciliation<'a> {
             ..
         } = self;
         let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
-        let Some(nodes) = nodes.filter(|_| plan::cluster_status(&observed.nodes).is_some()) else {
+        let Some((nodes, status)) = nodes.zip(plan::cluster_status(&observed.nodes)) else {
             return context.poller.forget(&namespace, &name);
         };
         let before = cluster.status.clone().unwrap_or_default();
@@ -84,6 +85,7 @@ impl<'a> Reconciliation<'a> {
             nodes: nodes.addresses.into_values().collect(),
             desired: cluster.spec.desired_mode(),
             reported: MembershipStatus::next(&observed.nodes, cluster.spec.desired_mode(), &before),
+            integrity: IntegrityDigest::of(status),
             rebalance: rebalance.and_then(|report| report.digest),
             // A cluster that is reconciled often would otherwise never have its last nodes polled.
             polls: usize::from(rand::random::<u8>()).into(),

@@ -14,6 +14,7 @@ use pliantdb_core::sync::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep_until};
 
 use crate::controllers::cluster::rebalance::Digest;
+use crate::controllers::cluster::status::integrity::IntegrityDigest;
 use crate::controllers::cluster::status::members::MembershipStatus;
 use crate::nodes::{Address, NodeClient, NodeReport};
 use crate::runtime::intervals;
@@ -36,6 +37,7 @@ pub struct PollTarget {
     /// The mode in the spec.
     pub desired: Mode,
     pub reported: MembershipStatus,
+    pub integrity: IntegrityDigest,
     /// The state of rebalancing that was reported; `None` if it needs another attempt.
     pub rebalance: Option<Digest>,
     /// Counts the polls, from any start.
@@ -117,6 +119,7 @@ impl PollTarget {
                 NodeReport::Member(status) if status.supervised => {
                     if self.rebalance.is_none()
                         || status.disk_full
+                        || IntegrityDigest::of(&status) != self.integrity
                         || !status.unhealthy().is_empty()
                         || MembershipStatus::of(&status, self.desired, &self.reported) != self.reported
                     {

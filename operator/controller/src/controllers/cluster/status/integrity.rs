@@ -5,6 +5,24 @@ use pliant_crds::{PliantClusterStatus, RepairSummary, ScrubSummary};
 use pliantdb_core::admin::ClusterStatus;
 use pliantdb_core::admin::integrity::{Fault, Scrub};
 
+/// What the status poller compares, to notice damage, repairs and scrubs.
+#[derive(Debug, PartialEq, Eq)]
+pub struct IntegrityDigest {
+    damage: Vec<String>,
+    last_scrub: Option<u64>,
+    last_repair: Option<u64>,
+}
+
+impl IntegrityDigest {
+    pub fn of(status: &ClusterStatus) -> Self {
+        Self {
+            damage: super::members::damaged(status),
+            last_scrub: status.integrity.last_scrub.as_ref().map(|scrub| scrub.number),
+            last_repair: status.integrity.repairs.last().map(|repair| repair.number),
+        }
+    }
+}
+
 fn summary(scrub: &Scrub) -> Option<ScrubSummary> {
     Some(ScrubSummary {
         number: scrub.number as i64,

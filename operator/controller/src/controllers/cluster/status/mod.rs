@@ -5,7 +5,7 @@
 
 mod degraded;
 pub mod health;
-mod integrity;
+pub mod integrity;
 pub mod members;
 mod mode;
 mod progressing;
