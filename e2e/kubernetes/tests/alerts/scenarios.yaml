@@ -137,10 +137,10 @@
     - cluster: a/db
       pod: db-0
       pliantdb_cluster_scrub_replicas_unrepaired: 2x70
-      pliantdb_cluster_scrub_finished_timestamp_seconds: 0x70
+      pliantdb_cluster_scrub_finished_timestamp_seconds: 0 0x69
     - cluster: a/old
       pod: db-0
-      pliantdb_cluster_scrub_replicas_unrepaired: 0x70
+      pliantdb_cluster_scrub_replicas_unrepaired: 0 0x69
       pliantdb_cluster_scrub_finished_timestamp_seconds: -3024060x70
   firing:
     10m: [PliantDBScrubFoundDamage a/db]
