@@ -77,7 +77,7 @@ pub enum Fault {
     Damaged,
     /// A majority of the shard's replicas agrees on other contents.
     Differs,
-    /// The shard's replicas disagree, and none has a majority. The administrator must decide which to replace.
+    /// The shard's replicas disagree, and none has a majority without recent copies. The administrator must decide which to replace.
     Disputed,
 }
 

@@ -7,6 +7,7 @@
 //! 4                             the meta group's checkpoint
 //! 5 | group u64                 the tombstone of the group's last removed local replica
 //! 6 | group u64 | incarnation 4 × u32 | index u64   a write lost in a forced failover
+//! 7                             the number of the latest scrub when the node last fetched a shard's snapshot
 //! ```
 //! Numbers are big-endian, so the entries of a group form one ordered range.
 
@@ -41,6 +42,8 @@ pub(crate) fn tombstone(group: GroupId) -> [u8; 9] {
 pub(crate) const IDENTITY: [u8; 1] = [3];
 
 pub(crate) const CHECKPOINT: [u8; 1] = [4];
+
+pub(crate) const LAST_COPY: [u8; 1] = [7];
 
 pub(crate) fn entry(group: GroupId, index: u64) -> [u8; 17] {
     let mut key = [ENTRIES; 17];
@@ -92,7 +95,7 @@ mod tests {
             [1, 0, 0, 0, 0, 0, 0, 1, 2, 0, 0, 0, 0, 0, 0, 0, 3]
         );
         assert_eq!(record(group), [2, 0, 0, 0, 0, 0, 0, 1, 2]);
-        assert_eq!((IDENTITY, CHECKPOINT), ([3], [4]));
+        assert_eq!((IDENTITY, CHECKPOINT, LAST_COPY), ([3], [4], [7]));
         let lost = lost(group, Incarnation::FIRST, 3);
         assert_eq!(lost[..9], [6, 0, 0, 0, 0, 0, 0, 1, 2]);
         assert_eq!(lost[9..25], [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0]);

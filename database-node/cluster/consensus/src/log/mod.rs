@@ -67,6 +67,17 @@ pub(crate) fn put_identity(batch: &mut Batch, identity: Identity) -> Result<(), 
     Ok(())
 }
 
+/// Reads the number that the latest scrub had when the node last fetched a shard's snapshot.
+pub(crate) fn read_last_copy(store: &impl OrderedStore) -> Result<u64, StoreError> {
+    let found = store.get(&keys::LAST_COPY, |bytes| records::decode("a scrub number", bytes))?;
+    found.unwrap_or(Ok(0))
+}
+
+pub(crate) fn put_last_copy(batch: &mut Batch, scrub: u64) -> Result<(), StoreError> {
+    batch.put(keys::LAST_COPY, records::encode(&scrub)?);
+    Ok(())
+}
+
 /// Adds the record of a group's log to a batch.
 pub(crate) fn put_record(batch: &mut Batch, group: GroupId, record: &LogRecord) -> Result<(), StoreError> {
     batch.put(keys::record(group), records::encode(record)?);

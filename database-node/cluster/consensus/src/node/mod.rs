@@ -142,7 +142,7 @@ impl<L: OrderedStore> Node<L> {
             join_state: JoinState::new(identity),
             shutdown: ShutdownState::default(),
             handovers: Handovers::recover(&recovered, now.monotonic),
-            repairs: Repairs::new(recovered.damage.clone()),
+            repairs: Repairs::new(recovered.damage.clone(), log::read_last_copy(log.as_ref())?),
             inventory: Inventory::new(recovered),
             apply: ApplyState::default(),
             quiescence: QuiescenceState::new(settings.seed),

@@ -65,6 +65,8 @@ pub enum CheckState {
     Passed {
         at: (Incarnation, u64),
         digest: Digest,
+        /// The number that the latest scrub had when its node last copied a replica.
+        last_copy: u64,
     },
     Damaged,
     /// It has no data at the moment.

@@ -62,6 +62,7 @@ pub(super) fn status(meta: &Meta) -> Integrity {
         running_scrub,
         last_scrub,
         repairs,
+        ..
     } = meta.integrity();
     let repairs = repairs.iter().map(|(number, repair)| Repair {
         number: *number,

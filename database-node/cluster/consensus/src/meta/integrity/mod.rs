@@ -19,6 +19,8 @@ const KEPT_REPAIRS: usize = 16;
 pub struct Integrity {
     pub running_scrub: Option<Scrub>,
     pub last_scrub: Option<Scrub>,
+    /// The number of the last scrub after which all replicas were known to agree, or 0.
+    pub last_clean_scrub: u64,
     /// The latest repairs, oldest first. Their numbers count from 1.
     pub repairs: VecDeque<(u64, Repair)>,
 }

@@ -65,7 +65,7 @@ pub enum Verdict {
     Damaged,
     /// A majority of the replicas agrees on other contents.
     Differs,
-    /// The replicas disagree, and none has a majority.
+    /// The replicas disagree, and none has a majority without recent copies.
     Disputed,
 }
 
@@ -80,6 +80,10 @@ impl Scrub {
     pub fn unrepaired_replicas(&self) -> usize {
         let findings = self.findings.values();
         findings.filter(|finding| !finding.is_repaired).count()
+    }
+
+    fn is_clean(&self) -> bool {
+        self.unchecked_replicas == 0 && self.unrepaired_replicas() == 0
     }
 
     fn record(&mut self, meta: &Meta, check: &ShardCheck) {
@@ -129,13 +133,18 @@ impl Integrity {
         self.repairs.back().map_or(0, |(number, _)| *number)
     }
 
+    /// The number of the scrub that started last, or 0.
+    pub(crate) fn latest_scrub(&self) -> u64 {
+        let latest = self.running_scrub.as_ref().or(self.last_scrub.as_ref());
+        latest.map_or(0, |scrub| scrub.number)
+    }
+
     /// Whether the next scrub is due; `None` before the first.
     pub(crate) fn is_scrub_due(&self, wall_ms: u64, interval: Duration) -> Option<bool> {
         let last = self.last_scrub.as_ref()?;
-        let is_clean = last.unchecked_replicas == 0 && last.unrepaired_replicas() == 0;
         // A wall clock that was far ahead must not postpone it.
         let since = |ms: u64| Duration::from_millis(wall_ms.abs_diff(ms));
-        let is_repeat_due = !is_clean && since(last.finished_ms?) >= REPEAT_INTERVAL;
+        let is_repeat_due = !last.is_clean() && since(last.finished_ms?) >= REPEAT_INTERVAL;
         let is_outdated = last.unrepaired_replicas() > 0 && self.last_repair() > last.last_repair;
         Some(since(last.started_ms) >= interval || is_repeat_due || is_outdated)
     }
@@ -151,24 +160,6 @@ impl Meta {
                 .as_ref()
                 .is_some_and(|shard| !shard.range().is_empty());
             (has_slots && !self.is_restoring_group(record) && !scrub?.checked.contains(id)).then_some(*id)
-        })
-    }
-
-    /// Whether a group's database has replicas that disagreed without a majority. A later majority proves nothing, because it may
-    /// consist of copies of the wrong replica.
-    pub(crate) fn is_disputed(&self, group: GroupId) -> bool {
-        let database = self
-            .group(group)
-            .and_then(|record| Some(&record.shard.as_ref()?.database));
-        let mut findings = self
-            .integrity
-            .running_scrub
-            .iter()
-            .flat_map(|scrub| scrub.findings.values());
-        findings.any(|finding| {
-            finding.verdict == Verdict::Disputed
-                && !finding.is_repaired
-                && Some(&finding.database) == database
         })
     }
 
@@ -220,6 +211,9 @@ impl Meta {
         scrub.checked.clear();
         scrub.last_repair = self.integrity.last_repair();
         scrub.finished_ms = Some(now_ms);
+        if scrub.is_clean() {
+            self.integrity.last_clean_scrub = number;
+        }
         self.integrity.last_scrub = Some(scrub);
         Ok(())
     }

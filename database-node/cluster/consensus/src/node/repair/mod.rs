@@ -56,12 +56,15 @@ pub(super) struct Repairs {
     verifications: Verifications,
     history: History,
     checks: Checks,
+    /// The number that the latest scrub had when this node last fetched a shard's snapshot.
+    last_copy: u64,
 }
 
 impl Repairs {
-    pub(super) fn new(assessment: Option<Assessment>) -> Self {
+    pub(super) fn new(assessment: Option<Assessment>, last_copy: u64) -> Self {
         Self {
             assessment,
+            last_copy,
             ..Self::default()
         }
     }

@@ -15,6 +15,7 @@ use pliantdb_storage::internal::store::{OrderedStore, StoreError};
 use crate::applier::{ScrubTask, Task};
 use crate::group::Group;
 use crate::ids::Incarnation;
+use crate::log;
 use crate::node::throttle::Bucket;
 use crate::node::{FreeSpaceLevel, Node};
 use crate::timing::{Instant, Now};
@@ -79,6 +80,18 @@ impl<L: OrderedStore> Node<L> {
 
     pub(in crate::node) fn abandon_checks(&mut self, id: GroupId) {
         self.repairs.checks.abandon(id);
+    }
+
+    /// Records that this node is copying a replica. A copy shares the errors of its source, so its digest confirms nothing
+    /// until a later scrub has found all replicas in agreement.
+    pub(in crate::node) fn record_copy(&mut self) {
+        let scrub = self.meta().map_or(0, |meta| meta.integrity().latest_scrub());
+        if scrub > self.repairs.last_copy {
+            self.repairs.last_copy = scrub;
+            if let Err(error) = log::put_last_copy(self.batch(), scrub) {
+                self.log_failed(&error);
+            }
+        }
     }
 
     /// Why a local replica cannot be read for a check.
@@ -215,10 +228,18 @@ impl<L: OrderedStore> Node<L> {
             throttle.settle(reserved, slice.as_ref().map_or(0, |slice| slice.bytes));
         }
         check.progress = Progress::Ready;
-        let at = check.at;
+        let (at, last_copy) = (check.at, self.repairs.last_copy);
         match slice.as_ref().map(|slice| slice.digest) {
             Ok(None) => self.read_next_slice(now),
-            Ok(Some(digest)) => self.end_check(group, id, CheckState::Passed { at, digest }),
+            Ok(Some(digest)) => self.end_check(
+                group,
+                id,
+                CheckState::Passed {
+                    at,
+                    digest,
+                    last_copy,
+                },
+            ),
             Err(StorageError::Store(StoreError::Corrupt(_))) => {
                 self.end_check(group, id, CheckState::Damaged);
             }

@@ -316,6 +316,7 @@ impl<L: OrderedStore> Node<L> {
         };
         let (snapshot, number) = (fetching.snapshot, fetching.window.number);
         if id != META {
+            self.record_copy();
             return self.run(Task::Stage {
                 group: id,
                 snapshot,

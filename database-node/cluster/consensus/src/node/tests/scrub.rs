@@ -94,6 +94,7 @@ fn scrub_repairs_damage_that_no_read_has_met() {
 fn replica_that_differs_from_the_majority_is_rebuilt_even_if_it_leads() {
     for is_quorum in [true, false] {
         let mut cluster = Cluster::for_repairs(3, is_quorum);
+        cluster.scrub();
         let leader = cluster.leader(GROUP).unwrap();
         cluster.lose_document(leader, GROUP);
         assert_eq!(
@@ -118,6 +119,7 @@ fn replicas_that_disagree_without_a_majority_are_both_kept() {
 fn copies_of_a_disputed_replica_do_not_outvote_the_other() {
     for wrong in [1, 2] {
         let mut cluster = Cluster::for_repairs(3, true);
+        cluster.scrub();
         cluster.damage(0, GROUP, false);
         cluster.lose_document(wrong, GROUP);
         for _ in 0..2 {
@@ -126,6 +128,39 @@ fn copies_of_a_disputed_replica_do_not_outvote_the_other() {
             assert!(cluster.has_document(3 - wrong, GROUP));
         }
     }
+}
+
+#[test]
+fn copy_made_between_scrubs_does_not_outvote_the_last_good_replica() {
+    for (wrong, has_scrubbed) in [(1, true), (2, true), (1, false), (2, false)] {
+        let mut cluster = Cluster::for_repairs(3, true);
+        if has_scrubbed {
+            cluster.scrub();
+        }
+        cluster.lose_document(wrong, GROUP);
+        cluster.damage(0, GROUP, false);
+        assert!(!cluster.has_document(0, GROUP));
+        cluster.until(300, |cluster| !cluster.rebuilt().is_empty());
+        cluster.advance(10);
+        cluster.stop(0);
+        cluster.start(0);
+        cluster.advance(50);
+        assert_eq!(cluster.scrub().unrepaired_replicas(), 3);
+        assert!(cluster.has_document(3 - wrong, GROUP));
+    }
+}
+
+#[test]
+fn copy_votes_again_after_a_clean_scrub() {
+    let mut cluster = Cluster::for_repairs(3, true);
+    cluster.damage(0, GROUP, false);
+    cluster.scrub();
+    cluster.scrub();
+    cluster.lose_document(1, GROUP);
+    assert_eq!(
+        findings(&cluster.scrub()),
+        [(GROUP, node(1), Verdict::Differs, true)]
+    );
 }
 
 #[test]

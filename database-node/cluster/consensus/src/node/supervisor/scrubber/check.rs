@@ -19,8 +19,8 @@ pub(super) struct Check {
     /// The replicas on reachable nodes, each with the last time that it was reading.
     replicas: BTreeMap<NodeId, (CheckState, Instant)>,
     unreachable: Vec<NodeId>,
-    /// Whether the replicas have disagreed before without a majority, so that none may be outvoted.
-    is_disputed: bool,
+    /// A replica that may have been copied since this scrub began has no vote, because its source may have been wrong.
+    last_clean_scrub: u64,
     /// Set once all have ended. The check then lasts until the replicas that differ know it.
     result: Option<ShardCheck>,
 }
@@ -35,7 +35,7 @@ impl Check {
         group: GroupId,
         id: u64,
         nodes: impl Iterator<Item = (NodeId, bool)>,
-        is_disputed: bool,
+        last_clean_scrub: u64,
         now: Instant,
     ) -> Self {
         let (reachable, unreachable): (Vec<_>, Vec<_>) = nodes.partition(|(_, is_reachable)| *is_reachable);
@@ -47,7 +47,7 @@ impl Check {
             id,
             replicas: replicas.collect(),
             unreachable: unreachable.into_iter().map(|(node, _)| node).collect(),
-            is_disputed,
+            last_clean_scrub,
             result: None,
         }
     }
@@ -103,21 +103,29 @@ impl Check {
     }
 
     fn compare(&self) -> ShardCheck {
+        // The number of replicas with each result, and their votes.
         let mut votes = BTreeMap::new();
         for (state, _) in self.replicas.values() {
-            if let CheckState::Passed { at, digest } = state {
-                *votes.entry((*at, *digest)).or_insert(0) += 1;
+            if let CheckState::Passed {
+                at,
+                digest,
+                last_copy,
+            } = state
+            {
+                let (replicas, votes) = votes.entry((*at, *digest)).or_insert((0, 0));
+                *replicas += 1;
+                *votes += usize::from(*last_copy < self.last_clean_scrub);
             }
         }
-        let winner = votes.iter().max_by_key(|(_, count)| **count);
-        let has_majority = !self.is_disputed
-            && winner.is_some_and(|(_, count)| 2 * count > self.replicas.len() + self.unreachable.len());
+        let winner = votes.iter().max_by_key(|(_, counts)| **counts);
+        let all = self.replicas.len() + self.unreachable.len();
+        let has_majority = winner.is_some_and(|(_, (_, votes))| 2 * votes > all);
         let (position, expected) = winner.map(|(winner, _)| *winner).unzip();
         let is_unanimous = votes.keys().filter(|(at, _)| Some(*at) == position).count() == 1;
         let verdict = |state: CheckState| match state {
             CheckState::Damaged => Verdict::Damaged,
             // After an election, the log can have the check's entry twice.
-            CheckState::Passed { at, digest } if Some(at) == position => {
+            CheckState::Passed { at, digest, .. } if Some(at) == position => {
                 if !has_majority && !is_unanimous {
                     Verdict::Disputed
                 } else if Some(digest) == expected {
@@ -159,6 +167,7 @@ mod tests {
         CheckState::Passed {
             at: (Incarnation::FIRST, index),
             digest: Digest { hash, bytes: 1 },
+            last_copy: 0,
         }
     }
 
@@ -166,7 +175,7 @@ mod tests {
         let now = Instant::default();
         let nodes =
             (0..states.len() + unreachable).map(|index| (NodeId::new(index as u32), index < states.len()));
-        let mut check = Check::new(GroupId::new(1), 7, nodes, false, now);
+        let mut check = Check::new(GroupId::new(1), 7, nodes, 1, now);
         for (index, state) in states.iter().enumerate() {
             check.observe(NodeId::new(index as u32), 7, *state, now);
         }

@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::{Proposal, Supervisor};
 use crate::group::Group;
 use crate::ids::NodeId;
-use crate::meta::{IntegrityCommand, META, Meta, MetaCommand, ShardCheck, TransferPhase, Verdict};
+use crate::meta::{IntegrityCommand, META, Meta, MetaCommand, ShardCheck, TransferPhase};
 use crate::node::Node;
 use crate::timing::{Instant, Now};
 use crate::wire::repair::{CheckState, RepairMessage, RepairPhase};
@@ -39,8 +39,6 @@ pub(super) struct Scrubber {
     retries: BTreeMap<GroupId, (u8, Instant)>,
     /// The groups that have had their final check.
     finished: BTreeSet<GroupId>,
-    /// The groups whose dispute the meta group may not have recorded yet.
-    disputed: BTreeSet<GroupId>,
     unrecorded: Vec<ShardCheck>,
     /// When a repair was last seen to make progress.
     repairing_at: Option<Instant>,
@@ -59,13 +57,6 @@ impl Scrubber {
             } else {
                 self.retries.insert(*group, (attempts, now));
                 self.waiting.push_back(*group);
-            }
-            if result
-                .replicas
-                .values()
-                .any(|verdict| *verdict == Verdict::Disputed)
-            {
-                self.disputed.insert(*group);
             }
             self.unrecorded.push(result);
             false
@@ -170,8 +161,8 @@ impl<L: OrderedStore> Node<L> {
             let unique = [self.ticker.count(), id.get()].map(u64::to_be_bytes);
             let check_id = xxh3_64_with_seed(unique.as_flattened(), self.settings.seed);
             let nodes = nodes.into_iter().map(|node| (node, self.is_reachable(now, node)));
-            let is_disputed = scrubber.disputed.contains(&id) || meta.is_disputed(id);
-            let check = Check::new(id, check_id, nodes, is_disputed, now.monotonic);
+            let last_clean_scrub = meta.integrity().last_clean_scrub;
+            let check = Check::new(id, check_id, nodes, last_clean_scrub, now.monotonic);
             busy.extend(check.nodes());
             scrubber.running.insert(id, check);
         }
