@@ -127,7 +127,7 @@ impl<S: OrderedStore> Applier<'_, S> {
                         } else {
                             ViewState::Building
                         },
-                        previous: known.and_then(|known| self.superseded(&state, &known)),
+                        previous: known.and_then(|known| self.predecessor(&state, &known)),
                     }
                 }
             };
@@ -177,6 +177,14 @@ impl<S: OrderedStore> Applier<'_, S> {
             }
         }
         Ok(())
+    }
+
+    /// Writes wait for a unique view that has a predecessor. A failed unique index counts as one, although it has no entries,
+    /// because writes have been checked against it.
+    fn predecessor(&mut self, database: &StoredDatabase, view: &ViewRecord) -> Option<ViewId> {
+        let is_enforced =
+            view.is_failed_unique_index() && replay_rules::claims_keys_during_builds(self.version);
+        self.superseded(database, view).or(is_enforced.then_some(view.id))
     }
 
     /// Returns the version that can serve queries once `view` is no longer maintained: `view` itself, or its

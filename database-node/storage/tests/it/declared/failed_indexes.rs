@@ -17,7 +17,7 @@ fn is_duplicate<T>(result: &Result<T, Error>) -> bool {
 }
 
 /// An apply finds duplicates only among the first documents. A load skips that check.
-fn with_duplicates() -> (TempDir, Database) {
+fn with_duplicates(others: usize) -> (TempDir, Database) {
     let ((_directory, original), (directory, database)) = (open(), open());
     original.apply_schema(ACCOUNTS).unwrap();
     for (id, email) in [
@@ -29,6 +29,9 @@ fn with_duplicates() -> (TempDir, Database) {
     ] {
         set(&original, id, email).unwrap();
     }
+    for number in 0..others {
+        put(&original, "accounts", &format!("c{number}"), &json!({})).unwrap();
+    }
     let mut dumped = Vec::new();
     dump(&original.storage().unwrap(), &mut dumped).unwrap();
     let dumped = str::from_utf8(&dumped).unwrap().replace("-twin", "");
@@ -39,7 +42,7 @@ fn with_duplicates() -> (TempDir, Database) {
 
 #[test]
 fn new_duplicates_are_refused_and_the_status_lists_the_old_ones() {
-    let (directory, database) = with_duplicates();
+    let (directory, database) = with_duplicates(0);
     drop(database);
     let database = Database::open::<()>(directory.path()).unwrap();
     let listed = || {
@@ -81,7 +84,7 @@ fn new_duplicates_are_refused_and_the_status_lists_the_old_ones() {
 
 #[test]
 fn only_one_of_concurrent_writes_gets_a_key() {
-    let (_directory, database) = with_duplicates();
+    let (_directory, database) = with_duplicates(0);
     for round in 0..5 {
         let results = std::thread::scope(|scope| {
             let database = &database;
@@ -96,4 +99,16 @@ fn only_one_of_concurrent_writes_gets_a_key() {
             "{results:?}"
         );
     }
+}
+
+#[test]
+fn duplicates_are_refused_while_a_large_failed_index_is_built_again() {
+    let (_directory, database) = with_duplicates(2500);
+    for id in ["b", "d"] {
+        delete(&database, "accounts", id).unwrap();
+    }
+    database.apply_schema(ACCOUNTS).unwrap();
+    // The build reaches this key last.
+    assert!(is_duplicate(&set(&database, "new", "three")));
+    wait_for(&database, State::Ready);
 }
