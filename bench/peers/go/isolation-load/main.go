@@ -10,6 +10,8 @@ import (
 	"log"
 	"math/rand/v2"
 	"os"
+	"os/exec"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -31,6 +33,7 @@ type document = map[string]any
 
 // A database has one collection.
 type database interface {
+	create(context.Context) error
 	insert(context.Context, []document) error
 	overwrite(context.Context, document) error
 	get(ctx context.Context, id string) error
@@ -57,6 +60,8 @@ var (
 	operation = flag.String("operation", "", "the abuser")
 	seconds   = flag.Int("seconds", 20, "the duration of each measurement")
 	documents = flag.Int("documents", 200000, "the number of documents that an abuser indexes")
+	isQuiet   = flag.Bool("quiet", false, "only measure the quiet database, which exists")
+	skip      = flag.Duration("skip", 0, "with -quiet, how long to run before measuring")
 	members   = flag.String("members", "", "ADDRESS=PID,... of the servers, of which stalled_followers suspends all but the leader")
 )
 
@@ -72,22 +77,37 @@ func connect(name string, isSlow bool) (database, error) {
 	if strings.HasPrefix(*url, "mongodb://") {
 		return connectMongoDB(*url, name, isSlow)
 	}
-	return connectPliantDB(*url, name, isSlow)
+	return connectPliantDB(*url, name, isSlow), nil
+}
+
+func create(name string) (database, error) {
+	db, err := connect(name, false)
+	if err != nil {
+		return nil, err
+	}
+	return db, db.create(context.Background())
 }
 
 func run() error {
+	if *isQuiet {
+		quiet, err := connect("quiet", false)
+		if err != nil {
+			return err
+		}
+		return json.NewEncoder(os.Stdout).Encode(measure(quiet))
+	}
 	abuser, ok := abusers[*operation]
 	if !ok {
 		return fmt.Errorf("unknown -operation %q: use the name of an abuser", *operation)
 	}
-	quiet, err := connect("quiet", false)
+	quiet, err := create("quiet")
 	if err != nil {
 		return err
 	}
 	if err := fill(quiet, quietDocuments, 256); err != nil {
 		return err
 	}
-	abused, err := connect("default", false)
+	abused, err := create("default")
 	if err != nil {
 		return err
 	}
@@ -103,14 +123,20 @@ func run() error {
 		}
 		background = append(background, stall)
 	}
-	alone := measure(quiet, background)
-	beside := measure(quiet, append(background, abuse))
+	alone, err := measureBeside(background)
+	if err != nil {
+		return err
+	}
+	beside, err := measureBeside(append(background, abuse))
+	if err != nil {
+		return err
+	}
 	log.Printf("%s: %d of the abuser's requests succeeded, and %d failed", *operation, succeeded.Load(), failed.Load())
 	return json.NewEncoder(os.Stdout).Encode(map[string]any{"alone": alone, "beside": beside})
 }
 
-// measure runs a mix of small requests, and ends the background activities when they have completed.
-func measure(quiet database, background []func(context.Context)) openloop.Result {
+// measureBeside runs the quiet client in its own process, so that it does not queue behind the abuser's goroutines.
+func measureBeside(background []func(context.Context)) (json.RawMessage, error) {
 	var running sync.WaitGroup
 	defer running.Wait()
 	during, stop := context.WithCancel(context.Background())
@@ -118,13 +144,19 @@ func measure(quiet database, background []func(context.Context)) openloop.Result
 	for _, activity := range background {
 		running.Go(func() { activity(during) })
 	}
-	duration := time.Duration(*seconds) * time.Second
-	measuring, cancel := context.WithTimeout(context.Background(), warmUp+duration)
-	defer cancel()
-	from := time.Now()
+	client := exec.Command(os.Args[0], "-quiet", "-url", *url, "-seconds", strconv.Itoa(*seconds))
 	if len(background) == 0 {
-		from = from.Add(warmUp)
+		client.Args = append(client.Args, "-skip", warmUp.String())
 	}
+	client.Stderr = os.Stderr
+	return client.Output()
+}
+
+// measure runs a mix of small requests.
+func measure(quiet database) openloop.Result {
+	measuring, cancel := context.WithTimeout(context.Background(), *skip+time.Duration(*seconds)*time.Second)
+	defer cancel()
+	from := time.Now().Add(*skip)
 	text := closedloop.Text(256)
 	return openloop.Measure(measuring, quietRate, from, func() error {
 		ctx, cancel := context.WithTimeout(context.Background(), quietTimeout)

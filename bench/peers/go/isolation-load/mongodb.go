@@ -24,6 +24,9 @@ func connectMongoDB(url, name string, isSlow bool) (database, error) {
 	return mongoDB{client.Database(name).Collection("documents")}, client.Ping(ctx, nil)
 }
 
+// The first write creates the database.
+func (mongoDB) create(context.Context) error { return nil }
+
 func (db mongoDB) find(ctx context.Context, filter bson.M, settings *options.FindOptionsBuilder) error {
 	cursor, err := db.documents.Find(ctx, filter, settings)
 	if err != nil {

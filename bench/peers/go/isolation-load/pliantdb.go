@@ -30,20 +30,23 @@ type pliantDB struct {
 	url, name string
 }
 
-func connectPliantDB(url, name string, isSlow bool) (database, error) {
+func connectPliantDB(url, name string, isSlow bool) database {
 	// The node closes idle connections, which would fail a request that is just being sent.
 	transport := &http.Transport{
 		DialContext:         dialer{isSlow}.DialContext,
 		MaxIdleConnsPerHost: maxInFlight,
 		IdleConnTimeout:     2 * time.Second,
 	}
-	db, ctx := pliantDB{&http.Client{Transport: transport}, url, name}, context.Background()
-	if name != "default" {
+	return pliantDB{&http.Client{Transport: transport}, url, name}
+}
+
+func (db pliantDB) create(ctx context.Context) error {
+	if db.name != "default" {
 		if err := db.send(ctx, "PUT", "", document{}); err != nil {
-			return nil, err
+			return err
 		}
 	}
-	return db, db.setIndex(ctx, false, false)
+	return db.setIndex(ctx, false, false)
 }
 
 func (db pliantDB) request(ctx context.Context, method, path, mediaType string, body []byte) ([]byte, error) {
