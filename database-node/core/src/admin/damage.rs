@@ -36,8 +36,10 @@ pub enum RepairState {
     AwaitsUpgrade,
     /// No replica is intact. The node keeps its files, and serves what it can read.
     NoIntactCopy,
-    /// A database shares a file with damaged data, and has no other replica to be rebuilt from.
+    /// A database shares a file with damaged data, and has no other intact replica to be rebuilt from.
     SoleCopy,
+    /// A database shares a file with damaged data, and a scrub has found that its replicas disagree.
+    Disputed,
 }
 
 impl fmt::Display for Damage {
@@ -65,7 +67,11 @@ impl fmt::Display for Damage {
             RepairState::AwaitsUpgrade => write!(f, "; the repair starts when all nodes are upgraded"),
             RepairState::SoleCopy => write!(
                 f,
-                "; the repair needs a second replica of {blocking}, so add a node or raise its replication factor"
+                "; the repair needs another intact replica of {blocking}, so take a backup, and then add a node or raise its replication factor"
+            ),
+            RepairState::Disputed => write!(
+                f,
+                "; the replicas of {blocking} disagree, so replace the disks of the nodes that are wrong, and scrub again"
             ),
             RepairState::NoIntactCopy => write!(
                 f,

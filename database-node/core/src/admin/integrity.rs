@@ -66,6 +66,8 @@ pub struct Finding {
     pub node: String,
     /// What the check found.
     pub fault: Fault,
+    /// A digest of a disputed replica's contents. Replicas that agree have the same.
+    pub digest: Option<String>,
     /// Whether the replica has passed a later check, or has been replaced.
     pub repaired: bool,
 }
@@ -153,7 +155,13 @@ impl fmt::Display for Finding {
             Fault::Disputed => "disagreed with another replica, without a majority",
         };
         let state = if self.repaired { "repaired" } else { "not repaired" };
-        write!(f, "{shard} on {} {fault}, and is {state}", self.node)
+        let digest = self.digest.as_ref().map(|digest| format!(" (digest {digest})"));
+        write!(
+            f,
+            "{shard} on {}{} {fault}, and is {state}",
+            self.node,
+            digest.unwrap_or_default()
+        )
     }
 }
 

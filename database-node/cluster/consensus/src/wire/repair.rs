@@ -124,8 +124,10 @@ pub enum RepairPhase {
     AwaitsReplicas(GroupId),
     /// No replica of this group is intact.
     NoIntactCopy(GroupId),
-    /// This group's only replica seems intact, but shares a file with damaged data.
+    /// This group's only intact replica shares a file with damaged data.
     SoleCopy(GroupId),
+    /// This group's replica shares a file with damaged data, and may be the only one with correct contents.
+    Disputed(GroupId),
     /// Other nodes are verifying their replicas.
     Verifying,
     Rebuilding,

@@ -40,8 +40,12 @@ fn scrub(scrub: &meta::Scrub, remaining_shards: usize) -> Scrub {
         node: finding.node.clone(),
         fault: match finding.verdict {
             Verdict::Differs => Fault::Differs,
-            Verdict::Disputed => Fault::Disputed,
+            Verdict::Disputed(_) => Fault::Disputed,
             _ => Fault::Damaged,
+        },
+        digest: match finding.verdict {
+            Verdict::Disputed(digest) => Some(format!("{digest:08x}")),
+            _ => None,
         },
         repaired: finding.is_repaired,
     };

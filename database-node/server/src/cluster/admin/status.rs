@@ -30,6 +30,7 @@ fn damage(report: DamageReport, databases: &BTreeMap<GroupId, DatabaseName>) -> 
         RepairPhase::AwaitsReplicas(group) => (RepairState::AwaitsReplicas, databases.get(&group)),
         RepairPhase::NoIntactCopy(group) => (RepairState::NoIntactCopy, databases.get(&group)),
         RepairPhase::SoleCopy(group) => (RepairState::SoleCopy, databases.get(&group)),
+        RepairPhase::Disputed(group) => (RepairState::Disputed, databases.get(&group)),
         RepairPhase::Verifying => (RepairState::Verifying, None),
         RepairPhase::Rebuilding => (RepairState::Rebuilding, None),
     };

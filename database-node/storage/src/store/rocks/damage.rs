@@ -275,7 +275,11 @@ impl Repair for RocksStore {
         // The first attempt may have met a change of the MANIFEST.
         let verified = open()
             .or_else(|_| open())
-            .inspect_err(|error| instance.health.damage.record_failed_open(error))
+            .map_err(|error| {
+                instance.health.damage.record_failed_open(&error);
+                // The open store can still read the range.
+                StoreError::Engine(error.to_string())
+            })
             .and_then(|db| read_range(&db, range, bytes).map_err(|error| instance.read_error(prefix, error)));
         instance.db.enable_file_deletions().map_err(store_error)?;
         verified

@@ -65,8 +65,8 @@ pub enum Verdict {
     Damaged,
     /// A majority of the replicas agrees on other contents.
     Differs,
-    /// The replicas disagree, and none has a majority without recent copies.
-    Disputed,
+    /// The replicas disagree, and none has a majority without recent copies. Has a part of this replica's digest.
+    Disputed(u32),
 }
 
 impl Verdict {
@@ -101,8 +101,8 @@ impl Scrub {
                     finding.is_repaired |= finding.verdict == Verdict::Damaged || is_unanimous;
                 }
                 Some(Verdict::Unchecked) => {}
-                Some(Verdict::Disputed) => {
-                    (finding.verdict, finding.is_repaired) = (Verdict::Disputed, false);
+                Some(verdict @ Verdict::Disputed(_)) => {
+                    (finding.verdict, finding.is_repaired) = (*verdict, false);
                 }
                 Some(Verdict::Damaged | Verdict::Differs) => finding.is_repaired = false,
             }
@@ -133,10 +133,19 @@ impl Integrity {
         self.repairs.back().map_or(0, |(number, _)| *number)
     }
 
+    fn latest(&self) -> Option<&Scrub> {
+        self.running_scrub.as_ref().or(self.last_scrub.as_ref())
+    }
+
     /// The number of the scrub that started last, or 0.
     pub(crate) fn latest_scrub(&self) -> u64 {
-        let latest = self.running_scrub.as_ref().or(self.last_scrub.as_ref());
-        latest.map_or(0, |scrub| scrub.number)
+        self.latest().map_or(0, |scrub| scrub.number)
+    }
+
+    /// Whether a replica disagrees with another, so that it may be the only correct one.
+    pub(crate) fn is_disputed(&self, group: GroupId, node: NodeId) -> bool {
+        let finding = self.latest().and_then(|scrub| scrub.findings.get(&(group, node)));
+        finding.is_some_and(|finding| matches!(finding.verdict, Verdict::Disputed(_)) && !finding.is_repaired)
     }
 
     /// Whether the next scrub is due; `None` before the first.

@@ -188,10 +188,19 @@ impl<L: OrderedStore> Node<L> {
         copies.is_some_and(|copies| copies.len() >= needed.min(self.other_holders(id).len()))
     }
 
+    /// Whether a readable replica disagrees with another. Verified checksums do not show which of them is right.
+    fn is_disputed(&self, id: GroupId) -> bool {
+        let is_readable = |group: &Group<L>| group.has_data() && !group.is_unreadable();
+        let own = self.meta().zip(self.id());
+        own.is_some_and(|(meta, node)| meta.integrity().is_disputed(id, node))
+            && self.groups.get(&id).is_some_and(is_readable)
+    }
+
     fn may_discard(&self, set: &BTreeSet<GroupId>) -> bool {
         let is_permitted = |id: &GroupId| {
             let copies = self.repairs.permissions.copies.get(id);
             self.is_in_service(*id)
+                && !self.is_disputed(*id)
                 && self.has_enough_copies(*id)
                 && copies.is_some_and(|copies| copies.values().any(|copy| *copy == PeerCopy::Verified))
         };
@@ -218,19 +227,21 @@ impl<L: OrderedStore> Node<L> {
 
     pub(super) fn repair_phase(&self) -> RepairPhase {
         let groups = self.all_groups_at_stake();
-        let has_no_intact_copy = |id: &&GroupId| {
+        let are_others_damaged = |id: &&GroupId| {
             let group = self.groups.get(id);
-            let is_damaged = |node: &NodeId| {
+            self.other_holders(**id).iter().all(|node| {
                 let level = group.and_then(|group| group.damage_on(*node));
                 matches!(level, Some(DamageLevel::Unreadable | DamageLevel::Stalled))
-            };
+            })
+        };
+        let has_no_intact_copy = |id: &&GroupId| {
             let is_unreadable = self
                 .repairs
                 .assessment
                 .as_ref()
                 .is_some_and(|found| found.unreadable.contains(id));
             let is_lost = is_unreadable || self.repairs.stalled.contains_key(id);
-            is_lost && self.other_holders(**id).iter().all(is_damaged)
+            is_lost && are_others_damaged(id)
         };
         if !self.supports_repair() {
             RepairPhase::AwaitsUpgrade
@@ -244,8 +255,10 @@ impl<L: OrderedStore> Node<L> {
             RepairPhase::Rebuilding
         } else if let Some(id) = groups.iter().find(has_no_intact_copy) {
             RepairPhase::NoIntactCopy(*id)
-        } else if let Some(id) = groups.iter().find(|id| self.other_holders(**id).is_empty()) {
+        } else if let Some(id) = groups.iter().find(are_others_damaged) {
             RepairPhase::SoleCopy(*id)
+        } else if let Some(id) = groups.iter().find(|id| self.is_disputed(**id)) {
+            RepairPhase::Disputed(*id)
         } else {
             let short = self.repairs.permissions.short;
             short.map_or(RepairPhase::Verifying, RepairPhase::AwaitsReplicas)

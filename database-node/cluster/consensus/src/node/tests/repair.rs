@@ -34,7 +34,7 @@ impl Cluster {
             .all(|host| self.hosts[host].state.damaged_files().is_empty() && self.phase(host).is_none())
     }
 
-    fn phase(&self, host: usize) -> Option<RepairPhase> {
+    pub(super) fn phase(&self, host: usize) -> Option<RepairPhase> {
         let mut reports = self.node(host).damage_reports();
         reports
             .find(|(id, _)| *id == node(host))

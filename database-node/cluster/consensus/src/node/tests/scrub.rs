@@ -6,6 +6,7 @@ use pliantdb_storage::internal::store::{Batch, Cursor, Snapshot};
 use super::repair::OTHER;
 use super::*;
 use crate::meta::{Integrity, IntegrityCommand, Scrub, Verdict};
+use crate::wire::repair::RepairPhase;
 
 const DAY_MS: u64 = 24 * 3_600_000;
 
@@ -110,8 +111,10 @@ fn replica_that_differs_from_the_majority_is_rebuilt_even_if_it_leads() {
 fn replicas_that_disagree_without_a_majority_are_both_kept() {
     let mut cluster = Cluster::for_repairs(2, false);
     cluster.lose_document(0, GROUP);
-    let expected = [0, 1].map(|host| (GROUP, node(host), Verdict::Disputed, false));
-    assert_eq!(findings(&cluster.scrub()), expected);
+    assert!(matches!(
+        findings(&cluster.scrub())[..],
+        [(_, _, Verdict::Disputed(one), false), (_, _, Verdict::Disputed(other), false)] if one != other
+    ));
     assert!(cluster.has_document(1, GROUP) && cluster.rebuilt().is_empty());
 }
 
@@ -161,6 +164,29 @@ fn copy_votes_again_after_a_clean_scrub() {
         findings(&cluster.scrub()),
         [(GROUP, node(1), Verdict::Differs, true)]
     );
+}
+
+#[test]
+fn disputed_replica_is_not_discarded_for_damage_to_another() {
+    let mut cluster = Cluster::for_repairs(2, false);
+    cluster.lose_document(0, GROUP);
+    cluster.scrub();
+    cluster.damage(1, OTHER, true);
+    cluster.hosts[1].state.compact();
+    cluster.advance(300);
+    assert!(cluster.has_document(1, GROUP));
+    assert_eq!(cluster.phase(1), Some(RepairPhase::Disputed(GROUP)));
+}
+
+#[test]
+fn scrub_ends_if_two_nodes_cannot_repair_each_other() {
+    let mut cluster = Cluster::for_repairs(2, false);
+    for (host, group) in [(0, GROUP), (1, OTHER)] {
+        cluster.damage(host, group, true);
+    }
+    assert_eq!(cluster.scrub().unrepaired_replicas(), 2);
+    assert_eq!(cluster.phase(0), Some(RepairPhase::SoleCopy(OTHER)));
+    assert_eq!(cluster.phase(1), Some(RepairPhase::SoleCopy(GROUP)));
 }
 
 #[test]

@@ -127,7 +127,7 @@ impl Check {
             // After an election, the log can have the check's entry twice.
             CheckState::Passed { at, digest, .. } if Some(at) == position => {
                 if !has_majority && !is_unanimous {
-                    Verdict::Disputed
+                    Verdict::Disputed(digest.hash as u32)
                 } else if Some(digest) == expected {
                     Verdict::Intact
                 } else {
@@ -143,7 +143,7 @@ impl Check {
         let mut replicas: BTreeMap<NodeId, Verdict> = replicas.collect();
         // Another attempt would change neither a dispute nor a full disk.
         let is_final = self.replicas.values().all(|(state, _)| {
-            *state == CheckState::NoSpace || matches!(verdict(*state), Verdict::Intact | Verdict::Disputed)
+            *state == CheckState::NoSpace || matches!(verdict(*state), Verdict::Intact | Verdict::Disputed(_))
         });
         replicas.extend(self.unreachable.iter().map(|node| (*node, Verdict::Unchecked)));
         ShardCheck {
@@ -186,15 +186,15 @@ mod tests {
     fn only_a_majority_of_all_replicas_outvotes_another() {
         let (a, b, c) = (passed(5, 1), passed(5, 2), passed(5, 3));
         assert_eq!(verdicts(&[a, b, a], 0), [Intact, Differs, Intact]);
-        assert_eq!(verdicts(&[a, b, c], 0), [Disputed; 3]);
-        assert_eq!(verdicts(&[a, b], 0), [Disputed; 2]);
+        assert_eq!(verdicts(&[a, b, c], 0), [1, 2, 3].map(Disputed));
+        assert_eq!(verdicts(&[a, b], 0), [1, 2].map(Disputed));
         assert_eq!(
             verdicts(&[a, b, CheckState::Damaged], 0),
-            [Disputed, Disputed, Damaged]
+            [Disputed(1), Disputed(2), Damaged]
         );
         assert_eq!(
             verdicts(&[a, a, b], 2),
-            [Disputed, Disputed, Disputed, Unchecked, Unchecked]
+            [Disputed(1), Disputed(1), Disputed(2), Unchecked, Unchecked]
         );
         assert_eq!(verdicts(&[a], 2), [Intact, Unchecked, Unchecked]);
     }
