@@ -135,7 +135,11 @@ impl DatabaseMetadata {
 
     /// The unique indexes of the declared schema whose build has failed.
     pub(crate) fn failed_unique_indexes(&self) -> impl Iterator<Item = &ViewRecord> {
-        self.views.iter().filter(|view| view.is_failed_unique_index())
+        self.views.iter().filter(|view| {
+            matches!(view.state, ViewState::Failed(_))
+                && view.definition.policy == ViewPolicy::Unique
+                && view.is_declared()
+        })
     }
 
     /// Returns the views of a collection that are updated with each write, except failed ones.
@@ -162,12 +166,6 @@ pub struct ViewRecord {
 }
 
 impl ViewRecord {
-    pub(crate) fn is_failed_unique_index(&self) -> bool {
-        matches!(self.state, ViewState::Failed(_))
-            && self.definition.policy == ViewPolicy::Unique
-            && self.is_declared()
-    }
-
     /// Whether it belongs to the declared schema.
     pub(crate) fn is_declared(&self) -> bool {
         pliantdb_query::is_reserved(self.definition.name.as_str())

@@ -1,6 +1,9 @@
 //! Commands that change databases, their schemas and their change retention.
 
-use pliantdb_core::{DatabaseName, Rejection, SchemaName, SlotCount, Timestamp, ViewDefinition, ViewId};
+use pliantdb_core::{
+    CollectionName, DatabaseName, Rejection, SchemaName, SlotCount, Timestamp, ViewDefinition, ViewId,
+    ViewPolicy,
+};
 use pliantdb_query::SHARD_BY_VIEW;
 
 use super::{Applier, replay_rules};
@@ -101,6 +104,7 @@ impl<S: OrderedStore> Applier<'_, S> {
         let has_declared = schema_records::pointer(&state.metadata).is_some();
         let is_replaced = |view: &mut ViewRecord| (has_declared && view.is_declared()) == pointer.is_some();
         let mut before: Vec<_> = metadata.views.extract_if(.., is_replaced).collect();
+        let ended = self.ended_constraints(&before, views);
         for definition in views {
             let same = |view: &ViewRecord| {
                 view.definition.collection == definition.collection && view.definition.name == definition.name
@@ -119,6 +123,12 @@ impl<S: OrderedStore> Applier<'_, S> {
                 known => {
                     let id = metadata.last_view.map_or(ViewId::FIRST, ViewId::next);
                     metadata.last_view = Some(id);
+                    // Writes wait for a unique view that has a predecessor, even one without entries. An index's name
+                    // changes with its definition, so any ended constraint of the collection may be the one that it continues.
+                    let continued = ended.iter().find(|(collection, _)| {
+                        *collection == definition.collection && definition.policy == ViewPolicy::Unique
+                    });
+                    let superseded = known.and_then(|known| self.superseded(&state, &known));
                     ViewRecord {
                         id,
                         definition: definition.clone(),
@@ -127,7 +137,7 @@ impl<S: OrderedStore> Applier<'_, S> {
                         } else {
                             ViewState::Building
                         },
-                        previous: known.and_then(|known| self.predecessor(&state, &known)),
+                        previous: superseded.or(continued.map(|(_, view)| *view)),
                     }
                 }
             };
@@ -179,12 +189,19 @@ impl<S: OrderedStore> Applier<'_, S> {
         Ok(())
     }
 
-    /// Writes wait for a unique view that has a predecessor. A failed unique index counts as one, although it has no entries,
-    /// because writes have been checked against it.
-    fn predecessor(&mut self, database: &StoredDatabase, view: &ViewRecord) -> Option<ViewId> {
-        let is_enforced =
-            view.is_failed_unique_index() && replay_rules::claims_keys_during_builds(self.version);
-        self.superseded(database, view).or(is_enforced.then_some(view.id))
+    /// The unique indexes that writes have been checked against, and that a new schema removes or builds again.
+    fn ended_constraints(&self, old: &[ViewRecord], new: &[ViewDefinition]) -> Vec<(CollectionName, ViewId)> {
+        let has_ended = |view: &&ViewRecord| match view.state {
+            ViewState::Failed(_) => true,
+            ViewState::Building if view.previous.is_none() => false,
+            ViewState::Building | ViewState::Ready => !new.contains(&view.definition),
+        };
+        old.iter()
+            .filter(|_| replay_rules::claims_keys_during_builds(self.version))
+            .filter(|view| view.is_declared() && view.definition.policy == ViewPolicy::Unique)
+            .filter(has_ended)
+            .map(|view| (view.definition.collection.clone(), view.id))
+            .collect()
     }
 
     /// Returns the version that can serve queries once `view` is no longer maintained: `view` itself, or its

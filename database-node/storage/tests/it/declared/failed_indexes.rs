@@ -112,3 +112,16 @@ fn duplicates_are_refused_while_a_large_failed_index_is_built_again() {
     assert!(is_duplicate(&set(&database, "new", "three")));
     wait_for(&database, State::Ready);
 }
+
+#[test]
+fn duplicates_are_refused_while_a_large_index_is_redefined() {
+    let (_directory, database) = open();
+    database.apply_schema(ACCOUNTS).unwrap();
+    for number in 0..2500 {
+        set(&database, &number.to_string(), &number.to_string()).unwrap();
+    }
+    let any_case = ACCOUNTS.replace("fields: [email]", "expression: doc.email.lowerAscii()");
+    database.apply_schema(&any_case).unwrap();
+    assert!(is_duplicate(&set(&database, "new", "999")));
+    wait_for(&database, State::Ready);
+}
