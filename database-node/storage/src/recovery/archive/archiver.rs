@@ -54,6 +54,8 @@ pub struct Archiver {
     backups: Vec<BackupEntry>,
     /// The databases whose current timeline has a base in the store. `None` after a failure.
     recoverable: Option<Vec<DatabaseId>>,
+    /// Whether the next round starts early, to read the writes that have ended an idle period.
+    catches_up: bool,
 }
 
 /// When the next round starts.
@@ -104,6 +106,7 @@ impl Archiver {
             cluster: None,
             backups: Vec::new(),
             recoverable: None,
+            catches_up: false,
         }
     }
 
@@ -204,13 +207,18 @@ impl Archiver {
         if let Some(gap) = index.last_gap.as_ref().filter(|_| index.gaps > previous.gaps) {
             tracing::warn!(database = %gap.database, at = %gap.at, reason = %gap.reason, "The archive has a gap; taking a new base");
         }
-        // A timeline needs two more rounds before its base starts, and one more when its idle period ends.
+        // A timeline needs two more rounds before its base starts.
         let is_starting = index.timelines().any(|timeline| {
-            previous.timeline(timeline.id).is_none_or(|before| {
-                (before.is_empty() || before.idle_until.is_some()) && timeline.until > before.until
-            })
+            let before = previous.timeline(timeline.id);
+            before.is_none_or(|before| before.is_empty() && timeline.until > before.until)
         });
-        Ok(if is_starting {
+        // It needs one more when its idle period ends. That round calls for no other, or many databases would keep the rounds going.
+        self.catches_up = !self.catches_up
+            && index.timelines().any(|timeline| {
+                let before = previous.timeline(timeline.id);
+                before.is_some_and(|before| before.idle_until.is_some() && timeline.until > before.until)
+            });
+        Ok(if is_starting || self.catches_up {
             Next::Now
         } else {
             Next::AfterInterval
