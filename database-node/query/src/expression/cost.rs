@@ -307,19 +307,25 @@ pub(super) fn convert(json: &str, field: Option<&Field>, uses: usize) -> Result<
             }
         }
     }
-    if let Some(field) = field.filter(|_| objects > 0) {
-        // Missing fields become null. Those that are present are counted already.
-        let at_most = 2 * objects * widest_object(field);
-        values = if at_most <= MAX_ESTIMATED_VALUES {
-            values.max(at_most)
-        } else {
-            values + 2 * missing_fields(json, field)
-        };
-    }
-    let bytes = json.len() + values * VALUE_BYTES;
+    let spend = |values: usize, text: usize, parsed_bytes: usize| {
+        let bytes = text + values * VALUE_BYTES;
+        meter::spend(
+            values * NODE_STEPS + (parsed_bytes + uses * bytes) / BYTES_PER_STEP,
+            bytes,
+        )
+    };
     meter::exempt_input(json.len());
-    meter::spend(
-        values * NODE_STEPS + (parsed_bytes + uses * bytes) / BYTES_PER_STEP,
-        bytes,
-    )
+    // First, because counting the missing fields takes memory too.
+    spend(values, json.len(), parsed_bytes)?;
+    let Some(field) = field.filter(|_| objects > 0) else {
+        return Ok(());
+    };
+    // Missing fields become null. Those that are present are counted already.
+    let at_most = 2 * objects * widest_object(field);
+    let missing = if at_most <= MAX_ESTIMATED_VALUES {
+        at_most.saturating_sub(values)
+    } else {
+        2 * missing_fields(json, field)
+    };
+    spend(missing, 0, 0)
 }
