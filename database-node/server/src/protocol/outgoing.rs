@@ -129,3 +129,30 @@ impl Outbox {
         self.sender.send(Box::new(outgoing)).await.is_ok()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use pliantdb_core::protocol::{Reply, decode};
+    use pliantdb_core::{Body, Response};
+
+    use super::*;
+    use crate::limits::memory::MemoryBudget;
+
+    #[tokio::test]
+    async fn peer_gets_the_response_to_its_write_although_memory_is_exhausted() {
+        let account = MemoryBudget::new(0, Duration::ZERO).requests(None, ());
+        let _held = Vec::from_iter(std::iter::from_fn(|| account.hold_response(1 << 20, None).ok()));
+        for is_peer in [true, false] {
+            let (sender, mut queue) = mpsc::channel(1);
+            let response = Response::Value(Some(Body::of(&"x".repeat(2 << 20)).unwrap()));
+            let outcome = Ok(Reply::Response(response).into());
+            Outbox::new(sender, is_peer)
+                .respond(&account, 1, outcome, None)
+                .await;
+            let sent: FromServer = decode(&queue.recv().await.unwrap().bytes).unwrap();
+            assert_eq!(matches!(sent, FromServer::Answer { result: Ok(_), .. }), is_peer);
+        }
+    }
+}
