@@ -106,6 +106,12 @@ pub(crate) fn foreign_cursor() -> Violation {
 }
 
 impl Call {
+    /// The size of its parameters.
+    #[must_use]
+    pub fn parameter_bytes(&self) -> usize {
+        self.arguments.params.len()
+    }
+
     /// That of the schema which it was checked against.
     #[must_use]
     pub fn generation(&self) -> u64 {

@@ -9,6 +9,7 @@ mod snapshots;
 mod standalone;
 pub(crate) mod storage_api;
 
+use std::pin::pin;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
@@ -142,7 +143,18 @@ impl Databases {
         work: Work,
         options: RequestOptions,
     ) -> Result<Served, Error> {
-        workers::admit(&database.name).await;
+        let admission = workers::admit(&database.name, work.write_bytes()).await;
+        admission
+            .run(pin!(self.execute_admitted(database, work, options)))
+            .await
+    }
+
+    async fn execute_admitted(
+        &self,
+        database: &DatabaseHandle,
+        work: Work,
+        options: RequestOptions,
+    ) -> Result<Served, Error> {
         match self {
             Self::Standalone(standalone) => {
                 let database = &standalone.find(database)?;
@@ -302,7 +314,7 @@ impl Databases {
         }
     }
 
-    /// Reads one document unless its body exceeds `max_bytes`.
+    /// Reads one document. A local one whose body exceeds `max_bytes` is not copied.
     pub(crate) async fn look_up(
         &self,
         database: &DatabaseHandle,
@@ -310,7 +322,7 @@ impl Databases {
         max_bytes: usize,
         consistency: Consistency,
     ) -> Result<(Found, Option<Position>), Error> {
-        workers::admit(&database.name).await;
+        let _admission = workers::admit(&database.name, None).await;
         match self {
             Self::Standalone(standalone) => {
                 let database = standalone.find(database)?;
@@ -328,7 +340,7 @@ impl Databases {
                 });
                 let (output, position) =
                     Box::pin(remote.execute(database, work, RequestOptions::read(consistency))).await?;
-                Ok((Found::within(output.into_documents()?.pop(), max_bytes), position))
+                Ok((output.into_found()?, position))
             }
         }
     }

@@ -7,14 +7,19 @@ use pliantdb_cluster::NodeId;
 use pliantdb_cluster::routing::Access;
 use pliantdb_core::protocol::SchemaOffer;
 use pliantdb_core::{
-    Body, CollectionName, Consistency, Document, Error, Position, Request, RequestId, Response, Subslot,
+    Body, Change, ChangeAction, CollectionName, Consistency, Document, Error, Position, Request, RequestId,
+    Response, Subslot,
 };
 use pliantdb_query::admin::FindRequest;
 use pliantdb_query::{Call, Writes};
+use pliantdb_storage::internal::Found;
 use serde::{Deserialize, Serialize};
 
 use super::shard_work::{ShardOutput, ShardWork};
 use crate::execution::patch::Patch;
+
+/// About the size of a change's keys and its record in the change log.
+const CHANGE_OVERHEAD: usize = 128;
 
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub(crate) struct RequestOptions {
@@ -93,6 +98,23 @@ impl Work {
         }
     }
 
+    /// The size of the contents, if this is a client's write.
+    pub(crate) fn write_bytes(&self) -> Option<usize> {
+        let size = |change: &Change| match &change.action {
+            ChangeAction::Insert { body, .. } | ChangeAction::Put { body, .. } => body.as_str().len(),
+            ChangeAction::Delete { .. } | ChangeAction::Check { .. } => 0,
+        };
+        match self {
+            Self::Request(Request::Transact(changes)) => {
+                Some(changes.iter().map(|change| size(change) + CHANGE_OVERHEAD).sum())
+            }
+            Self::Request(Request::ChangeKey { action, .. }) => Some(action.size()),
+            Self::Patch(patch) => Some(patch.body.as_str().len()),
+            Self::Declared(DeclaredWork::Call(call)) if call.is_write() => Some(call.parameter_bytes()),
+            _ => None,
+        }
+    }
+
     /// How long a long poll of the change feed waits; `None` for other work.
     pub(crate) fn long_poll(&mut self) -> Option<&mut Duration> {
         match self {
@@ -130,6 +152,14 @@ impl Output {
             Self::Response(response) => Ok(response),
             _ => Err(Error::unexpected_response()),
         }
+    }
+
+    /// The result of a request for one document.
+    pub(crate) fn into_found(self) -> Result<Found, Error> {
+        Ok(self
+            .into_documents()?
+            .pop()
+            .map_or(Found::Nothing, Found::Document))
     }
 
     pub(crate) fn into_documents(self) -> Result<Vec<Document>, Error> {

@@ -409,7 +409,7 @@ impl Router {
         });
         let (output, position) =
             Box::pin(self.execute(map.first, work, RequestOptions::read(consistency))).await?;
-        Ok((Found::within(output.into_documents()?.pop(), max_bytes), position))
+        Ok((output.into_found()?, position))
     }
 
     /// Runs a patch's compare-and-swap loop on this node. Its reads and writes are routed like any other.
@@ -430,10 +430,11 @@ impl Router {
                 &LatestPosition::default(),
             );
             let read = |max_bytes| async move {
-                Ok(self
-                    .look_up(map, document.clone(), max_bytes, Consistency::default())
-                    .await?
-                    .0)
+                let reading = self.look_up(map, document.clone(), max_bytes, Consistency::default());
+                Ok(match reading.await?.0 {
+                    Found::Document(remote) => Found::within(Some(remote), max_bytes),
+                    found => found,
+                })
             };
             let write = |request| async move {
                 let options = RequestOptions {

@@ -3,10 +3,12 @@
 //! - `fair_semaphore`: permits that databases get in turn
 //! - `usage`: the processor time of each database, and the share that follows from it
 //! - `job`: work on a blocking thread, which pauses and is cancelled at checkpoints
+//! - `write_window`: the limit on a database's writes in flight
 
 mod fair_semaphore;
 mod job;
 mod usage;
+mod write_window;
 
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
@@ -19,6 +21,7 @@ use pliantdb_query::meter;
 pub use self::fair_semaphore::{Capacity, FairSemaphore, Permit};
 pub(crate) use self::job::Job;
 use self::usage::{Account, Share, Usage};
+pub use self::write_window::Admission;
 
 /// They leave a part of a server's 64 blocking threads to work that waits for other work.
 const THREADS: Capacity = Capacity {
@@ -67,11 +70,11 @@ fn all_but_one(cores: usize) -> usize {
     cores.saturating_sub(1).max(1)
 }
 
-/// Counts a request, and lets the runtime's other tasks run first if its database must yield.
+/// Counts a request, and lets the runtime's other tasks run first if its database must yield. A write passes its size.
 ///
 /// The runtime polls its tasks in order, so a flood of cheap requests would queue in front of those of a quiet database. Here
 /// the flood waits outside that queue, and only a few of its requests enter per poll of the sockets.
-pub async fn admit(database: &DatabaseName) {
+pub async fn admit(database: &DatabaseName, write_bytes: Option<usize>) -> Admission {
     let account = WORKERS.usage.account(database);
     WORKERS.usage.charge(&account, REQUEST_TIME, Instant::now());
     if account.share() == Share::SpareOneCore {
@@ -80,6 +83,10 @@ pub async fn admit(database: &DatabaseName) {
             tokio::task::yield_now().await;
         })
         .await;
+    }
+    match write_bytes.filter(|_| WORKERS.usage.is_shared()) {
+        Some(bytes) => account.writes.enter(bytes).await,
+        None => Admission::default(),
     }
 }
 

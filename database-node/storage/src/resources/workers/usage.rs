@@ -10,6 +10,8 @@ use pliantdb_core::DatabaseName;
 use pliantdb_core::sync::RwLock;
 use tokio::sync::Semaphore;
 
+use super::write_window::WriteWindow;
+
 /// Loads are in thousandths of a core.
 const CORE: u64 = 1000;
 const REVIEW_INTERVAL_MS: u64 = 100;
@@ -58,6 +60,7 @@ pub(super) struct Account {
     spares_core: AtomicBool,
     /// See [`super::admit`].
     pub(super) admissions: Semaphore,
+    pub(super) writes: WriteWindow,
 }
 
 impl Account {
@@ -74,6 +77,7 @@ pub(super) struct Usage {
     cores: usize,
     started: Instant,
     last_review_ms: AtomicU64,
+    is_shared: AtomicBool,
     accounts: RwLock<HashMap<DatabaseName, Arc<Account>>>,
 }
 
@@ -83,8 +87,14 @@ impl Usage {
             cores,
             started: now,
             last_review_ms: AtomicU64::new(0),
+            is_shared: AtomicBool::new(false),
             accounts: RwLock::default(),
         }
+    }
+
+    /// Whether several databases are active.
+    pub(super) fn is_shared(&self) -> bool {
+        self.is_shared.load(Relaxed)
     }
 
     pub(super) fn account(&self, database: &DatabaseName) -> Arc<Account> {
@@ -99,6 +109,7 @@ impl Usage {
             is_busy: AtomicBool::new(false),
             spares_core: AtomicBool::new(false),
             admissions: Semaphore::new(super::all_but_one(self.cores)),
+            writes: WriteWindow::new(super::all_but_one(self.cores)),
         };
         let mut accounts = self.accounts.write();
         Arc::clone(
@@ -136,6 +147,7 @@ impl Usage {
             }
             now < account.last_active_ms.load(Relaxed) + ACTIVE_MS
         });
+        self.is_shared.store(accounts.len() > 1, Relaxed);
         let loads = Vec::from_iter(accounts.values().map(|account| account.load.load(Relaxed)));
         for (account, share) in accounts.values().zip(shares(&loads, self.cores)) {
             account.is_busy.store(share != Share::Unrestricted, Relaxed);
@@ -179,7 +191,9 @@ mod tests {
             usage.account(&busy).share()
         };
         assert_eq!(run(5, 200, false), Unrestricted);
+        assert!(!usage.is_shared());
         assert_eq!(run(1, 200, true), SpareOneCore);
+        assert!(usage.is_shared());
         assert_eq!(run(5, 1, true), Unrestricted);
         assert_eq!(run(10, 100, false), SpareOneCore);
         assert_eq!(run(15, 100, false), Unrestricted);

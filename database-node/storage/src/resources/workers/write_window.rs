@@ -1,0 +1,79 @@
+//! Limits a database's writes in flight, so that those of other databases do not queue behind them in the shared log.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// About as much as one core writes while a commit is synced.
+const BYTES_PER_CORE: u32 = 64 << 10;
+/// What a write costs beyond its contents.
+const WRITE_OVERHEAD: usize = 1 << 10;
+/// A write that takes longer waits for something else, such as a distant replica, a lock or an election.
+const MAX_HOLD: Duration = Duration::from_millis(20);
+
+pub(super) struct WriteWindow {
+    free: Arc<Semaphore>,
+    capacity: u32,
+}
+
+/// A request's part of its database's window.
+#[derive(Default)]
+#[must_use]
+pub struct Admission(Option<OwnedSemaphorePermit>);
+
+impl WriteWindow {
+    pub(super) fn new(cores: usize) -> Self {
+        let capacity = BYTES_PER_CORE * cores.min(1024) as u32;
+        let free = Arc::new(Semaphore::new(capacity as usize));
+        Self { free, capacity }
+    }
+
+    /// Writes enter in the order of their arrival. One that exceeds the window takes all of it.
+    pub(super) async fn enter(&self, bytes: usize) -> Admission {
+        let cost = (bytes + WRITE_OVERHEAD).min(self.capacity as usize) as u32;
+        Admission(Arc::clone(&self.free).acquire_many_owned(cost).await.ok())
+    }
+}
+
+impl Admission {
+    /// Completes the admitted request.
+    pub async fn run<T>(self, mut request: impl Future<Output = T> + Unpin) -> T {
+        if let Some(_permit) = self.0
+            && let Ok(output) = tokio::time::timeout(MAX_HOLD, &mut request).await
+        {
+            return output;
+        }
+        request.await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+    use std::pin::pin;
+
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn window_admits_writes_by_their_size() {
+        let window = WriteWindow::new(1);
+        let admitted =
+            |bytes| Vec::from_iter(std::iter::from_fn(|| window.enter(bytes).now_or_never())).len();
+        assert_eq!([0, 4 << 10, 1 << 20].map(admitted), [64, 12, 1]);
+    }
+
+    #[tokio::test]
+    async fn stuck_write_does_not_block_the_next() {
+        let window = WriteWindow::new(1);
+        let stuck = window.enter(1 << 20).await.run(pending::<()>());
+        let mut next = pin!(window.enter(1 << 20));
+        assert!(next.as_mut().now_or_never().is_none());
+        tokio::select! {
+            () = stuck => unreachable!(),
+            admission = next => assert!(admission.0.is_some()),
+        }
+    }
+}
