@@ -143,10 +143,16 @@ impl Databases {
         work: Work,
         options: RequestOptions,
     ) -> Result<Served, Error> {
-        let admission = workers::admit(&database.name, work.write_bytes()).await;
-        admission
-            .run(pin!(self.execute_admitted(database, work, options)))
-            .await
+        workers::admit(&database.name).await;
+        let permit = match work.write_bytes() {
+            Some(bytes) => workers::admit_write(&database.name, bytes).await,
+            None => None,
+        };
+        let executing = pin!(self.execute_admitted(database, work, options));
+        match permit {
+            Some(permit) => permit.run(executing).await,
+            None => executing.await,
+        }
     }
 
     async fn execute_admitted(
@@ -322,7 +328,7 @@ impl Databases {
         max_bytes: usize,
         consistency: Consistency,
     ) -> Result<(Found, Option<Position>), Error> {
-        let _admission = workers::admit(&database.name, None).await;
+        workers::admit(&database.name).await;
         match self {
             Self::Standalone(standalone) => {
                 let database = standalone.find(database)?;

@@ -1,6 +1,5 @@
 //! Serves requests from other nodes. The sender retries them if the local replica cannot.
 
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -123,26 +122,19 @@ impl ClusterNode {
                 // The sender may already know that the version has risen.
                 self.check_upgraded().map_err(|error| Failure::retryable(error.to_string()))?;
                 let group = self.router.groups.get(group);
-                let bytes = work.write_bytes();
-                // The steps of a transaction are not delayed, because it holds locks.
-                let is_request = bytes.is_some() || work.access(options.id) == Access::Read;
-                let admission = match group.database().filter(|_| is_request) {
-                    Some(database) => workers::admit(database.blocking().name(), bytes).await,
-                    None => workers::Admission::default(),
-                };
-                let executing = async {
-                    match work {
-                        Work::Declared(DeclaredWork::Call(call)) if call.is_write() => {
-                            boxed(|| self.queue_call(group, call, options.consistency)).await
-                        }
-                        _ => {
-                            let mut replica = self.router.replica(&group);
-                            replica.is_batched = is_batched;
-                            replica.execute(work, options).await
-                        }
+                if let Some(database) = group.database() && work.access(options.id) == Access::Read {
+                    workers::admit(database.blocking().name()).await;
+                }
+                match work {
+                    Work::Declared(DeclaredWork::Call(call)) if call.is_write() => {
+                        boxed(|| self.queue_call(group, call, options.consistency)).await?
                     }
-                };
-                admission.run(pin!(executing)).await?
+                    _ => {
+                        let mut replica = self.router.replica(&group);
+                        replica.is_batched = is_batched;
+                        replica.execute(work, options).await?
+                    }
+                }
             },
         }
     }

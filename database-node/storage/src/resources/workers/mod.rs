@@ -21,7 +21,7 @@ use pliantdb_query::meter;
 pub use self::fair_semaphore::{Capacity, FairSemaphore, Permit};
 pub(crate) use self::job::Job;
 use self::usage::{Account, Share, Usage};
-pub use self::write_window::Admission;
+pub use self::write_window::WritePermit;
 
 /// They leave a part of a server's 64 blocking threads to work that waits for other work.
 const THREADS: Capacity = Capacity {
@@ -31,7 +31,7 @@ const THREADS: Capacity = Capacity {
 };
 /// The estimated time that a request takes in the protocols and in the kernel.
 const REQUEST_TIME: Duration = Duration::from_micros(100);
-/// Bounds the delay if a task that was admitted is not polled, as that of a stalled response stream can be.
+/// Bounds the delay behind a burst of writes, or behind an admitted task that is not polled, such as a stalled response stream.
 const MAX_ADMISSION_DELAY: Duration = Duration::from_secs(1);
 
 /// There is one per process, because all its storages and replicas run on the same cores.
@@ -70,11 +70,11 @@ fn all_but_one(cores: usize) -> usize {
     cores.saturating_sub(1).max(1)
 }
 
-/// Counts a request, and lets the runtime's other tasks run first if its database must yield. A write passes its size.
+/// Counts a request, and lets the runtime's other tasks run first if its database must yield.
 ///
 /// The runtime polls its tasks in order, so a flood of cheap requests would queue in front of those of a quiet database. Here
 /// the flood waits outside that queue, and only a few of its requests enter per poll of the sockets.
-pub async fn admit(database: &DatabaseName, write_bytes: Option<usize>) -> Admission {
+pub async fn admit(database: &DatabaseName) {
     let account = WORKERS.usage.account(database);
     WORKERS.usage.charge(&account, REQUEST_TIME, Instant::now());
     if account.share() == Share::SpareOneCore {
@@ -84,10 +84,18 @@ pub async fn admit(database: &DatabaseName, write_bytes: Option<usize>) -> Admis
         })
         .await;
     }
-    match write_bytes.filter(|_| WORKERS.usage.is_shared()) {
-        Some(bytes) => account.writes.enter(bytes).await,
-        None => Admission::default(),
-    }
+}
+
+/// Waits until a client's write fits into its database's window, if other databases are active.
+///
+/// The node that receives a forwarded write must not call it again, or two nodes could wait for each other's windows.
+pub async fn admit_write(database: &DatabaseName, bytes: usize) -> Option<WritePermit> {
+    let account = WORKERS
+        .usage
+        .is_shared()
+        .then(|| WORKERS.usage.account(database))?;
+    let entering = tokio::time::timeout(MAX_ADMISSION_DELAY, account.writes.enter(bytes));
+    Box::pin(entering).await.ok()?
 }
 
 fn timed<T>(account: &Account, work: impl FnOnce() -> T) -> Option<T> {

@@ -9,18 +9,21 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 const BYTES_PER_CORE: u32 = 64 << 10;
 /// What a write costs beyond its contents.
 const WRITE_OVERHEAD: usize = 1 << 10;
-/// A write that takes longer waits for something else, such as a distant replica, a lock or an election.
-const MAX_HOLD: Duration = Duration::from_millis(20);
+/// A write leaves the window after about the time that it costs this node. If it takes longer, it waits for something else, such as a
+/// distant replica, a lock or an election.
+const HOLD: Duration = Duration::from_millis(3);
+const HOLD_NANOS_PER_BYTE: u64 = 15;
 
 pub(super) struct WriteWindow {
     free: Arc<Semaphore>,
     capacity: u32,
 }
 
-/// A request's part of its database's window.
-#[derive(Default)]
-#[must_use]
-pub struct Admission(Option<OwnedSemaphorePermit>);
+/// A write's part of its database's window.
+pub struct WritePermit {
+    permit: OwnedSemaphorePermit,
+    hold: Duration,
+}
 
 impl WriteWindow {
     pub(super) fn new(cores: usize) -> Self {
@@ -30,21 +33,23 @@ impl WriteWindow {
     }
 
     /// Writes enter in the order of their arrival. One that exceeds the window takes all of it.
-    pub(super) async fn enter(&self, bytes: usize) -> Admission {
+    pub(super) async fn enter(&self, bytes: usize) -> Option<WritePermit> {
         let cost = (bytes + WRITE_OVERHEAD).min(self.capacity as usize) as u32;
-        Admission(Arc::clone(&self.free).acquire_many_owned(cost).await.ok())
+        Some(WritePermit {
+            permit: Arc::clone(&self.free).acquire_many_owned(cost).await.ok()?,
+            hold: HOLD + Duration::from_nanos(bytes as u64 * HOLD_NANOS_PER_BYTE),
+        })
     }
 }
 
-impl Admission {
-    /// Completes the admitted request.
-    pub async fn run<T>(self, mut request: impl Future<Output = T> + Unpin) -> T {
-        if let Some(_permit) = self.0
-            && let Ok(output) = tokio::time::timeout(MAX_HOLD, &mut request).await
-        {
+impl WritePermit {
+    /// Completes the admitted write.
+    pub async fn run<T>(self, mut write: impl Future<Output = T> + Unpin) -> T {
+        if let Ok(output) = tokio::time::timeout(self.hold, &mut write).await {
             return output;
         }
-        request.await
+        drop(self.permit);
+        write.await
     }
 }
 
@@ -68,12 +73,12 @@ mod tests {
     #[tokio::test]
     async fn stuck_write_does_not_block_the_next() {
         let window = WriteWindow::new(1);
-        let stuck = window.enter(1 << 20).await.run(pending::<()>());
+        let stuck = window.enter(1 << 20).await.unwrap().run(pending::<()>());
         let mut next = pin!(window.enter(1 << 20));
         assert!(next.as_mut().now_or_never().is_none());
         tokio::select! {
             () = stuck => unreachable!(),
-            admission = next => assert!(admission.0.is_some()),
+            permit = next => assert!(permit.is_some()),
         }
     }
 }
