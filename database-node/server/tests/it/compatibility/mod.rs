@@ -289,9 +289,11 @@ fn cluster_restarts(fixture: &Fixture) {
 fn assert_replicas_agree(node: &Node) {
     let start = || node.admin_send("POST", "/admin/v1/cluster/scrub", &[BEARER], "");
     // It is refused until the apply version has risen.
-    eventually(start, |response| response.status == 202);
+    let started = eventually(start, |response| response.status == 202);
     let status = || node.admin_get("/admin/v1/cluster", &[BEARER]).json();
-    eventually(status, |status| status["integrity"]["lastScrub"].is_object());
+    eventually(status, |status| {
+        status["integrity"]["lastScrub"]["number"] == started.json()["scrub"]
+    });
     let scrub = &status()["integrity"]["lastScrub"];
     assert!(
         scrub["findings"] == json!([]) && scrub["uncheckedReplicas"] == 0 && scrub["bytes"] != 0,
