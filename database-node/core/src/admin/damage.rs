@@ -75,7 +75,7 @@ impl fmt::Display for Damage {
             ),
             RepairState::NoIntactCopy => write!(
                 f,
-                "; {blocking} has no intact replica, so restore it from a backup under another name, and then delete it"
+                "; {blocking} has no intact replica, so restore it from a backup under another name, and copy its later writes before you delete it"
             ),
         }?;
         write!(f, " ({})", self.reason)

@@ -154,7 +154,11 @@ impl fmt::Display for Finding {
             Fault::Differs => "differed from the other replicas",
             Fault::Disputed => "disagreed with another replica, without a majority",
         };
-        let state = if self.repaired { "repaired" } else { "not repaired" };
+        let state = if self.repaired {
+            "repaired"
+        } else {
+            "not known to be repaired"
+        };
         let digest = self.digest.as_ref().map(|digest| format!(" (digest {digest})"));
         write!(
             f,

@@ -213,9 +213,10 @@ impl Meta {
 
     pub(super) fn finish_scrub(&mut self, number: u64, now_ms: u64) -> Result<(), MetaRejection> {
         let mut scrub = self.take_running_scrub(number)?;
+        let exists = |finding: &Finding| self.shards_of(&finding.database).next().is_some();
+        scrub.findings.retain(|_, finding| exists(finding));
         for ((group, _), finding) in &mut scrub.findings {
-            finding.is_repaired |=
-                scrub.merged.contains(group) || self.shards_of(&finding.database).next().is_none();
+            finding.is_repaired |= scrub.merged.contains(group);
         }
         scrub.checked.clear();
         scrub.last_repair = self.integrity.last_repair();

@@ -220,6 +220,10 @@ fn scrub_ends_if_no_replica_is_intact() {
     (0..3).for_each(|host| cluster.damage(host, GROUP, false));
     let scrub = cluster.scrub();
     assert_eq!((scrub.shards, scrub.unrepaired_replicas()), (2, 3));
+    let name = cluster.database_of(GROUP);
+    cluster.change(MetaCommand::DeleteDatabase { name });
+    cluster.advance(50);
+    assert_eq!(findings(&cluster.scrub()), []);
 }
 
 #[test]
