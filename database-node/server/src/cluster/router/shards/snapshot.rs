@@ -205,6 +205,8 @@ enum Part {
 pub(crate) struct ClusterSnapshot {
     pub(super) router: Arc<Router>,
     pub(super) map: Arc<ShardMap>,
+    /// The catalog may no longer have it, because a snapshot outlives its database.
+    database: DatabaseName,
     parts: Vec<(GroupId, Part)>,
     pub(super) bounds: Bounds,
 }
@@ -254,6 +256,7 @@ impl ClusterSnapshot {
         Ok(Self {
             router: Arc::clone(router),
             map: Arc::clone(map),
+            database: router.database_of(map.first)?,
             parts,
             bounds,
         })
@@ -298,11 +301,10 @@ impl ClusterSnapshot {
                     read,
                     lifetime,
                 };
-                let database = self.router.database_of(self.map.first)?;
                 let _permit = self
                     .router
                     .peers
-                    .read_permit(*node, Pool::ShardRead, &database)
+                    .read_permit(*node, Pool::ShardRead, &self.database)
                     .await;
                 // A read changes nothing, whatever became of it.
                 self.router
