@@ -6,7 +6,7 @@ use pliantdb_core::GroupId;
 use pliantdb_core::sync::Mutex;
 use pliantdb_storage::StorageError;
 use pliantdb_storage::internal::group::{ScrubSlice, record_unreadable};
-use pliantdb_storage::internal::store::OrderedStore;
+use pliantdb_storage::internal::store::{OrderedStore, StoreError};
 
 use super::{Applier, Started, TaskResult};
 
@@ -39,7 +39,13 @@ impl<S: OrderedStore> Applier<S> {
                 return self.bulk(None, move |store| {
                     let scrub = scrub.ok_or(StorageError::Closed);
                     let slice = scrub.and_then(|scrub| scrub.lock().advance(store, bytes));
-                    result(slice.inspect_err(|error| Self::record_damage(store, group, error)))
+                    result(slice.map_err(|error| {
+                        Self::record_damage(store, group, &error);
+                        // A store that cannot be opened again is damaged, although its replicas are still readable.
+                        let damage = store.repair().and_then(|repair| repair.damage());
+                        let total = damage.filter(|damage| damage.is_total);
+                        total.map_or(error, |damage| StoreError::Corrupt(damage.reason).into())
+                    }))
                 });
             }
             ScrubTask::End => {
