@@ -37,8 +37,8 @@ use crate::samples::{self, cluster};
 const MAX_ROUNDS: usize = 250;
 /// The cluster is idle after this many rounds without a write. Some rounds only wait for pods.
 const IDLE_ROUNDS: usize = 4;
-/// The write budget: a fixed part per cluster, and a part per past or desired node.
-const WRITE_BUDGET: (u64, u64) = (30, 11);
+/// The write budget: a fixed part per cluster, and a part per past or desired node, which may both join and restart.
+const WRITE_BUDGET: (u64, u64) = (30, 13);
 
 /// An operator with its fake API server and nodes.
 struct Testbed {
