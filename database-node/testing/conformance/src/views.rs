@@ -439,9 +439,12 @@ pub fn a_new_version_is_built_while_the_old_one_serves<D: Backend>() {
         country: "UK".to_owned(),
         age: 7,
     };
-    let error = backend
-        .wait(database.collection::<later::User>().insert(twice()))
-        .unwrap_err();
+    let insert = || backend.wait(database.collection::<later::User>().insert(twice()));
+    let error = match insert().unwrap_err() {
+        // A restarted cluster returns the leadership to its assigned node, which can interrupt the wait for the build.
+        Error::UnknownOutcome(_) => insert().unwrap_err(),
+        error => error,
+    };
     assert!(
         matches!(error, Error::Rejected(Rejection::NotUnique { .. })),
         "{error:?}"
