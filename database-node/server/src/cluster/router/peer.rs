@@ -9,7 +9,7 @@ use pliantdb_cluster::node::{Freshness, LogPosition};
 use pliantdb_cluster::routing::{Access, Attempt, Failure, RetryReason};
 use pliantdb_cluster_transport::Pool;
 use pliantdb_core::{Operation, Outcome, Rejection, Request};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::{Group, Router, ShardWork, batch, rpc};
 use crate::execution::work::{DeclaredWork, RequestOptions, Served, Work};
@@ -20,6 +20,8 @@ const MAX_FORWARDED_WAIT: Duration = Duration::from_secs(1);
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// How long a former leader has to report the outcome of the requests that it has started.
 const DEPOSED_LEADER_GRACE: Duration = Duration::from_millis(150);
+/// The same for a write, while that node keeps responding. A transaction across shards can outlast a planned transfer.
+const RESPONSIVE_LEADER_GRACE: Duration = Duration::from_secs(5);
 /// How many writes are sent alone after one that a batch could not serve. They probably involve other shards too.
 const UNBATCHED_WRITES: u32 = 16;
 
@@ -147,8 +149,28 @@ impl Peer<'_> {
                 .leaders(self.group)
                 .successor(self.attempt.target, &earlier)
             {
-                sleep(DEPOSED_LEADER_GRACE).await;
+                // The caller cannot rule out an abandoned write, so a rejection of its retry would be an unknown outcome.
+                if self.attempt.id.is_some() {
+                    let _ = timeout(RESPONSIVE_LEADER_GRACE, self.until_unresponsive()).await;
+                } else {
+                    sleep(DEPOSED_LEADER_GRACE).await;
+                }
                 return leader;
+            }
+        }
+    }
+
+    /// Takes at least [`DEPOSED_LEADER_GRACE`].
+    async fn until_unresponsive(self) {
+        loop {
+            let probe = self
+                .router
+                .peers
+                .call(self.attempt.target, &rpc::LastMetaIndex {});
+            let (response, ()) =
+                tokio::join!(timeout(DEPOSED_LEADER_GRACE, probe), sleep(DEPOSED_LEADER_GRACE));
+            if !matches!(response, Ok(Ok(_))) {
+                return;
             }
         }
     }

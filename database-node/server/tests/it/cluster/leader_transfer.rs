@@ -1,4 +1,4 @@
-//! Shutdowns with `PLIANT_TRANSFER_ON_SHUTDOWN`.
+//! Planned transfers of leadership, mostly by shutdowns with `PLIANT_TRANSFER_ON_SHUTDOWN`.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -7,13 +7,16 @@ use std::time::Duration;
 
 use pliantdb_conformance::concurrency::StopOnDrop;
 use pliantdb_conformance::ports::reserved_address;
+use pliantdb_core::SlotCount;
 use pliantdb_server::config::{Inputs, Settings};
 use pliantdb_server::{Api, Database, Server};
+use pliantdb_testkit::cluster::node_name;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::nodes::{TestCluster, is_settled, node, send, token, until};
+use super::nodes::{TestCluster, is_settled, node, send, start_cluster, token, until};
 use crate::node::{Node, agent, http_request};
+use crate::queue::eventually;
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
@@ -179,4 +182,46 @@ async fn a_forwarded_call_finishes_before_the_old_leader_exits() {
     let response = call.join().unwrap().unwrap();
     assert_eq!((response.status, response.body.as_str()), (200, "7"));
     stopping.await.unwrap();
+}
+
+#[test]
+fn forwarded_transaction_keeps_its_outcome_when_the_leadership_moves_while_it_prepares() {
+    let cluster = start_cluster(4);
+    cluster.create("shop", 4);
+    let shards = cluster.shards("shop");
+    let node_of = |name: &Value| &cluster.nodes[(0..4).find(|index| *name == node_name(*index)).unwrap()];
+    let coordinator = &shards[0]["leader"];
+    let voters = shards[0]["voters"].as_array().unwrap().iter();
+    let followers = Vec::from_iter(voters.filter(|voter| *voter != coordinator));
+    // A drain transfers the leadership to the first follower.
+    let (entry, participant) = (node_of(followers[0]), followers[1]);
+    let other = shards
+        .iter()
+        .position(|shard| shard["leader"] == *participant)
+        .unwrap();
+    let id_in = |shard: usize| {
+        let slot = |id: &String| usize::from(SlotCount::default().slot_of(id.as_bytes()).get());
+        (0..)
+            .map(|number| format!("t{number}"))
+            .find(|id| slot(id) / 4 == shard)
+            .unwrap()
+    };
+    let changes = json!([
+        {"delete": {"collection": "things", "id": id_in(0)}},
+        {"insert": {"collection": "things", "id": id_in(other), "body": 1}},
+    ]);
+    let response = std::thread::scope(|scope| {
+        let sending = node_of(participant).with_thread_suspended("node-applier", || {
+            let sending =
+                scope.spawn(|| entry.send("POST", "/v1/shop/_transaction", &[], &changes.to_string()));
+            let drain = format!("/nodes/{}/drain", coordinator.as_str().unwrap());
+            cluster.admin("POST", &drain, &json!({}));
+            let leader = || cluster.shards("shop")[0]["leader"].take();
+            eventually(leader, |leader| leader.is_string() && leader != coordinator);
+            std::thread::sleep(Duration::from_millis(300));
+            sending
+        });
+        sending.join().unwrap()
+    });
+    assert_eq!(response.status, 404, "{}", response.body);
 }
