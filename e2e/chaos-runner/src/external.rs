@@ -18,7 +18,7 @@ use crate::report::{Run, Summary, check_run};
 use crate::testbed::node::Endpoint;
 
 /// How long a client retries an operation.
-const OPERATION_TIMEOUT: Duration = Duration::from_secs(20);
+pub const OPERATION_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The protocols of the feed followers.
 const FOLLOWERS: [Protocol; 1] = [Protocol::Http];

@@ -1,13 +1,17 @@
 //! A background workload whose history is checked for linearizability and lost writes.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
+use ::load::metric::report_latency;
 use chaos::external;
 use tempfile::TempDir;
 
 use crate::database::Database;
 
 const CLIENTS: u32 = 8;
+/// An election takes less, unless the machine is overloaded.
+const STALL_GOAL: Duration = Duration::from_secs(5);
 
 /// A running workload on a database.
 pub struct Load {
@@ -24,13 +28,16 @@ pub struct LoadSummary {
 }
 
 impl LoadSummary {
-    /// Asserts that writes never stalled for longer than an election takes on a busy machine.
+    /// Asserts that writes never stopped for as long as the clients retry, and reports the longest stall.
     ///
     /// # Panics
     /// If they did.
     #[track_caller]
-    pub fn assert_no_stall(self) {
-        assert!(self.longest_stall_ms < 5_000, "writes stalled: {self:?}");
+    pub fn assert_no_outage(self) {
+        let stall = Duration::from_millis(self.longest_stall_ms as u64);
+        let test = std::thread::current().name().unwrap_or_default().to_owned();
+        report_latency(&format!("{test}.longest_stall_ms"), &[stall], STALL_GOAL);
+        assert!(stall < external::OPERATION_TIMEOUT, "writes stopped: {self:?}");
     }
 }
 

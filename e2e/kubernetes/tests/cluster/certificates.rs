@@ -218,5 +218,5 @@ fn leaked_ca_is_replaced_without_downtime() {
     database.await_ready();
     let summary = load.end();
     println!("CA rotation: {summary:?}");
-    summary.assert_no_stall();
+    summary.assert_no_outage();
 }

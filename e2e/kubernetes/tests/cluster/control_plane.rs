@@ -23,5 +23,5 @@ fn mode_switch_survives_operator_and_api_server_crashes() {
     drop(exclusive);
     println!("switches with operator and API server crashes: {summary:?}");
     assert!(summary.operations > 100, "{summary:?}");
-    summary.assert_no_stall();
+    summary.assert_no_outage();
 }

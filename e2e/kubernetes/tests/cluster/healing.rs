@@ -41,7 +41,7 @@ fn check_volume_loss_heals(mode: &str, lost: &str) {
     database.await_ready();
     let summary = load.end();
     println!("volume loss: {summary:?}");
-    summary.assert_no_stall();
+    summary.assert_no_outage();
     assert!(database.await_equal_replicas("ledger") > 0);
 }
 

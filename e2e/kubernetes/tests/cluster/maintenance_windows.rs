@@ -100,7 +100,7 @@ fn switch_waits_for_a_long_enough_window() {
     assert_eq!(database.status()["mode"]["current"], "OneLeader");
     let summary = load.end();
     println!("switched in a window, and back after approval: {summary:?}");
-    summary.assert_no_stall();
+    summary.assert_no_outage();
 }
 
 #[test]

@@ -45,7 +45,7 @@ fn quickstart_switches_modes_and_rebalances_under_load() {
     database.await_ready();
     let summary = load.end();
     println!("quickstart switched to quorum mode and back: {summary:?}");
-    summary.assert_no_stall();
+    summary.assert_no_outage();
 }
 
 /// Adds a fourth node, waits until it has its share of the data, and removes it again.

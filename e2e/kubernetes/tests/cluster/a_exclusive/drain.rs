@@ -45,7 +45,7 @@ fn draining_every_node_fails_no_request_in_either_mode() {
     drain_every_node(&database, "Quorum");
     let summary = load.end();
     println!("six drains: {summary:?}");
-    summary.assert_no_stall();
+    summary.assert_no_outage();
 }
 
 fn drain_every_node(database: &Database<'_>, mode: &str) {

@@ -129,7 +129,7 @@ fn partition_spares_the_quorum_and_triggers_automatic_failover() {
     quorum.await_members(3, Duration::from_secs(60));
     let summary = load.end();
     println!("the quorum's leader was partitioned for 25 s: {summary:?}");
-    summary.assert_no_stall();
+    summary.assert_no_outage();
 }
 
 #[test]

@@ -32,7 +32,7 @@ fn nodes_restart_one_at_a_time_with_the_leader_last() {
     );
     let summary = load.end();
     println!("rolling restart: {summary:?}");
-    summary.assert_no_stall();
+    summary.assert_no_outage();
 }
 
 /// The node image of the previous release.
@@ -63,7 +63,7 @@ fn previous_version_upgrades_under_load() {
     database.await_ready();
     let summary = load.end();
     println!("upgrade from the previous version: {summary:?}");
-    summary.assert_no_stall();
+    summary.assert_no_outage();
 }
 
 #[test]
@@ -98,5 +98,5 @@ fn bad_image_halts_the_rollout_and_can_be_corrected() {
     database.await_ready();
     let summary = load.end();
     println!("bad image, then a correction: {summary:?}");
-    summary.assert_no_stall();
+    summary.assert_no_outage();
 }

@@ -48,7 +48,7 @@ fn scales_out_and_in_under_load() {
     scale(2);
     let summary = load.end();
     println!("scaled 1, 3, 5, 3, 4, 2: {summary:?}");
-    summary.assert_no_stall();
+    summary.assert_no_outage();
     database.await_document("ada", &document);
 }
 
@@ -87,5 +87,5 @@ fn scale_in_moves_replicas_before_removing_voters() {
     }
     let summary = load.end();
     println!("scaled in from five voters to three: {summary:?}");
-    summary.assert_no_stall();
+    summary.assert_no_outage();
 }

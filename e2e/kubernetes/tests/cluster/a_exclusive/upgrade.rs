@@ -44,7 +44,7 @@ fn helm_upgrade_restarts_no_database() {
     assert_eq!(namespace.condition("db", "Ready").0, "True");
     let summary = load.end();
     println!("the operator was upgraded: {summary:?}");
-    summary.assert_no_stall();
+    summary.assert_no_outage();
     database.await_document("one", &document);
 
     // Changes that do not affect the pods apply immediately, and the image update stays held.
