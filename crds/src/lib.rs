@@ -57,8 +57,8 @@ pub use duration::{Duration, InvalidDuration};
 pub use quantity::{InvalidQuantity, Quantity};
 pub use raw_object::RawObject;
 pub use rebalance::{
-    Approval, BlockedDatabase, Move, NodeBytes, PliantRebalance, PliantRebalanceSpec, PliantRebalanceStatus,
-    Rebalance, RebalancePhase, RebalanceSummary,
+    Approval, BlockedDatabase, Move, NodeBytes, PlanCapacity, PliantRebalance, PliantRebalanceSpec,
+    PliantRebalanceStatus, Rebalance, RebalancePhase, RebalanceSummary,
 };
 pub use restore::{
     BackupSource, Bootstrap, DatabaseBootstrap, DatabaseSource, IfMissing, RestorePhase, RestoreStatus,

@@ -151,6 +151,13 @@ pub struct BlockedDatabase {
         description = "The bytes copied and the total"
     ),
     printcolumn(
+        name = "Gain",
+        type_ = "string",
+        json_path = ".status.capacity.expectedGain",
+        description = "The expected capacity after the plan, as a multiple of that before",
+        priority = 1
+    ),
+    printcolumn(
         name = "Window",
         type_ = "string",
         json_path = ".status.notBefore",
@@ -192,6 +199,9 @@ pub struct PliantRebalanceStatus {
     pub phase: RebalancePhase,
     /// Why the plan was made.
     pub reason: String,
+    /// What the plan does to the capacity. Absent if the cluster has had no load in the last week.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub capacity: Option<PlanCapacity>,
     /// For each database that the plan splits for the first time, the endpoints that will call every shard. Also the
     /// nodes that spreading over zones leaves with far more than their share.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -235,6 +245,16 @@ pub struct PliantRebalanceStatus {
     pub nodes: Vec<NodeBytes>,
 }
 
+/// A prediction for the busiest node, with the mix of requests at the week's peak.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct PlanCapacity {
+    /// The load that the cluster can serve after the plan, divided by the load that its nodes with data can serve before, such as "2.6".
+    pub expected_gain: String,
+    /// Reads or Writes: the requests that take most of that node's time after the plan.
+    pub limited_by: String,
+}
+
 /// The phase of a plan.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum RebalancePhase {
@@ -273,7 +293,7 @@ pub struct Move {
     /// The shard's slots when the move starts, such as 4-7 or 3.25..3.5. Absent if it is the whole database.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub slots: Option<String>,
-    /// MoveReplica, AddReplica, RemoveReplica, TransferLeader, Split, Merge or Repack, which rewrites each replica on its node.
+    /// MoveReplica, AddReplica, RemoveReplica, AddReadReplica, RemoveReadReplica, TransferLeader, Split, Merge or Repack, which rewrites each replica on its node.
     pub kind: String,
     /// The node that gives up its replica or the leadership.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -281,8 +301,9 @@ pub struct Move {
     /// The node that receives it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<String>,
-    /// Repair, Drain, ReplicationFactor, Placement, ByteBalance, LeaderBalance, ShardSize, ShardLoad, ShardCount or
-    /// SmallShards. A Repack has the reason of the split that it prepares, and otherwise SmallShards.
+    /// Repair, Drain, ReplicationFactor, Placement, ByteBalance, LeaderBalance, ShardSize, ShardLoad, ShardCount,
+    /// SmallShards, ReadReplicas or FutureSplit. A Repack has the reason of the split that it prepares, FutureSplit if that split is not
+    /// planned yet, and otherwise SmallShards.
     pub reason: String,
     /// Pending, Copying, Finishing, Done, Skipped or Failed.
     pub state: String,

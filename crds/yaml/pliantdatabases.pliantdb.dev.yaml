@@ -285,6 +285,13 @@ spec:
                     nullable: true
                     type: string
                 type: object
+              readReplicas:
+                description: "How many read replicas each shard gets in Quorum mode: Auto, or a number. A read replica is a copy that serves linearizable reads and does not vote. With Auto, the default, the cluster adds them when reads limit its capacity. They are added and removed in maintenance windows, but 0 removes them at once."
+                nullable: true
+                x-kubernetes-int-or-string: true
+                x-kubernetes-validations:
+                - message: readReplicas must be Auto or a number from 0 to 65535
+                  rule: "type(self) == int ? self >= 0 && self <= 65535 : self == 'Auto'"
               replicationFactor:
                 description: "The number of replicas in Quorum mode: 3, 5 or 7. Defaults to the cluster's replication factor."
                 format: int32
@@ -455,6 +462,12 @@ spec:
                 format: int64
                 nullable: true
                 type: integer
+              readReplicas:
+                description: >-
+                  The spec.readReplicas that the operator has set. Without one, it keeps a number
+                  that was set through the admin API.
+                nullable: true
+                x-kubernetes-int-or-string: true
               replicationFactor:
                 description: The effective replication factor.
                 format: int32

@@ -1,5 +1,5 @@
-//! A minimal HTTP/1.1 client with low overhead, for benchmarking servers. It uses one keep-alive connection, and
-//! requires a `Content-Length` in responses.
+//! A minimal HTTP/1.1 client with low overhead, for benchmarking servers. It uses one keep-alive connection at a time,
+//! and requires a `Content-Length` in responses.
 
 use std::net::SocketAddr;
 
@@ -10,6 +10,9 @@ use crate::Failure;
 
 pub struct Connection {
     stream: TcpStream,
+    address: SocketAddr,
+    /// Whether the last response announced the end of `stream`.
+    is_closed: bool,
     /// The headers sent with every request.
     headers: String,
     request: Vec<u8>,
@@ -22,10 +25,10 @@ impl Connection {
     /// # Errors
     /// If the server is unreachable.
     pub async fn open(address: SocketAddr) -> Result<Self, Failure> {
-        let stream = TcpStream::connect(address).await?;
-        stream.set_nodelay(true)?;
         Ok(Self {
-            stream,
+            stream: connect(address).await?,
+            address,
+            is_closed: false,
             headers: format!("Host: {address}\r\n"),
             request: Vec::new(),
             response: Vec::new(),
@@ -44,6 +47,9 @@ impl Connection {
     /// # Errors
     /// If the connection fails or the status is not 2xx.
     pub async fn send(&mut self, method: &str, path: &str, body: &str) -> Result<&[u8], Failure> {
+        if self.is_closed {
+            (self.stream, self.is_closed) = (connect(self.address).await?, false);
+        }
         self.request.clear();
         let head = format!("{method} {path} HTTP/1.1\r\n{}", self.headers);
         self.request.extend_from_slice(head.as_bytes());
@@ -74,6 +80,7 @@ impl Connection {
         });
         let length = length.or_else(|| text.starts_with("HTTP/1.1 204").then_some(Ok(0)));
         let total = head + length.ok_or("the response has no Content-Length")??;
+        self.is_closed = text.contains("connection: close");
         let is_success = text.starts_with("HTTP/1.1 2");
         let failure = (!is_success).then(|| text.lines().next().unwrap_or_default().to_owned());
         while self.response.len() < total {
@@ -89,4 +96,10 @@ impl Connection {
             }
         }
     }
+}
+
+async fn connect(address: SocketAddr) -> Result<TcpStream, Failure> {
+    let stream = TcpStream::connect(address).await?;
+    stream.set_nodelay(true)?;
+    Ok(stream)
 }

@@ -75,7 +75,7 @@ pub struct MaintenanceWindow {
 
     /// The kinds of operation that may run in this window. Defaults to all.
     #[serde(default = "default_allow")]
-    #[schemars(length(min = 1, max = 7))]
+    #[schemars(length(min = 1, max = 8))]
     pub allow: Vec<OperationKind>,
 }
 
@@ -83,8 +83,12 @@ fn default_zone() -> String {
     "UTC".into()
 }
 
+/// `Rebalance` includes `LeaderTransfer`, which the tools of 0.1.2 cannot read.
 fn default_allow() -> Vec<OperationKind> {
-    OperationKind::ALL.into()
+    let kinds = OperationKind::ALL.into_iter();
+    kinds
+        .filter(|kind| *kind != OperationKind::LeaderTransfer)
+        .collect()
 }
 
 /// A period in which no operation starts.
@@ -162,6 +166,8 @@ pub enum OperationKind {
     Split,
     /// Shards are merged or only repacked, in a plan that moves nothing. Rebalance includes this.
     Merge,
+    /// Leaders move to other replicas, in a plan that does nothing else. It copies no data. Rebalance includes this.
+    LeaderTransfer,
     /// The mode changes.
     ModeSwitch,
     /// The nodes run another version or image.
@@ -174,10 +180,11 @@ pub enum OperationKind {
 
 impl OperationKind {
     /// All kinds.
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 8] = [
         Self::Rebalance,
         Self::Split,
         Self::Merge,
+        Self::LeaderTransfer,
         Self::ModeSwitch,
         Self::Upgrade,
         Self::CertificateRotation,

@@ -4,6 +4,7 @@ pub(crate) mod function;
 pub(crate) mod schema;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -66,6 +67,14 @@ pub struct PliantDatabaseSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 256))]
     pub max_shards: Option<i32>,
+
+    /// How many read replicas each shard gets in Quorum mode: Auto, or a number. A read replica is a copy that serves linearizable
+    /// reads and does not vote. With Auto, the default, the cluster adds them when reads limit its capacity. They are added and removed
+    /// in maintenance windows, but 0 removes them at once.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[x_kube(validation = Rule::new("type(self) == int ? self >= 0 && self <= 65535 : self == 'Auto'")
+        .message("readReplicas must be Auto or a number from 0 to 65535"))]
+    pub read_replicas: Option<IntOrString>,
 
     /// The number of hash slots. It does not limit the shards, because they can divide a slot.
     /// Defaults to 16, or to 64 for more than 16 shards. Immutable.
@@ -170,6 +179,10 @@ pub struct PliantDatabaseStatus {
     /// The spec.maxShards that the operator has set. Without one, it keeps a limit that was set through the admin API.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_shards: Option<i32>,
+
+    /// The spec.readReplicas that the operator has set. Without one, it keeps a number that was set through the admin API.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub read_replicas: Option<IntOrString>,
 
     /// The effective replication factor.
     #[serde(default, skip_serializing_if = "Option::is_none")]

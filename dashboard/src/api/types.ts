@@ -55,6 +55,8 @@ export interface Shard {
   leader: string | null;
   voters: string[];
   learners: string[];
+  /** The learners that are read replicas. Older nodes omit this field. */
+  readReplicas?: string[];
   settled: boolean;
   bytes: number | null;
   writesPerSecond: number | null;
@@ -85,6 +87,8 @@ export interface Plan {
   bytesMoved: number;
   remainingSeconds: number;
   nodes: { name: string; bytesBefore: number; bytesAfter: number }[];
+  /** Absent if the cluster has had no load in the last week. */
+  capacity?: { expectedGain: number; limitedBy: "Reads" | "Writes" };
 }
 
 export interface Permit {
@@ -97,7 +101,17 @@ export interface Move {
   database: string;
   /** Such as `4-7` or `3.25..3.5`. Absent for the whole database. */
   slots?: string;
-  kind: "MoveReplica" | "AddReplica" | "RemoveReplica" | "TransferLeader" | "Split" | "Merge";
+  /** For a split, the start of the new shard. */
+  splitAt?: number;
+  kind:
+    | "MoveReplica"
+    | "AddReplica"
+    | "RemoveReplica"
+    | "TransferLeader"
+    | "Split"
+    | "Merge"
+    | "AddReadReplica"
+    | "RemoveReadReplica";
   /** A repack has the kind `MoveReplica`, and no nodes. Older nodes omit this field. */
   step?: Move["kind"] | "Repack";
   from: string | null;

@@ -30,7 +30,10 @@ function assertSameAtEveryStage(steps: Partial<Move>[], stages: Shard[][], befor
 
 test("a split followed by a move has the same projection at every stage", () => {
   assertSameAtEveryStage(
-    [{ kind: "Split" }, { kind: "MoveReplica", slots: "2-4", from: "a", to: "d" }],
+    [
+      { kind: "Split", splitAt: 2 },
+      { kind: "MoveReplica", slots: "2-4", from: "a", to: "d" },
+    ],
     [[shard(0, 4, "abc")], [shard(0, 1, "abc"), shard(2, 4, "abc")], [shard(0, 1, "abc"), shard(2, 4, "bcd")]],
     ["0-4 abc 50"],
     ["0-1 abc 20", "2-4 bcd 30"],
@@ -54,8 +57,8 @@ test("a repack changes nothing, and splits divide a slot", () => {
   assertSameAtEveryStage(
     [
       { step: "Repack", kind: "MoveReplica", from: null, to: null },
-      { kind: "Split" },
-      { kind: "Split", slots: "0.5..1" },
+      { kind: "Split", splitAt: 0.5 },
+      { kind: "Split", slots: "0.5..1", splitAt: 0.75 },
     ],
     [[part(0, 1)], [part(0, 1)], [part(0, 0.5), part(0.5, 1)], [part(0, 0.5), part(0.5, 0.75), part(0.75, 1)]],
     ["0 abc 40"],
@@ -70,4 +73,13 @@ test("leader transfers, failed moves and moves of other databases change nothing
     { database: "deleted", kind: "MoveReplica", from: "a", to: "d", state: "Pending" },
   ] as Move[];
   assert.deepEqual(describe(project([shard(0, 3, "abc")], moves).after), ["0-3 abc 40"]);
+});
+
+test("a new read replica has the same projection at every stage", () => {
+  assertSameAtEveryStage(
+    [{ kind: "AddReadReplica", from: null, to: "d" }],
+    [[shard(0, 3, "abc")], [{ ...shard(0, 3, "abc"), readReplicas: ["d"] }]],
+    ["0-3 abc 40"],
+    ["0-3 abcd 40"],
+  );
 });

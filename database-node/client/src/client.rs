@@ -22,6 +22,7 @@ use crate::database::AsyncRemoteDatabase;
 use crate::link::FlushGuard;
 use crate::nodes::Nodes;
 use crate::options::Options;
+use crate::route_hints::RouteHints;
 use crate::runtime;
 use crate::session::Session;
 use subscriptions::Subscription;
@@ -52,6 +53,7 @@ pub(crate) struct Shared {
     connecting_to_node: tokio::sync::Mutex<()>,
     sessions: Mutex<Sessions>,
     nodes: Mutex<Nodes>,
+    hints: Mutex<RouteHints>,
     /// The session token obtained with the password.
     token: Mutex<Option<Secret>>,
     /// Cloned for each connection, which holds it until its send queue is flushed.
@@ -110,6 +112,7 @@ impl AsyncClient {
         let client = Self(Arc::new(Shared {
             address,
             nodes: Mutex::new(nodes),
+            hints: Mutex::default(),
             options,
             is_closed: AtomicBool::new(false),
             connecting: tokio::sync::Mutex::new(()),

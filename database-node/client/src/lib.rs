@@ -49,6 +49,7 @@ pub mod database;
 mod link;
 mod nodes;
 pub mod options;
+mod route_hints;
 mod routing;
 mod runtime;
 mod session;

@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 use pliantdb_core::DatabaseName;
-use pliantdb_core::protocol::{NodeAddress, Nodes as Topology, ShardLeaders};
+use pliantdb_core::protocol::{NodeAddress, Nodes as Topology, ShardLeader, ShardLeaders};
 use web_time::Instant;
 
 use crate::address::{Address, InvalidAddress, Transport};
@@ -24,6 +24,8 @@ pub(crate) struct Nodes {
     failures: u64,
     is_cluster: bool,
     leaders: HashMap<DatabaseName, CachedLeader>,
+    /// Chooses among a shard's readers. It is random, so that clients spread over them.
+    choice: usize,
 }
 
 #[derive(Debug)]
@@ -40,7 +42,7 @@ struct Node {
 struct CachedLeader {
     /// The leader of the first or only shard.
     leader: Option<String>,
-    /// Set if the database has several shards.
+    /// Set if the database has several shards, or read replicas.
     shards: Option<ShardLeaders>,
     /// Whether the client has written to the database.
     has_writes: bool,
@@ -67,6 +69,7 @@ impl Nodes {
             failures: 0,
             is_cluster: false,
             leaders: HashMap::new(),
+            choice: getrandom::u32().unwrap_or_default() as usize,
         })
     }
 
@@ -189,34 +192,56 @@ impl Nodes {
         }
     }
 
-    pub(crate) fn leader(&self, database: &DatabaseName) -> Option<&Address> {
+    fn leader(&self, database: &DatabaseName) -> Option<&Address> {
         self.address(self.leaders.get(database)?.leader.as_ref()?)
     }
 
     pub(crate) fn is_sharded(&self, database: &DatabaseName) -> bool {
-        self.shards(database).is_some()
+        self.shards(database).is_some_and(|map| map.shards.len() > 1)
     }
 
-    pub(crate) fn shard_leader(&self, database: &DatabaseName, shard_key: &[u8]) -> Option<&Address> {
-        self.address(self.shards(database)?.shard_of(shard_key)?.leader.as_ref()?)
+    pub(crate) fn is_cluster(&self) -> bool {
+        self.is_cluster
     }
 
-    /// The distinct leaders that the client sends requests to. `None` stands for those that are unknown.
+    /// The best node for a request, if there is one.
+    pub(crate) fn target(
+        &self,
+        database: &DatabaseName,
+        shard_key: Option<&[u8]>,
+        access: Access,
+    ) -> Option<&Address> {
+        let name = match (shard_key, access) {
+            (None, Access::Write) => return self.leader(database),
+            (None, _) => self.reader(self.shards(database)?.shards.first()?),
+            (Some(key), _) => {
+                let shard = self.shards(database)?.shard_of(key)?;
+                self.reader(shard)
+                    .filter(|_| access != Access::Write)
+                    .or(shard.leader.as_ref())
+            }
+        };
+        self.address(name?)
+    }
+
+    fn reader<'s>(&self, shard: &'s ShardLeader) -> Option<&'s String> {
+        shard.readers.get(self.choice.checked_rem(shard.readers.len())?)
+    }
+
+    /// The distinct leaders and readers that the client sends requests to. `None` stands for those that are unknown.
     pub(crate) fn needed_leaders(&self, database: &DatabaseName) -> Vec<Option<Address>> {
         let Some(cached) = self.leaders.get(database) else {
             return Vec::new();
         };
-        let of_shards = cached
-            .shards
-            .iter()
-            .flat_map(|map| &map.shards)
-            .map(|shard| &shard.leader);
-        let names: BTreeSet<_> = of_shards
-            .chain(cached.has_writes.then_some(&cached.leader))
-            .collect();
+        let shards = cached.shards.iter().flat_map(|map| &map.shards);
+        let readers = shards.clone().filter_map(|shard| self.reader(shard).map(Some));
+        let leaders = shards
+            .map(|shard| &shard.leader)
+            .chain(cached.has_writes.then_some(&cached.leader));
+        let names: BTreeSet<_> = leaders.map(Option::as_ref).chain(readers).collect();
         names
             .into_iter()
-            .map(|name| self.address(name.as_ref()?).cloned())
+            .map(|name| self.address(name?).cloned())
             .collect()
     }
 
@@ -249,7 +274,6 @@ fn address_of(node: &NodeAddress, transport: Transport) -> Option<Address> {
 #[cfg(test)]
 mod tests {
     use pliantdb_core::SlotCount;
-    use pliantdb_core::protocol::ShardLeader;
 
     use super::*;
 
@@ -413,6 +437,7 @@ mod tests {
         let shards = (0..).zip(leaders).map(|(first_slot, leader)| ShardLeader {
             first_slot,
             start: None,
+            readers: Vec::new(),
             leader: leader.map(str::to_owned),
         });
         let (slots, shards) = (SlotCount::try_from(4).unwrap(), shards.collect());
@@ -421,8 +446,46 @@ mod tests {
         let expected = [Some(&three), Some(&two), Some(&three), None];
         for key in 0..=u8::MAX {
             let slot = usize::from(slots.slot_of(&[key]).get());
-            assert_eq!(nodes.shard_leader(&database, &[key]), expected[slot]);
+            let leader = |access| nodes.target(&database, Some(&[key]), access);
+            assert_eq!(leader(Access::Write), expected[slot]);
+            assert_eq!(leader(Access::PointRead), expected[slot]);
         }
         assert_eq!(nodes.needed_leaders(&database), [None, Some(two), Some(three)]);
+    }
+
+    #[test]
+    fn clients_spread_their_reads_over_the_readers() {
+        let database: DatabaseName = "db".parse().unwrap();
+        let read_target = |_| {
+            let mut nodes = Nodes::parse(&quic(1)).unwrap();
+            nodes.update(&topology(None), Transport::Quic);
+            nodes.start_leader_refresh(&database, Access::Write);
+            nodes.set_leader(&database, Some("node-1".to_owned()));
+            let shards = vec![ShardLeader {
+                first_slot: 0,
+                start: None,
+                leader: Some("node-1".to_owned()),
+                readers: vec!["node-2".to_owned(), "node-3".to_owned()],
+            }];
+            nodes.set_shards(
+                &database,
+                Some(ShardLeaders {
+                    slots: SlotCount::default(),
+                    shards,
+                }),
+            );
+            assert!(!nodes.is_sharded(&database));
+            assert_eq!(
+                nodes.target(&database, None, Access::Write),
+                Some(&address(&quic(1)))
+            );
+            let target = nodes.target(&database, None, Access::Scan).cloned();
+            assert!(nodes.needed_leaders(&database).contains(&target));
+            target.unwrap().to_string()
+        };
+        assert_eq!(
+            BTreeSet::from_iter((0..64).map(read_target)),
+            BTreeSet::from([quic(2), quic(3)])
+        );
     }
 }

@@ -4,14 +4,16 @@ use std::borrow::Cow;
 
 use pliantdb_core::{ChangeAction, Consistency, Request, RequestId};
 
-/// Why a request is best sent to a leader.
+/// Why a request is best sent to a particular node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Access {
     /// Only a leader executes it.
     Write,
-    /// It reads the current state of one document or key. It goes to a leader only in a sharded database, where other
-    /// nodes may lack the shard.
+    /// It reads the current state of one document or key, or calls an endpoint that reads. It goes to one of the readers of a
+    /// shard with read replicas. Otherwise it goes to a leader only in a sharded database, where other nodes may lack the shard.
     PointRead,
+    /// It reads the current state of more, so it goes to a reader of the first shard, if that has any.
+    Scan,
 }
 
 impl Access {
@@ -24,9 +26,12 @@ impl Access {
             Request::Get { ids, .. } => ids.len() == 1,
             request => matches!(request, Request::GetKey { .. }),
         };
-        // Weaker reads must keep working while the leader is unreachable.
-        let needs_leader = matches!(consistency, Consistency::Linearizable | Consistency::Quorum);
-        (is_point_read && needs_leader).then_some(Self::PointRead)
+        Self::of_read(consistency).map(|point_read| if is_point_read { point_read } else { Self::Scan })
+    }
+
+    /// Weaker reads must keep working while the leader is unreachable.
+    pub(crate) fn of_read(consistency: Consistency) -> Option<Self> {
+        matches!(consistency, Consistency::Linearizable | Consistency::Quorum).then_some(Self::PointRead)
     }
 }
 
@@ -109,7 +114,7 @@ mod tests {
             Some(Access::PointRead)
         );
         assert_eq!(Access::of(&get(&["a"]), stale), None);
-        assert_eq!(Access::of(&get(&["a", "b"]), current), None);
+        assert_eq!(Access::of(&get(&["a", "b"]), current), Some(Access::Scan));
     }
 
     #[test]

@@ -48,6 +48,7 @@ pub use execution::writing::conflicts::Conflicts;
 pub use execution::writing::receipts::{RECEIPTS, Receipt};
 pub use execution::writing::{CombinedWrites, Writes};
 pub use planning::explain::{Explanation, QueryPlan};
+pub use planning::footprint::Footprint;
 pub use planning::location::Location;
 pub use schema::corrected::CORRECTED_SCHEMA_VERSION;
 pub use schema::definition::Definition;

@@ -16,7 +16,7 @@ pub use crate::layout::catalog::{
 pub use crate::opening::{node, open_restored};
 pub use crate::reads::feed_history::FeedHistory;
 pub use crate::reads::reading::Found;
-pub use crate::resources::{memory, open_files, workers};
+pub use crate::resources::{memory, open_files, processors, workers};
 pub use crate::sharding::{cross_shard as shard, replica as group};
 pub use crate::store::encrypted::StateStore;
 

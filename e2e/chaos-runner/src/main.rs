@@ -51,6 +51,9 @@ struct Arguments {
     /// Initial number of shards. More than one needs quorum mode, and adds a bank and a shop to the workload.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=256))]
     shards: u16,
+    /// Read replicas per shard. They need quorum mode and more than three nodes.
+    #[arg(long, default_value_t = 0)]
+    read_replicas: u16,
     /// Number of reading and writing clients, spread over all protocols and nodes.
     #[arg(long, default_value_t = 6)]
     writers: u32,
@@ -186,6 +189,9 @@ fn run(arguments: &Arguments) -> Result<bool, Failure> {
     }
     if arguments.shards > 1 && arguments.mode != Mode::Quorum {
         return Err(format!("--shards {} needs --mode quorum", arguments.shards).into());
+    }
+    if arguments.read_replicas > 0 && (arguments.mode != Mode::Quorum || arguments.nodes < 4) {
+        return Err("--read-replicas needs --mode quorum and at least --nodes 4".into());
     }
     if arguments.other_apply_version < MIN_APPLY_VERSION {
         return Err(format!(
@@ -379,6 +385,11 @@ fn run_workload(
                 Some(tokio::spawn(start_sharded(Arc::clone(shared), count, seed, shard_by)).await??)
             }
         };
+        if task.arguments.read_replicas > 0 {
+            cluster
+                .resharding
+                .add_read_replicas(task.arguments.read_replicas)?;
+        }
         let mut nemesis = Nemesis {
             cluster,
             shared: Arc::clone(shared),

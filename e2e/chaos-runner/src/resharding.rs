@@ -1,4 +1,4 @@
-//! Requests splits and merges through the admin API. Each request runs on a thread of its own, so that the round's other
+//! Requests splits, merges and read replicas through the admin API. Each request runs on a thread of its own, so that the round's other
 //! fault can hit the transfer.
 
 use std::fs::File;
@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use load::Failure;
 use load::http::Connection;
+use pliantdb_core::admin::shards::Shards;
 
 use crate::clients::command::DATABASE;
 use crate::nemesis::progress;
@@ -21,6 +22,7 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 const BACKOFF: Duration = Duration::from_millis(200);
 /// With two shards left, bank transfers still cross shards.
 const MERGE_MINIMUM: u16 = 2;
+const READ_REPLICAS_TIMEOUT: Duration = Duration::from_secs(120);
 const DEFAULT_SLOTS: usize = 16;
 
 /// The requests of a run. Each thread returns whether its request succeeded.
@@ -62,6 +64,33 @@ impl Resharding {
         self.merges.push(self.spawn("PUT", "shards", vec![body]));
     }
 
+    /// Sets the database's `readReplicas`, and waits until every shard has one.
+    ///
+    /// # Errors
+    /// If the request is refused, or the read replicas do not appear.
+    pub fn add_read_replicas(&self, count: u16) -> Result<(), Failure> {
+        let body = serde_json::json!({ "readReplicas": count }).to_string();
+        if !self.spawn("PUT", "shards", vec![body]).join().unwrap_or(false) {
+            return Err("readReplicas was refused; see the rejection above".into());
+        }
+        let wait = || {
+            let (path, start) = (
+                format!("/admin/v1/cluster/shards?database={DATABASE}"),
+                Instant::now(),
+            );
+            while start.elapsed() < READ_REPLICAS_TIMEOUT {
+                let list: Shards =
+                    serde_json::from_slice(&send(&self.namespaces[0], &self.token, "GET", &path, "")?)?;
+                if list.shards.iter().all(|shard| !shard.read_replicas.is_empty()) {
+                    return Ok(());
+                }
+                thread::sleep(BACKOFF);
+            }
+            Err("timed out waiting for read replicas".into())
+        };
+        thread::scope(|scope| scope.spawn(wait).join()).map_err(|_| "the wait for read replicas panicked")?
+    }
+
     /// Waits for all requests.
     ///
     /// # Errors
@@ -96,7 +125,7 @@ impl Resharding {
             let bodies = bodies.iter().chain(bodies.last().into_iter().cycle());
             for (namespace, body) in namespaces.iter().cycle().zip(bodies) {
                 match send(namespace, &token, method, &path, body) {
-                    Ok(()) => {
+                    Ok(_) => {
                         progress(&format!("resharding: {method} {path} {body} succeeded"));
                         return true;
                     }
@@ -113,14 +142,17 @@ impl Resharding {
 }
 
 /// Moves the current thread to a node's host, because its admin listener is reachable only from there.
-fn send(namespace: &Path, token: &str, method: &str, path: &str, body: &str) -> Result<(), Failure> {
+fn send(namespace: &Path, token: &str, method: &str, path: &str, body: &str) -> Result<Vec<u8>, Failure> {
     enter_namespace(&File::open(namespace)?)?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
     let request = async {
         let mut connection = Connection::open(ADMIN.parse()?).await?.with_token(token);
-        connection.send(method, path, body).await.map(drop)
+        connection
+            .send(method, path, body)
+            .await
+            .map(|response| response.to_vec())
     };
     runtime.block_on(async { tokio::time::timeout(ATTEMPT_TIMEOUT, request).await? })
 }

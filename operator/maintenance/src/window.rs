@@ -103,7 +103,10 @@ impl Window {
 
     #[must_use]
     pub fn allows(&self, kind: OperationKind) -> bool {
-        let is_part_of_rebalance = matches!(kind, OperationKind::Split | OperationKind::Merge);
+        let is_part_of_rebalance = matches!(
+            kind,
+            OperationKind::Split | OperationKind::Merge | OperationKind::LeaderTransfer
+        );
         self.allowed.contains(&kind)
             || (is_part_of_rebalance && self.allowed.contains(&OperationKind::Rebalance))
     }

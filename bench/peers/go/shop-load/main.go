@@ -1,4 +1,4 @@
-// Command shop-load runs the workload of `e2e/bench application` on PliantDB or a sharded MongoDB.
+// Command shop-load runs the workload of `e2e/bench capacity` on PliantDB or a sharded MongoDB.
 package main
 
 import (
@@ -10,15 +10,18 @@ import (
 	"time"
 )
 
+const clientsPerNode = 64
+
 var (
-	nodes        = flag.String("nodes", "", "PliantDB: HOST:PORT,... of all nodes")
-	mongos       = flag.String("mongos", "", "MongoDB: the URL of mongos")
-	shards       = flag.String("shards", "", "MongoDB: the replica sets that fill adds, as space-separated NAME/MEMBER,...")
+	nodes        = flag.String("nodes", "", "PliantDB: HOST:PORT,... of all nodes; PLIANT_TOKEN may hold a token for them")
+	mongos       = flag.String("mongos", "", "MongoDB: URL,... of the mongos of all nodes")
+	shards       = flag.String("shards", "", "MongoDB: the replica sets that add-shards adds, as space-separated NAME/MEMBER,...")
 	database     = flag.String("database", "shop", "database name")
-	shardBy      = flag.Bool("shard-by", false, "PliantDB: the orders have shardBy: customer")
-	operation    = flag.String("operation", "", "fill, verify or the name of a row")
+	operation    = flag.String("operation", "", "fill, run or verify; for MongoDB also add-shards or drop")
+	mix          = flag.String("mix", "get=1", "run: the requests and their weights")
 	customers    = flag.Int("customers", 10000, "number of customers that fill inserts")
-	milliseconds = flag.Int("milliseconds", 5000, "measurement duration in milliseconds")
+	milliseconds = flag.Int("milliseconds", 5000, "run: measurement duration in milliseconds")
+	startFile    = flag.String("start-file", "", "run: extends the warm-up until this file exists")
 	pastWrites   = flag.String("writes", "[]", "verify: a JSON array with the writes that each run printed")
 )
 
@@ -34,14 +37,13 @@ type document struct {
 	Item     *document `bson:"item,omitempty" json:"item,omitempty"`
 }
 
-// A shop is one client, for one goroutine. Its writes return when a majority has them on disk.
+// A shop is one client, of one node and for one goroutine. Its writes return when a majority has them on disk.
 type shop interface {
 	createSchema() error
 	load(collection string, docs []document) error
 	count(collection string) (int, error)
 	get(collection, id string) (document, error)
 	putNote(document) error
-	putOrder(document) error
 	byEmail(email string) ([]document, error)
 	history(customer string) ([]document, error)
 	signUp(email string) error
@@ -60,7 +62,7 @@ func run() error {
 	if products() < 1 {
 		return fmt.Errorf("-customers is %d: use %d or more", *customers, customersPerProduct)
 	}
-	shops, err := connect(clients + backgroundClients)
+	shops, err := connect()
 	if err != nil {
 		return err
 	}
@@ -69,20 +71,25 @@ func run() error {
 		return fill(shops)
 	case "verify":
 		return verify(shops, *pastWrites)
+	case "run":
+		return measure(shops, *mix, time.Duration(*milliseconds)*time.Millisecond)
 	}
-	row, ok := rows[*operation]
-	if !ok {
-		return errors.New("unknown -operation: use fill, verify or the name of a row")
+	switch db, isMongoDB := shops[0].(mongoDB); {
+	case isMongoDB && *operation == "add-shards":
+		return db.addShards(strings.Fields(*shards))
+	case isMongoDB && *operation == "drop":
+		return db.Drop(ctx)
 	}
-	return measure(shops, row, time.Duration(*milliseconds)*time.Millisecond)
+	return errors.New("unknown -operation: see -help")
 }
 
-func connect(count int) ([]shop, error) {
+func connect() ([]shop, error) {
 	switch {
 	case *mongos != "":
-		return connectMongoDB(*mongos, count)
+		// The other operations must see all earlier writes.
+		return connectMongoDB(strings.Split(*mongos, ","), *operation == "run")
 	case *nodes != "":
-		return connectPliantDB(strings.Split(*nodes, ","), count), nil
+		return connectPliantDB(strings.Split(*nodes, ",")), nil
 	}
 	return nil, errors.New("no server is given: pass -nodes or -mongos")
 }

@@ -4,107 +4,117 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"log"
+	"math/rand/v2"
 	"os"
 	"slices"
+	"strconv"
+	"strings"
 	"sync"
 	"time"
 )
 
 const (
-	clients = 32
-	// The background writes keep their rate as long as their latency is below the product of these two.
-	backgroundClients  = 32
-	backgroundInterval = time.Second / 100
-	warmUpDivisor      = 5
+	warmUp    = 2 * time.Second
+	maxWeight = 1000
 )
+
+// parseMix returns each request as often as its weight says.
+func parseMix(mix string) ([]request, error) {
+	var weighted []request
+	for entry := range strings.SplitSeq(mix, ",") {
+		name, number, _ := strings.Cut(entry, "=")
+		request, isKnown := requests[name]
+		weight, err := strconv.Atoi(number)
+		if !isKnown || err != nil || weight < 1 || weight > maxWeight {
+			return nil, fmt.Errorf("-mix contains %q: use a request and a weight from 1 to %d, such as get=9", entry, maxWeight)
+		}
+		for range weight {
+			weighted = append(weighted, request)
+		}
+	}
+	return weighted, nil
+}
 
 // A tally collects the outcomes of concurrent requests.
 type tally struct {
-	mutex     sync.Mutex
-	latencies []time.Duration
-	failed    int
+	mutex sync.Mutex
+	// The measured period, which is zero during the warm-up.
+	from, until time.Time
+	// The latencies of the requests that succeeded within that period.
+	latencies        []time.Duration
+	requests, failed int
+	writes           writes
 }
 
-func (t *tally) send(request func(shop) error, s shop) {
+// send returns whether the run continues.
+func (t *tally) send(request request, s shop) bool {
 	sent := time.Now()
-	err := request(s)
-	latency := time.Since(sent)
+	err := request.send(s)
+	completed := time.Now()
+	if errors.Is(err, errWrongResult) {
+		log.Fatal(err)
+	}
 	t.mutex.Lock()
 	defer t.mutex.Unlock()
-	switch {
-	case err == nil:
-		t.latencies = append(t.latencies, latency)
-	case errors.Is(err, errWrongResult):
-		log.Fatalf("%s: %v", *operation, err)
-	default:
+	t.requests++
+	totals := t.writes.Succeeded
+	if err != nil {
+		totals = t.writes.Failed
 		if t.failed++; t.failed == 1 {
 			log.Printf("a request failed: %v", err)
 		}
+	} else if completed.After(t.from) && completed.Before(t.until) {
+		t.latencies = append(t.latencies, completed.Sub(sent))
+	}
+	for _, total := range request.raises {
+		totals[total]++
+	}
+	return t.until.IsZero() || completed.Before(t.until)
+}
+
+func awaitWarmUp() {
+	time.Sleep(warmUp)
+	for *startFile != "" {
+		if _, err := os.Stat(*startFile); err == nil {
+			return
+		}
+		time.Sleep(50 * time.Millisecond)
 	}
 }
 
-type phase struct {
-	foreground, background tally
-	elapsed                time.Duration
-}
-
-// runPhase starts requests for the duration, and waits for all of them. closedloop.Measure would drop the requests that
-// cross either end of the duration, which distorts a contended row whose latency is several seconds.
-func runPhase(shops []shop, request func(shop) error, duration time.Duration) *phase {
-	var result phase
-	var foreground, background sync.WaitGroup
-	start, done := time.Now(), make(chan struct{})
-	for number, s := range shops[clients:] {
-		background.Go(func() {
-			for turn := number; ; turn += backgroundClients {
-				select {
-				case <-done:
-					return
-				case <-time.After(time.Duration(turn)*backgroundInterval - time.Since(start)):
-					result.background.send(put, s)
-				}
-			}
-		})
-	}
-	for _, s := range shops[:clients] {
-		foreground.Go(func() {
-			for time.Since(start) < duration {
-				result.foreground.send(request, s)
-			}
-		})
-	}
-	foreground.Wait()
-	result.elapsed = time.Since(start)
-	close(done)
-	background.Wait()
-	return &result
-}
-
-// measure warms up, prints an empty line, and waits until standard input is closed, so that the caller can read the
-// servers' counters. It then measures and prints one JSON object.
-func measure(shops []shop, row row, duration time.Duration) error {
-	warmUp := runPhase(shops, row.request, duration/warmUpDivisor)
-	fmt.Println()
-	if _, err := io.Copy(io.Discard, os.Stdin); err != nil {
+// measure prints one JSON object. A request counts if it completes within the duration, whenever it started. Otherwise, a
+// server whose latency is several seconds would lose most of its requests.
+func measure(shops []shop, mix string, duration time.Duration) error {
+	weighted, err := parseMix(mix)
+	if err != nil {
 		return err
 	}
-	measured := runPhase(shops, row.request, duration)
-	latencies := measured.foreground.latencies
-	if len(latencies) == 0 {
-		return errors.New("no request succeeded")
+	result := tally{writes: writes{map[string]int{}, map[string]int{}}}
+	var clients sync.WaitGroup
+	for _, s := range shops {
+		clients.Go(func() {
+			for running := true; running; {
+				running = result.send(weighted[rand.N(len(weighted))], s)
+			}
+		})
 	}
-	if got, due := len(measured.background.latencies), int(measured.elapsed/backgroundInterval); got < due*9/10 {
-		log.Printf("warning: only %d of %d background writes completed", got, due)
+	awaitWarmUp()
+	result.mutex.Lock()
+	result.from = time.Now()
+	result.until = result.from.Add(duration)
+	result.mutex.Unlock()
+	clients.Wait()
+	slices.Sort(result.latencies)
+	var p99 time.Duration
+	if count := len(result.latencies); count > 0 {
+		p99 = result.latencies[count*99/100]
 	}
-	slices.Sort(latencies)
-	failed := warmUp.foreground.failed + measured.foreground.failed
 	return json.NewEncoder(os.Stdout).Encode(map[string]any{
-		"succeeded": len(latencies),
-		"failed":    failed + warmUp.background.failed + measured.background.failed,
-		"seconds":   measured.elapsed.Seconds(),
-		"p99_ms":    latencies[len(latencies)*99/100].Seconds() * 1000,
-		"writes":    writes{row.raises, len(warmUp.foreground.latencies) + len(latencies), failed},
+		"per_second": float64(len(result.latencies)) / duration.Seconds(),
+		"p99_ms":     p99.Seconds() * 1000,
+		"requests":   result.requests,
+		"failed":     result.failed,
+		"writes":     result.writes,
 	})
 }

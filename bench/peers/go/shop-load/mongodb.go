@@ -4,44 +4,63 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 
 	"go.mongodb.org/mongo-driver/v2/bson"
 	"go.mongodb.org/mongo-driver/v2/mongo"
 	"go.mongodb.org/mongo-driver/v2/mongo/options"
+	"go.mongodb.org/mongo-driver/v2/mongo/readconcern"
+	"go.mongodb.org/mongo-driver/v2/mongo/readpref"
 
 	"pliantdb/bench/peers/internal/mongoclient"
 )
 
 // mongoDB writes and commits with w: majority and j: true. The remaining differences favor MongoDB:
-//   - It has one shard per three servers, so a broadcast reaches two shards instead of eight.
-//   - Reads use read concern local, which is neither linearizable nor a snapshot across shards.
+//   - It has one shard per three servers, and shards the orders by customer.
+//   - Reads go to any member with read concern majority, which is neither linearizable nor a snapshot across shards.
 //   - A reference is checked by a read, which does not prevent a concurrent delete of the parent.
 type mongoDB struct{ *mongo.Database }
 
 var ctx = context.Background()
 
-func connectMongoDB(url string, count int) ([]shop, error) {
-	client, err := mongoclient.Connect(url, count)
-	if err != nil {
-		return nil, err
+func connectMongoDB(urls []string, readsSecondaries bool) ([]shop, error) {
+	reads := options.Client()
+	if readsSecondaries {
+		reads.SetReadPreference(readpref.Nearest()).SetReadConcern(readconcern.Majority())
 	}
-	return slices.Repeat([]shop{mongoDB{client.Database(*database)}}, count), client.Ping(ctx, nil)
+	var routers []shop
+	for _, url := range urls {
+		client, err := mongoclient.Connect(url, clientsPerNode, reads)
+		if err != nil {
+			return nil, err
+		}
+		routers = append(routers, mongoDB{client.Database(*database)})
+	}
+	return slices.Repeat(routers, clientsPerNode), nil
+}
+
+func (db mongoDB) administer(command bson.D) error {
+	if err := db.Client().Database("admin").RunCommand(ctx, command).Err(); err != nil {
+		return fmt.Errorf("%v: %w", command, err)
+	}
+	return nil
+}
+
+func (db mongoDB) addShards(shards []string) error {
+	for _, shard := range shards {
+		if err := db.administer(bson.D{{Key: "addShard", Value: shard}}); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // createSchema shards orders by customer, and the other collections by ID. Hashed keys spread an empty collection over
 // all shards. The secondary indexes are those of PliantDB, which also indexes each reference.
 func (db mongoDB) createSchema() error {
-	var commands []bson.D
-	for shard := range strings.FieldsSeq(*shards) {
-		commands = append(commands, bson.D{{Key: "addShard", Value: shard}})
-	}
 	for name, key := range map[string]string{"customers": "_id", "emails": "_id", "products": "_id", "notes": "_id", "orders": "customer"} {
-		commands = append(commands, bson.D{{Key: "shardCollection", Value: db.Name() + "." + name}, {Key: "key", Value: bson.M{key: "hashed"}}})
-	}
-	for _, command := range commands {
-		if err := db.Client().Database("admin").RunCommand(ctx, command).Err(); err != nil {
-			return fmt.Errorf("%v: %w", command, err)
+		err := db.administer(bson.D{{Key: "shardCollection", Value: db.Name() + "." + name}, {Key: "key", Value: bson.M{key: "hashed"}}})
+		if err != nil {
+			return err
 		}
 	}
 	for name, indexes := range map[string][]mongo.IndexModel{
@@ -82,17 +101,6 @@ func (db mongoDB) get(collection, id string) (doc document, err error) {
 func (db mongoDB) putNote(doc document) error {
 	_, err := db.Collection("notes").ReplaceOne(ctx, bson.M{"_id": doc.ID}, doc, options.Replace().SetUpsert(true))
 	return err
-}
-
-// putOrder reads both parents and inserts. A transaction would add no guarantee, because its reads take no locks.
-func (db mongoDB) putOrder(doc document) error {
-	if _, err := db.get("customers", doc.Customer); err != nil {
-		return err
-	}
-	if _, err := db.get("products", doc.Product); err != nil {
-		return err
-	}
-	return db.insert(ctx, "orders", doc)
 }
 
 // byEmail is one request, which mongos broadcasts to each shard's index.
@@ -157,7 +165,8 @@ func (db mongoDB) transact(steps func(context.Context) error) error {
 		return err
 	}
 	defer session.EndSession(ctx)
-	_, err = session.WithTransaction(ctx, func(ctx context.Context) (any, error) { return nil, steps(ctx) })
+	onPrimary := options.Transaction().SetReadPreference(readpref.Primary()).SetReadConcern(readconcern.Local())
+	_, err = session.WithTransaction(ctx, func(ctx context.Context) (any, error) { return nil, steps(ctx) }, onPrimary)
 	return err
 }
 

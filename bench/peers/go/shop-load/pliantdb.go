@@ -4,7 +4,7 @@ import (
 	_ "embed"
 	"encoding/json"
 	"fmt"
-	"strings"
+	"os"
 	"time"
 
 	"pliantdb/bench/peers/internal/keepalive"
@@ -13,23 +13,21 @@ import (
 //go:embed schema.yaml
 var schema string
 
-const (
-	schemaTimeout = time.Minute
-	plainOrders   = "    fields:\n      customer: {"
-	shardByOrders = "    shardBy: customer\n" + plainOrders + "required: true, "
-)
+const schemaTimeout = time.Minute
 
-// A pliantDB has one connection to each node, and uses them in turn.
 type pliantDB struct {
-	addresses   []string
-	connections []keepalive.Connection
-	turn        int
+	address    string
+	connection keepalive.Connection
 }
 
-func connectPliantDB(addresses []string, count int) []shop {
-	shops := make([]shop, count)
+func connectPliantDB(addresses []string) []shop {
+	var connection keepalive.Connection
+	if token := os.Getenv("PLIANT_TOKEN"); token != "" {
+		connection.Headers = "Authorization: Bearer " + token + "\r\n"
+	}
+	shops := make([]shop, clientsPerNode*len(addresses))
 	for number := range shops {
-		shops[number] = &pliantDB{addresses, make([]keepalive.Connection, len(addresses)), number}
+		shops[number] = &pliantDB{address: addresses[number%len(addresses)], connection: connection}
 	}
 	return shops
 }
@@ -39,8 +37,7 @@ func route(path string) string { return "/v1/" + *database + "/" + path }
 func endpoint(name string) string { return "/api/" + *database + "/" + name }
 
 func (db *pliantDB) send(method, path string, body []byte, result any) error {
-	db.turn = (db.turn + 1) % len(db.addresses)
-	text, err := db.connections[db.turn].Send(db.addresses[db.turn], method, path, body)
+	text, err := db.connection.Send(db.address, method, path, body)
 	if err == nil && result != nil && json.Unmarshal(text, result) != nil {
 		return fmt.Errorf("%w: %s %s: %s", errWrongResult, method, path, text)
 	}
@@ -62,15 +59,8 @@ func (db *pliantDB) query(call string) ([]document, error) {
 }
 
 func (db *pliantDB) createSchema() error {
-	source := schema
-	if *shardBy {
-		if strings.Count(schema, plainOrders) != 1 {
-			return fmt.Errorf("cannot add shardBy: schema.yaml must contain %q once", plainOrders)
-		}
-		source = strings.Replace(schema, plainOrders, shardByOrders, 1)
-	}
 	var status struct{ State string }
-	err := db.send("POST", route("_schema/apply"), []byte(source), nil)
+	err := db.send("POST", route("_schema/apply"), []byte(schema), nil)
 	for start := time.Now(); err == nil && status.State != "Ready"; time.Sleep(50 * time.Millisecond) {
 		if time.Since(start) > schemaTimeout {
 			return fmt.Errorf("the schema is still %s after %v", status.State, schemaTimeout)
@@ -107,10 +97,6 @@ func (db *pliantDB) get(collection, id string) (document, error) {
 
 func (db *pliantDB) putNote(doc document) error {
 	return db.write("PUT", route("notes/"+doc.ID), withoutID(doc))
-}
-
-func (db *pliantDB) putOrder(doc document) error {
-	return db.write("PUT", route("orders/"+doc.ID), withoutID(doc))
 }
 
 func (db *pliantDB) byEmail(email string) ([]document, error) {

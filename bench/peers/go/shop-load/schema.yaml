@@ -20,7 +20,7 @@ collections:
     - fields: [customer, placed]
     relations:
       item: {collection: products, field: product}
-  # For plain puts and the background writes.
+  # For plain puts.
   notes:
     fields:
       name: {type: string}

@@ -21,22 +21,20 @@ const (
 
 var errWrongResult = errors.New("wrong result")
 
-// A row sends one request and checks its result.
-type row struct {
-	request func(shop) error
+type request struct {
+	// It also checks the result.
+	send func(shop) error
 	// The totals that each successful request raises by one: the size of a collection, or the items sold.
 	raises []string
 }
 
-var rows = map[string]row{
-	"get":           {get, nil},
-	"put":           {put, nil},
-	"by_email":      {byEmail, nil},
-	"history":       {history, nil},
-	"sign_up":       {func(s shop) error { return s.signUp(newID() + "@example.com") }, []string{"customers"}},
-	"buy":           {func(s shop) error { return s.buy(buyer(), product(rand.N(products())).ID) }, []string{"orders", "sold"}},
-	"buy_hot":       {func(s shop) error { return s.buy(buyer(), product(0).ID) }, []string{"orders", "sold"}},
-	"put_order_hot": {putOrderHot, []string{"orders"}},
+var requests = map[string]request{
+	"get":      {get, nil},
+	"put":      {put, nil},
+	"by_email": {byEmail, nil},
+	"history":  {history, nil},
+	"sign_up":  {func(s shop) error { return s.signUp(newID() + "@example.com") }, []string{"customers"}},
+	"buy":      {func(s shop) error { return s.buy(buyer(), product(rand.N(products())).ID) }, []string{"orders", "sold"}},
 }
 
 func products() int { return *customers / customersPerProduct }
@@ -53,18 +51,10 @@ func product(number int) document {
 	return document{ID: id, Name: "Product " + id, Stock: initialStock}
 }
 
-func orderID(owner, rest string) string {
-	if *shardBy {
-		return owner + ":" + rest
-	}
-	return rest
-}
-
 func order(number int) document {
-	owner := customer(number / ordersPerCustomer).ID
 	return document{
-		ID:       orderID(owner, "o"+strconv.Itoa(number)),
-		Customer: owner,
+		ID:       "o" + strconv.Itoa(number),
+		Customer: customer(number / ordersPerCustomer).ID,
 		Product:  product(number % products()).ID,
 		Placed:   number + 1,
 	}
@@ -113,11 +103,6 @@ func history(s shop) error {
 	return err
 }
 
-func putOrderHot(s shop) error {
-	owner := customer(*customers - 1).ID
-	return s.putOrder(document{ID: orderID(owner, newID()), Customer: owner, Product: product(0).ID, Placed: 1})
-}
-
 func wrongResult(got, want any) error {
 	return fmt.Errorf("%w: got %+v, want %+v", errWrongResult, got, want)
 }
@@ -145,11 +130,8 @@ func fill(shops []shop) error {
 	return nil
 }
 
-// writes records how a run changed the totals. A failed request may have committed.
-type writes struct {
-	Raises            []string
-	Succeeded, Failed int
-}
+// writes counts the requests of a run that raise each total. A failed request may have committed.
+type writes struct{ Succeeded, Failed map[string]int }
 
 // verify detects lost, repeated and partial writes.
 func verify(shops []shop, encoded string) error {
@@ -160,13 +142,15 @@ func verify(shops []shop, encoded string) error {
 	want := map[string]int{"customers": *customers, "orders": *customers * ordersPerCustomer}
 	uncertain := map[string]int{}
 	for _, run := range runs {
-		for _, total := range run.Raises {
-			want[total] += run.Succeeded
-			uncertain[total] += run.Failed
+		for total, count := range run.Succeeded {
+			want[total] += count
+		}
+		for total, count := range run.Failed {
+			uncertain[total] += count
 		}
 	}
 	var sold atomic.Int64
-	err := closedloop.Fill(clients, products(), func(client, number int) error {
+	err := closedloop.Fill(clientsPerNode, products(), func(client, number int) error {
 		found, err := shops[client].get("products", product(number).ID)
 		sold.Add(int64(initialStock - found.Stock))
 		return err

@@ -74,12 +74,31 @@ impl Admin {
             .map(drop)
     }
 
+    /// Runs plans until the cluster is balanced, and then requires permits again.
+    pub async fn run_plans(&self) -> Result<(), Failure> {
+        let settings = json!({"approval": "Automatic"});
+        self.request("PATCH", "/rebalance/settings", Some(settings))
+            .await?;
+        self.wait_until_at_rest().await?;
+        self.require_permits(None).await
+    }
+
     /// Sets the bandwidth in bytes per second, and the number of concurrent moves.
     pub async fn set_move_limits(&self, bandwidth: u64, moves: usize) -> Result<(), Failure> {
         let settings = json!({"bandwidth": bandwidth, "maxConcurrentMoves": moves});
         self.request("PATCH", "/rebalance/settings", Some(settings))
             .await
             .map(drop)
+    }
+
+    /// Waits until the cluster is balanced, and has prepared its later splits.
+    pub async fn wait_until_at_rest(&self) -> Result<(), Failure> {
+        self.wait_until_balanced(0).await?;
+        while self.status().await?.plan.is_some() {
+            sleep(BACKOFF).await;
+            self.wait_until_balanced(0).await?;
+        }
+        Ok(())
     }
 
     /// Waits until the planner has nothing to move and at least `nodes` nodes hold data. Returns the bytes of each node,

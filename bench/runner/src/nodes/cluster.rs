@@ -12,7 +12,7 @@ use pliantdb_testkit::cluster::{Join, MemberConfig, is_caught_up};
 use pliantdb_testkit::{NodeProcess, poll, serve_command};
 use serde_json::Value;
 
-use super::cgroup::MemoryCgroup;
+use super::cgroup::{Cgroup, Limit};
 
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 const MAX_LAG: u64 = 99;
@@ -22,35 +22,35 @@ struct Member {
     data: PathBuf,
     node: Option<NodeProcess>,
     /// Dropped after `node`, because only an empty cgroup can be removed.
-    cgroup: Option<MemoryCgroup>,
+    cgroup: Option<Cgroup>,
 }
 
 /// Three or more nodes. Dropping the cluster kills them.
 pub struct Cluster {
     program: PathBuf,
     directory: PathBuf,
-    memory_limit: Option<u64>,
+    limit: Option<Limit>,
     members: Vec<Member>,
 }
 
 impl Cluster {
     /// Bootstraps a three-node cluster in a new directory, and waits until it has settled.
     pub fn bootstrap(program: &Path, directory: &Path, mode: Mode) -> Result<Self, Failure> {
-        Self::with_memory_limit(program, directory, mode, None)
+        Self::with_limit(program, directory, mode, None)
     }
 
-    /// Like [`Self::bootstrap`], with a limit in bytes for each node.
-    pub fn with_memory_limit(
+    /// Like [`Self::bootstrap`], with a limit for each node.
+    pub fn with_limit(
         program: &Path,
         directory: &Path,
         mode: Mode,
-        memory_limit: Option<u64>,
+        limit: Option<Limit>,
     ) -> Result<Self, Failure> {
         std::fs::create_dir_all(directory)?;
         let mut cluster = Self {
             program: program.to_owned(),
             directory: directory.to_owned(),
-            memory_limit,
+            limit,
             members: Vec::new(),
         };
         cluster.add_node()?;
@@ -78,9 +78,8 @@ impl Cluster {
                 ..Join::from_response(&output, token_file)?
             });
         }
-        let cgroup = self.memory_limit.map(|bytes| MemoryCgroup::create(&name, bytes));
         let mut member = Member {
-            cgroup: cgroup.transpose()?,
+            cgroup: self.limit.map(Cgroup::create).transpose()?,
             data: self.directory.join(&name),
             // Pick a free port up front, because other nodes need the address.
             config: MemberConfig::new(&name, UdpSocket::bind("127.0.0.1:0")?.local_addr()?, join),
@@ -172,6 +171,10 @@ impl Cluster {
         let leader = self.leader()?;
         let node = self.nodes().find(|(index, _)| *index == leader);
         Ok(node.ok_or("the leader is not running")?.1.address)
+    }
+
+    pub fn cgroups(&self) -> impl Iterator<Item = &Cgroup> {
+        self.members.iter().filter_map(|member| member.cgroup.as_ref())
     }
 
     pub fn data_directories(&self) -> Vec<PathBuf> {

@@ -11,7 +11,7 @@ use pliantdb_testkit::{NodeProcess, serve_command};
 use serde::Deserialize;
 use serde_json::json;
 
-use super::cgroup::MemoryCgroup;
+use super::cgroup::{Cgroup, Limit};
 use super::cluster::{Cluster, Mode};
 use super::mongodb::MongoDb;
 use super::peer::LoadProgram;
@@ -104,13 +104,13 @@ impl Trial<'_> {
     fn pliantdb(&self, program: &Path) -> Result<Outcome, Failure> {
         let directory = self.directory.join("pliantdb");
         let member = |node: &NodeProcess| (node.address.to_string(), node.pid());
+        let limit = Limit::MemoryBytes(self.memory_limit);
         if self.abuser == STALLED_FOLLOWERS {
-            let cluster =
-                Cluster::with_memory_limit(program, &directory, Mode::Quorum, Some(self.memory_limit))?;
+            let cluster = Cluster::with_limit(program, &directory, Mode::Quorum, Some(limit))?;
             let members: Vec<_> = cluster.nodes().map(|(_, node)| member(node)).collect();
             return self.measure(&format!("http://{}", cluster.leader_http()?), &members);
         }
-        let cgroup = MemoryCgroup::create("node", self.memory_limit)?;
+        let cgroup = Cgroup::create(limit)?;
         let any_port = || ([127, 0, 0, 1], 0).into();
         let mut node =
             NodeProcess::launch(serve_command(cgroup.command(program), &directory, &[], any_port))?;

@@ -4,7 +4,7 @@
 //!
 //! `e2e/bench nodes` passes the part to run and the binaries, and lists the environment variables.
 //!
-//! The benchmarks `application`, `backup`, `isolation`, `rebalance`, `regression`, `shards` and `windows` run the other parts, and list their variables.
+//! The benchmarks `backup`, `capacity`, `isolation`, `overwrites`, `rebalance`, `regression`, `shards` and `windows` run the other parts, and list their variables.
 
 mod admin;
 mod backup;
@@ -19,6 +19,7 @@ mod isolation;
 mod metrics;
 mod mongodb;
 mod open_loop;
+mod overwrites;
 mod peer;
 mod profile;
 mod rebalance;
@@ -37,10 +38,11 @@ use crate::data_directory;
 
 const USAGE: &str = "usage: benchmarks nodes quorum PLIANT-NODE GO-PROGRAMS POSTGRES-PROGRAMS, \
      benchmarks nodes documents|scale-out PLIANT-NODE GO-PROGRAMS MONGOD, \
-     benchmarks nodes application|isolation PLIANT-NODE GO-PROGRAMS [MONGOD], \
+     benchmarks nodes capacity|isolation PLIANT-NODE GO-PROGRAMS [MONGOD], \
      benchmarks nodes standalone-backup|sharded-backup PLIANT-NODE GO-PROGRAMS [MONGOD MONGO-TOOLS], \
      benchmarks nodes scrub PLIANT-NODE GO-PROGRAMS, \
      benchmarks nodes regression PLIANT-NODE BASELINE-NODE, \
+     benchmarks nodes overwrites PLIANT-NODE BASELINE-NODE GO-PROGRAMS, \
      benchmarks nodes windows PLIANT-NODE KUBECTL, \
      or benchmarks nodes one-leader|failover|switch|spread PLIANT-NODE";
 
@@ -59,13 +61,13 @@ pub fn run(arguments: &[&str]) -> Result<(), Failure> {
         ("spread", [node]) => rebalance::spread::run(&runtime, node, directory),
         ("windows", [node, kubectl]) => runtime.block_on(rebalance::windows::run(node, kubectl, directory)),
         ("regression", [node, baseline]) => return regression::run(&runtime, node, baseline, directory),
-        ("application", [node, go]) => shards::application::run(&runtime, node, go, None, directory),
-        ("application", &[node, go, mongod]) => {
-            shards::application::run(&runtime, node, go, Some(mongod), directory)
+        ("capacity", [node, go, peer @ ..]) => {
+            return shards::capacity::run(&runtime, node, go, peer.first().copied(), directory);
         }
         ("isolation", [node, go, peer @ ..]) => {
             return isolation::run(node, go, peer.first().copied(), directory);
         }
+        ("overwrites", [node, baseline, go]) => overwrites::run(&runtime, [node, baseline], go, directory),
         ("scrub", [node, go]) => scrub::run(&runtime, node, go, directory),
         ("scale-out", [node, go, mongod]) => shards::scale_out::run(&runtime, node, go, mongod, directory),
         ("standalone-backup", [node, go, peer @ ..]) => {

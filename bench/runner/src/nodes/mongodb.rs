@@ -12,7 +12,7 @@ use std::process::Command;
 
 use load::Failure;
 
-use super::cgroup::MemoryCgroup;
+use super::cgroup::{Cgroup, Limit};
 use super::peer::Members;
 
 /// A replica set or a standalone server. Dropping this kills its members.
@@ -22,7 +22,7 @@ pub struct MongoDb {
     members: Members,
     addresses: Vec<String>,
     /// Dropped after `members`, because only an empty cgroup can be removed.
-    _cgroups: Vec<MemoryCgroup>,
+    _cgroups: Vec<Cgroup>,
 }
 
 /// A `mongos` process. Dropping this kills it.
@@ -98,7 +98,7 @@ impl MongoDb {
         for number in 1..=count {
             let data = directory.join(format!("mongod-{number}"));
             std::fs::create_dir_all(&data)?;
-            let cgroup = memory_limit.map(|bytes| MemoryCgroup::create(&format!("mongod-{number}"), bytes));
+            let cgroup = memory_limit.map(|bytes| Cgroup::create(Limit::MemoryBytes(bytes)));
             cgroups.extend(cgroup.transpose()?);
             let limited = cgroups.last().map(|cgroup| cgroup.command(mongod));
             let (mut command, address) = server(limited.unwrap_or_else(|| Command::new(mongod)))?;
@@ -145,8 +145,11 @@ impl Mongos {
         let (mut command, address) = server(Command::new(mongos))?;
         let mut process = Members::default();
         process.spawn(
-            command.args(["--configdb", &config.seed_list()]),
-            &directory.join("mongos.log"),
+            command
+                .args(["--configdb", &config.seed_list()])
+                // Reads from the nearest member then use all of them, even if a CPU quota delays their pings.
+                .args(["--localThreshold", "10000"]),
+            &directory.join(format!("mongos-{address}.log")),
         )?;
         Ok(Self { process, address })
     }

@@ -30,6 +30,8 @@ const CONTENDERS: [&str; 7] = [HTTP, HTTP_SPREAD, LIBRARY, STANDALONE, ETCD, POS
 
 /// The servers are idle when together they use less than this many cores during one interval.
 const IDLE_CORES: f64 = 0.1;
+/// The heartbeats of a larger cluster take more.
+const IDLE_CORES_PER_PROCESS: f64 = 0.025;
 const IDLE_INTERVAL: Duration = Duration::from_millis(500);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -265,7 +267,7 @@ pub fn wait_until_idle(pids: &BTreeSet<u32>, timeout: Duration) -> Result<(), Fa
         let before = cpu(pids)?;
         std::thread::sleep(IDLE_INTERVAL);
         let cores = (cpu(pids)? - before) / IDLE_INTERVAL.as_secs_f64();
-        if cores < IDLE_CORES {
+        if cores < IDLE_CORES.max(IDLE_CORES_PER_PROCESS * pids.len() as f64) {
             return Ok(());
         }
         if began.elapsed() > timeout {

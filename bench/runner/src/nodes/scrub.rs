@@ -12,6 +12,7 @@ use serde_json::json;
 use tokio::runtime::Runtime;
 
 use super::admin::Admin;
+use super::cgroup::Limit;
 use super::cluster::Cluster;
 use super::foreground::Workload;
 use super::peer::LoadProgram;
@@ -20,7 +21,7 @@ use super::shards::database::create_over_http;
 
 const DATABASE: &str = "bench";
 const CLIENTS: usize = 64;
-const MEMORY_LIMIT: u64 = 512 << 20;
+const MEMORY_LIMIT: Limit = Limit::MemoryBytes(512 << 20);
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// The least ratio of the rate during a scrub to that without one.
 const GOAL: f64 = 0.9;
@@ -31,7 +32,7 @@ pub fn run(
     go_programs: &Path,
     directory: &Path,
 ) -> Result<Vec<String>, Failure> {
-    let cluster = Cluster::with_memory_limit(node, directory, Mode::Quorum, Some(MEMORY_LIMIT))?;
+    let cluster = Cluster::with_limit(node, directory, Mode::Quorum, Some(MEMORY_LIMIT))?;
     runtime.block_on(create_over_http(cluster.leader_http()?, DATABASE, 1))?;
     let url = format!("http://{}/v1/{DATABASE}", cluster.leader_http()?);
     let mib = env_number("SCRUB_MIB", 2048)?;

@@ -28,7 +28,7 @@ export function ShardTable({ cluster, colors, database, onHighlight }: Props) {
         </td>
         <td>{slots(shard)}</td>
         <td>{shard.leader ?? UNKNOWN}</td>
-        <td>{[...followers, ...shard.learners.map((node) => `${node} (learner)`)].join(", ")}</td>
+        <td>{[...followers, ...shard.learners.map((node) => `${node} (${learnerRole(shard, node)})`)].join(", ")}</td>
         <td class="numeric">{bytes(shard.bytes)}</td>
         <td class="numeric">{number(shard.writesPerSecond)}</td>
         <td>
@@ -47,4 +47,8 @@ export function ShardTable({ cluster, colors, database, onHighlight }: Props) {
       />
     </Card>
   );
+}
+
+function learnerRole(shard: Shard, node: string): string {
+  return shard.readReplicas?.includes(node) ? "read replica" : "learner";
 }

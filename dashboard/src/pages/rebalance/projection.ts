@@ -1,9 +1,7 @@
 // Derives where the replicas are before and after a plan. The node reports only their current places and the moves.
 
 import type { Move, Shard } from "../../api/types";
-import { isWhole, rangeOf, type SlotRange } from "../../lib/shards";
-
-const MIN_SUBSLOTS = 256;
+import { rangeOf, type SlotRange } from "../../lib/shards";
 
 export interface Placement extends SlotRange {
   bytes: number;
@@ -11,7 +9,11 @@ export interface Placement extends SlotRange {
 }
 
 export function project(shards: Shard[], moves: Move[]): { before: Placement[]; after: Placement[] } {
-  const current = shards.map((shard) => ({ ...rangeOf(shard), bytes: shard.bytes ?? 0, nodes: shard.voters }));
+  const current = shards.map((shard) => ({
+    ...rangeOf(shard),
+    bytes: shard.bytes ?? 0,
+    nodes: [...shard.voters, ...(shard.readReplicas ?? [])],
+  }));
   // Undoing a move has no effect until it has happened, so a running move needs no special case.
   const started = moves.filter((move) => ["Copying", "Finishing", "Done"].includes(move.state));
   const before = started.reduceRight(undo, current);
@@ -26,14 +28,14 @@ export function holds(placements: Placement[], node: string, shard: SlotRange): 
 
 function apply(placements: Placement[], move: Move): Placement[] {
   const range = parseRange(move, placements);
-  if (move.kind === "Split") return split(placements, move.database, middle(range, placements));
+  if (move.kind === "Split") return split(placements, move.database, move.splitAt ?? 0);
   if (move.kind === "Merge") return merge(placements, move.database, range.start);
   return move.kind === "TransferLeader" ? placements : replace(placements, range, move.from, move.to);
 }
 
 function undo(placements: Placement[], move: Move): Placement[] {
   const range = parseRange(move, placements);
-  if (move.kind === "Split") return merge(placements, move.database, middle(range, placements));
+  if (move.kind === "Split") return merge(placements, move.database, move.splitAt ?? 0);
   if (move.kind === "Merge") return split(placements, move.database, range.start);
   return move.kind === "TransferLeader" ? placements : replace(placements, range, move.to, move.from);
 }
@@ -46,14 +48,6 @@ function parseRange({ database, slots }: Move, placements: Placement[]): SlotRan
   if (!slots) return { database, start: 0, end: slotCount(placements, database) };
   const [start = 0, last = start] = slots.split(/-|\.\./).map(Number);
   return { database, start, end: slots.includes("..") ? last : last + 1 };
-}
-
-/** The start of the upper half, as the nodes choose it: a whole slot while there are several, and otherwise a subslot. */
-function middle(range: SlotRange, placements: Placement[]): number {
-  const exact = (range.start + range.end) / 2;
-  if (isWhole(range) && range.end - range.start > 1) return Math.floor(exact);
-  const perSlot = 2 ** Math.max(0, Math.ceil(Math.log2(MIN_SUBSLOTS / slotCount(placements, range.database))));
-  return Math.floor(exact * perSlot) / perSlot;
 }
 
 function overlaps(one: SlotRange, other: SlotRange): boolean {

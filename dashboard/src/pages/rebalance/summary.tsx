@@ -25,6 +25,12 @@ export function Summary({ plan, rebalance }: { plan: Plan; rebalance: Rebalance 
       <p>
         {plan.reason}. <span class="muted">{schedule(plan, rebalance)}</span>
       </p>
+      {plan.capacity && (
+        <p>
+          Expected: <strong>{plan.capacity.expectedGain.toFixed(1)} times the capacity</strong> at last week's peak;
+          limited by {plan.capacity.limitedBy.toLowerCase()}.
+        </p>
+      )}
       {plan.message && <Notice tone="warning">{plan.message}</Notice>}
       {plan.id === rebalance.plan?.id &&
         rebalance.warnings?.map((warning) => (

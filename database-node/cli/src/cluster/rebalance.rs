@@ -291,6 +291,8 @@ fn move_row(change: &Move) -> Result<Row, Failure> {
         MoveKind::AddReplica => "add replica",
         MoveKind::RemoveReplica => "remove replica",
         MoveKind::TransferLeader => "leader",
+        MoveKind::AddReadReplica => "add read replica",
+        MoveKind::RemoveReadReplica => "remove read replica",
     };
     let cells = [
         display::shard(change.database.as_str(), change.slots.as_deref()),
@@ -392,6 +394,7 @@ fn plan_lines(plan: &Plan, status: &RebalanceStatus) -> Vec<String> {
             plan.remaining_seconds,
         ),
     ];
+    lines.extend(plan.capacity.map(|capacity| format!("Expected: {capacity}")));
     if let Some(Permit {
         not_before, closes, ..
     }) = &plan.permit

@@ -2,7 +2,7 @@
 
 use pliantdb_core::admin::boundaries::{Boundary, SplitStatus};
 use pliantdb_core::admin::display;
-use pliantdb_core::admin::shards::{ShardLimits, Shards, Split};
+use pliantdb_core::admin::shards::{ReadReplicaCount, ShardLimits, Shards, Split};
 use serde_json::json;
 
 use super::connection::{AdminArgs, AdminClient, parse_json};
@@ -73,6 +73,17 @@ enum ShardsCommand {
         #[command(flatten)]
         admin: AdminArgs,
     },
+    /// Show or set how many read replicas each shard of a database gets
+    ReadReplicas {
+        /// The database
+        database: String,
+
+        /// `auto` lets the planner decide by the load. The next plan reaches a number, and 0 removes all read replicas at once
+        count: Option<ReadReplicaCount>,
+
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
 }
 
 pub(super) fn run(args: &ShardsArgs, out: Output) -> Result<(), Failure> {
@@ -94,7 +105,7 @@ pub(super) fn run(args: &ShardsArgs, out: Output) -> Result<(), Failure> {
                 database,
                 ShardLimits {
                     minimum: *count,
-                    max_shards: None,
+                    ..ShardLimits::default()
                 },
             )?;
             out.result(
@@ -116,8 +127,8 @@ pub(super) fn run(args: &ShardsArgs, out: Output) -> Result<(), Failure> {
                 admin,
                 database,
                 ShardLimits {
-                    minimum: None,
                     max_shards,
+                    ..ShardLimits::default()
                 },
             )?;
             let shown = response
@@ -126,6 +137,22 @@ pub(super) fn run(args: &ShardsArgs, out: Output) -> Result<(), Failure> {
                 .map_or("not set".to_owned(), |count| count.to_string());
             out.result(
                 &format!("the maximum number of shards of {database} is {shown}"),
+                &response,
+            )
+        }
+        Some(ShardsCommand::ReadReplicas {
+            database,
+            count,
+            admin,
+        }) => {
+            let change = ShardLimits {
+                read_replicas: *count,
+                ..ShardLimits::default()
+            };
+            let response = limits(admin, database, change)?;
+            let count = response.read_replicas.unwrap_or_default();
+            out.result(
+                &format!("the number of read replicas per shard of {database} is {count}"),
                 &response,
             )
         }

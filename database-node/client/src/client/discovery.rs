@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use pliantdb_core::protocol::{Reply, SHARDS_API, ServerRequest, ShardLeaders};
+use pliantdb_core::protocol::{ROUTE_API, Reply, RouteHint, SHARDS_API, ServerRequest};
 use pliantdb_core::{Body, Consistency, DatabaseName, Error, Request, RequestId, Response};
 
 use super::{Shared, lock};
+use crate::route_hints::Subject;
 use crate::routing::{Access, shard_key};
 use crate::runtime;
 use crate::session::Session;
@@ -18,7 +19,7 @@ impl Shared {
         }
     }
 
-    /// Returns the connection to the leader that should receive a request, if there is one. Looks up the leaders in the
+    /// Returns the connection to the leader or reader that should receive a request, if there is one. Looks up the leaders in the
     /// background if they are unknown or have expired. May set the request ID of a write.
     pub(super) fn leader_session(
         self: &Arc<Self>,
@@ -42,13 +43,60 @@ impl Shared {
         if is_sharded && request.is_write() && request_id.is_none() {
             *request_id = self.open_session().and_then(|session| session.request_id().ok());
         }
-        let key = is_sharded.then(|| shard_key(request, *request_id)).flatten();
-        let leader = match (key, access) {
-            (Some(key), _) => lock(&self.nodes).shard_leader(name, &key).cloned(),
-            (None, Access::Write) => lock(&self.nodes).leader(name).cloned(),
-            (None, Access::PointRead) => None,
+        let key = (is_sharded && access != Access::Scan)
+            .then(|| shard_key(request, *request_id))
+            .flatten();
+        let hint =
+            Subject::of(request, key.as_deref()).and_then(|subject| self.route_hint(name, subject, request));
+        let (key, access) = match (&hint, request) {
+            (Some(hint), Request::Call { body, .. }) => {
+                let access = if hint.writes {
+                    access
+                } else {
+                    Access::of_read(consistency)?
+                };
+                let key = is_sharded.then(|| hint.key_of_call(body)).flatten();
+                // Without a key, any node is as close to the shard as another.
+                if is_sharded && hint.writes && key.is_none() {
+                    return None;
+                }
+                (key.map(Into::into), access)
+            }
+            (Some(hint), _) => (key.as_deref().map(|id| hint.key_of(id).to_vec().into()), access),
+            (None, _) => (key, access),
         };
-        lock(&self.sessions).get(&leader?)
+        let target = lock(&self.nodes).target(name, key.as_deref(), access).cloned();
+        lock(&self.sessions).get(&target?)
+    }
+
+    /// Looks a hint up in the background if it is unknown or has expired.
+    fn route_hint(
+        self: &Arc<Self>,
+        database: &DatabaseName,
+        subject: Subject,
+        request: &Request,
+    ) -> Option<RouteHint> {
+        if !lock(&self.nodes).is_cluster() {
+            return None;
+        }
+        let (hint, needs_lookup) = lock(&self.hints).get(database, &subject);
+        if needs_lookup && let Some((session, query)) = self.open_session().zip(subject.query(request)) {
+            let (client, database, timeout) = (
+                Arc::downgrade(self),
+                database.clone(),
+                self.options.connect_timeout,
+            );
+            runtime::spawn(async move {
+                // Release 0.1.2 has no hints.
+                let hint = call_builtin(&session, &database, (ROUTE_API, Body::of(&query)), timeout).await;
+                // An invalid call gets no hint, which says nothing about the other calls.
+                let hint = hint.ok().and_then(|body| body?.read().ok()?);
+                if let Some((client, hint)) = client.upgrade().zip(hint) {
+                    lock(&client.hints).set(database, subject, hint);
+                }
+            });
+        }
+        hint
     }
 
     /// Fetches the node list and the database's leaders in the background, and connects to the leaders.
@@ -72,7 +120,10 @@ impl Shared {
             };
             let Some(database) = database else { return };
             let shards = if has_topology {
-                fetch_shards(&session, &database, timeout).await.ok()
+                call_builtin(&session, &database, (SHARDS_API, Body::of(&true)), timeout)
+                    .await
+                    .ok()
+                    .map(|body| body?.read().ok()?)
             } else {
                 None
             };
@@ -118,21 +169,22 @@ async fn send(session: &Session, call: ServerRequest, timeout: Duration) -> Resu
     }
 }
 
-/// Returns `None` if the database has one shard, or if the caller has no permission in it.
-async fn fetch_shards(
+/// Returns `None` if the caller has no permission in the database.
+async fn call_builtin(
     session: &Session,
     database: &DatabaseName,
+    (api, input): (&str, Result<Body, impl ToString>),
     timeout: Duration,
-) -> Result<Option<ShardLeaders>, Error> {
+) -> Result<Option<Body>, Error> {
     let call = ServerRequest::Request {
         database: database.clone().into(),
         request: Request::Call {
-            api: SHARDS_API.parse().map_err(Error::invalid)?,
-            body: Body::of(&()).map_err(Error::invalid)?,
+            api: api.parse().map_err(Error::invalid)?,
+            body: input.map_err(|error| Error::Invalid(error.to_string()))?,
         },
     };
     match send(session, call, timeout).await {
-        Ok(Reply::Response(Response::Called(Ok(body)))) => body.read().map_err(Error::invalid),
+        Ok(Reply::Response(Response::Called(Ok(body)))) => Ok(Some(body)),
         // An error would make the client repeat the lookup early.
         Err(Error::Denied(_)) => Ok(None),
         Ok(_) => Err(Error::unexpected_response()),

@@ -42,4 +42,5 @@ pub use applier::Applier;
 pub use ids::{EntryId, Epoch, Incarnation, NodeId, ReplicaId};
 pub use meta::{META, Meta, Mode};
 pub use node::{Input, Node, Output, Settings};
+pub use pliantdb_planner::capacity;
 pub use timing::{Instant, Now, Timing};

@@ -13,6 +13,7 @@ use pliantdb_cluster::node::{
     BootstrapError, FreeSpaceLevel, LogPosition, NodeRequest, NodeResponse, RebalanceProgress, ShardUsage,
     SwitchHold, Usage,
 };
+use pliantdb_cluster::wire::LoadReport;
 use pliantdb_cluster::wire::{Envelope, Peer};
 use pliantdb_cluster::{Meta, Node, NodeId};
 use pliantdb_core::GroupId;
@@ -221,6 +222,15 @@ impl<L: OrderedStore> Handle<L> {
     pub fn set_usage(&self, usage: Usage) -> Result<(), Stopped> {
         self.inbox
             .put(Incoming::Call(Box::new(move |node| node.set_usage(usage))))
+    }
+
+    /// Calls [`Node::set_load`] on the node's thread.
+    ///
+    /// # Errors
+    /// [`Stopped`].
+    pub fn set_load(&self, load: LoadReport) -> Result<(), Stopped> {
+        self.inbox
+            .put(Incoming::Call(Box::new(move |node| node.set_load(load))))
     }
 
     /// Calls [`Node::rebalance_progress`] on the node's thread, and waits for the result.

@@ -1,11 +1,13 @@
 //! The applier thread. It never syncs: syncs run on a second thread, one at a time, while other groups' tasks continue.
-//! Snapshot data is read and written on the `bulk` threads.
+//! Snapshot data is read and written on the `bulk` threads, and uncached records are loaded on those of `read_ahead`.
 
 mod bulk;
+mod read_ahead;
 mod scheduler;
 #[cfg(test)]
 mod tests;
 
+use std::cell::LazyCell;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 use std::sync::{Arc, Weak};
@@ -50,7 +52,8 @@ pub(crate) fn run<L: OrderedStore, S: OrderedStore>(
     let store = Arc::clone(applier.store());
     let mut scheduler = Scheduler::new(applier);
     thread::scope(|scope| {
-        let pool = bulk::start(scope, sender);
+        let pool = bulk::start(scope, sender, "node-bulk", bulk::THREADS);
+        let readers = LazyCell::new(|| bulk::start(scope, sender, "node-read-ahead", read_ahead::THREADS));
         let mut sync: Option<thread::ScopedJoinHandle<'_, _>> = None;
         let mut damage_polled = Instant::now();
         for turn in (0..TURNS_PER_SLICE).cycle() {
@@ -62,8 +65,6 @@ pub(crate) fn run<L: OrderedStore, S: OrderedStore>(
                 tasks.recv_timeout(POLL_INTERVAL)
             };
             let now = Instant::now();
-            let is_applying =
-                scheduler.has_backlog() || matches!(received, Ok(Work::Run(Task::Apply { .. })));
             if turn == 0 || received.is_err() {
                 scheduler.apply_slice();
             }
@@ -81,14 +82,14 @@ pub(crate) fn run<L: OrderedStore, S: OrderedStore>(
                 scheduler.end_sync(&synced);
             }
             scheduler.resume(now);
-            if is_applying {
-                busy_nanos.fetch_add(now.elapsed().as_nanos() as u64, Ordering::Relaxed);
-            }
+            busy_nanos.fetch_add(scheduler.take_apply_time().as_nanos() as u64, Ordering::Relaxed);
             if now.duration_since(damage_polled) >= DAMAGE_INTERVAL {
                 damage_polled = now;
                 scheduler.poll_damage();
             }
-            if scheduler.jobs().any(|job| pool.send(job).is_err()) {
+            if scheduler.jobs().any(|job| pool.send(job).is_err())
+                || scheduler.read_jobs().any(|job| readers.send(job).is_err())
+            {
                 return inbox.fail(Failure::Panicked("bulk"));
             }
             if scheduler.begin_sync() {

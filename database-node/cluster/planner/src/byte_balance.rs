@@ -12,7 +12,7 @@ const OVERSHOOT: f64 = 0.005;
 /// A move starts balancing only if it fits into this much of the free space, so that noise cannot make it fit.
 const START_SPACE_PERCENT: u128 = 90;
 
-/// Returns whether balancing started. It starts sooner in a plan that has placement fixes.
+/// Returns whether balancing started. It starts sooner in a plan that has moves for placement or load.
 pub(crate) fn balance(layout: &mut Layout, shards: &[usize], has_fixes: bool) -> bool {
     let metric = layout.disks.preferred_metric();
     let (start, accept_even_bytes) = if has_fixes {
@@ -116,7 +116,10 @@ fn target(
     }
     let slot = layout.slot(shard, Some(from));
     let (_, to) = ranking.best_target(&slot, slot.cost(from), max_level, |to| {
-        ranking.level_with(to, weight) <= limit && accept(to) && sequence::permits(layout, shard, from, to)
+        ranking.level_with(to, weight) <= limit
+            && accept(to)
+            && (layout.utilisation.permits(shard, from, to) || layout.disks.is_nearly_full(from))
+            && sequence::permits(layout, shard, from, to)
     })?;
     Some(to)
 }

@@ -15,6 +15,7 @@ const FULLNESS_PREFERS_UTILISATION: f64 = 0.85;
 /// Above either limit, even bytes no longer count as balanced.
 const SIZE_RATIO_REQUIRES_UTILISATION: f64 = 1.8;
 const FULLNESS_REQUIRES_UTILISATION: f64 = 0.9;
+const FILLING: f64 = 0.7;
 
 pub(crate) struct Disks {
     /// The bytes of each node's replicas in the planned layout.
@@ -33,10 +34,10 @@ impl Disks {
                 used[voter] += u128::from(shard.bytes);
             }
         }
-        let sizes: Vec<_> = (cluster.nodes.iter().zip(&used))
-            .map(|(node, used)| {
+        let sizes: Vec<_> = (cluster.nodes.iter().zip(cluster.bytes_by_node()))
+            .map(|(node, held)| {
                 let free = node.free_bytes.filter(|_| node.state == NodeState::Active)?;
-                Some((used + u128::from(free)).max(1) as f64)
+                Some((u128::from(held) + u128::from(free)).max(1) as f64)
             })
             .collect();
         let known = || sizes.iter().flatten().copied();
@@ -77,6 +78,16 @@ impl Disks {
 
     pub fn is_nearly_full(&self, node: usize) -> bool {
         self.is_fuller_than(node, FULLNESS_REQUIRES_UTILISATION)
+    }
+
+    /// Whether the disk is so full that it should receive only what evens out the disks.
+    pub fn is_filling(&self, node: usize) -> bool {
+        self.is_fuller_than(node, FILLING)
+    }
+
+    /// Whether it would be with `bytes` more.
+    pub fn would_be_filling(&self, node: usize, bytes: u64) -> bool {
+        self.sizes[node].is_some_and(|size| (self.used[node] + u128::from(bytes)) as f64 > size * FILLING)
     }
 
     fn any_fuller_than(&self, fraction: f64) -> bool {

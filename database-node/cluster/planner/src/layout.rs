@@ -1,12 +1,15 @@
 //! The cluster as it will be after the moves planned so far.
 
+use std::collections::BTreeSet;
+
 use crate::cost::{RuleSummary, Slot};
 use crate::disks::{Disks, Metric};
 use crate::ranking::Ranking;
+use crate::utilisation::Utilisation;
 use crate::{Cluster, NodeState, Obstacle, space_needed};
 
 /// Added to the size of each replica, so that tiny shards are balanced by count.
-const REPLICA_OVERHEAD: u64 = 64 << 10;
+pub(crate) const REPLICA_OVERHEAD: u64 = 64 << 10;
 
 /// The order in which the planned moves must fit into their targets' free space.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -26,6 +29,8 @@ pub(crate) struct Layout<'a> {
     pub cluster: &'a Cluster,
     pub disks: Disks,
     pub ranking: Ranking,
+    pub utilisation: Utilisation,
+    pub moved_for_load: BTreeSet<usize>,
     voters: Vec<Vec<usize>>,
     summaries: Vec<RuleSummary>,
     incoming: Vec<Incoming>,
@@ -49,6 +54,8 @@ impl<'a> Layout<'a> {
                 disks.capacities(disks.preferred_metric()),
             ),
             disks,
+            utilisation: Utilisation::new(cluster),
+            moved_for_load: BTreeSet::new(),
             voters: cluster.shards.iter().map(|shard| shard.voters.clone()).collect(),
             summaries,
             incoming: vec![Incoming::default(); cluster.nodes.len()],
@@ -81,6 +88,11 @@ impl<'a> Layout<'a> {
         self.cluster.shards[shard].voters.contains(&node)
     }
 
+    /// Whether `node` has the data of `shard`, so that it can become a voter without a copy.
+    pub fn has_copy(&self, shard: usize, node: usize) -> bool {
+        self.cluster.shards[shard].replicas().any(|holder| holder == node)
+    }
+
     pub fn has_moved(&self, shard: usize) -> bool {
         self.voters[shard]
             .iter()
@@ -100,7 +112,7 @@ impl<'a> Layout<'a> {
         self.has_space_within(shard, node, 100)
     }
 
-    /// Whether the replica fits into `percent` of the free space. Returning to an original node copies nothing.
+    /// Whether the replica fits into `percent` of the free space.
     pub fn has_space_within(&self, shard: usize, node: usize, percent: u128) -> bool {
         let Some(free) = self.cluster.nodes[node].free_bytes else {
             return true;
@@ -113,7 +125,7 @@ impl<'a> Layout<'a> {
             MoveOrder::Any => staging(bytes).max(incoming.largest_staging),
         };
         let peak = incoming.bytes + u128::from(bytes) + u128::from(staged);
-        peak * 100 <= u128::from(free) * percent || self.is_original(shard, node)
+        peak * 100 <= u128::from(free) * percent || self.has_copy(shard, node)
     }
 
     /// Why the search for a target of `shard` failed.
@@ -129,10 +141,11 @@ impl<'a> Layout<'a> {
     pub fn add(&mut self, shard: usize, node: usize) {
         let bytes = self.cluster.shards[shard].bytes;
         self.voters[shard].push(node);
+        self.utilisation.add(node, shard, 1.0);
         self.disks.used[node] += u128::from(bytes);
         self.ranking
             .add_weight(node, i128::from(bytes) + i128::from(REPLICA_OVERHEAD));
-        if !self.is_original(shard, node) {
+        if !self.has_copy(shard, node) {
             let incoming = &mut self.incoming[node];
             incoming.bytes += u128::from(bytes);
             incoming.largest_staging = incoming.largest_staging.max(staging(bytes));
@@ -143,10 +156,11 @@ impl<'a> Layout<'a> {
     pub fn remove(&mut self, shard: usize, node: usize) {
         let bytes = self.cluster.shards[shard].bytes;
         self.voters[shard].retain(|&voter| voter != node);
+        self.utilisation.add(node, shard, -1.0);
         self.disks.used[node] -= u128::from(bytes);
         self.ranking
             .add_weight(node, -i128::from(bytes) - i128::from(REPLICA_OVERHEAD));
-        if !self.is_original(shard, node) {
+        if !self.has_copy(shard, node) {
             self.incoming[node].bytes -= u128::from(bytes);
         }
     }

@@ -10,9 +10,11 @@
 //!
 //! # Balancing
 //! 1. **Placement** makes the best single move of each shard, until no move improves the shard.
-//! 2. **Byte balance** sweeps over the shards, largest first, and moves replicas to the lowest node that is as well
-//!    placed. The first sweeps take no node past the mean, which keeps the bytes moved near the minimum.
-//! 3. **Leader balance** sweeps likewise. A leader weighs 100 plus its shard's load.
+//! 2. **Load balance** moves hot shards off busy nodes, by the [`capacity`] model.
+//! 3. **Byte balance** sweeps over the shards, largest first, and moves replicas to the lowest node that is as well
+//!    placed. The first sweeps take no node past the mean, which keeps the bytes moved near the minimum. It gives a hot
+//!    shard to a busier node only to relieve a nearly full disk.
+//! 4. **Leader balance** sweeps likewise, and then passes leaderships along chains of nodes.
 //!
 //! The plan is the difference between the first layout and the last, so no replica moves twice.
 //!
@@ -23,8 +25,10 @@
 //!
 //! | Threshold | Gap | Margin |
 //! |---|---|---|
+//! | Load: start | 15 % | 1.35 |
+//! | Load: continue, or start in a plan with other replica moves | 5 % | 1.25 |
 //! | Bytes: start | 15 %; 25 % if disk sizes differ; 10 % if the source is over 90 % full | 1.5 |
-//! | Bytes: start in a plan with placement moves | about half of that | 1.35 |
+//! | Bytes: start in a plan with moves for placement or load | about half of that | 1.35 |
 //! | Bytes: continue | 1 % | 1.25 |
 //! | Leaders: start | 20 % | 1.5 |
 //! | Leaders: continue, or start in a plan with replica moves | 5 % | 1.25 |
@@ -40,22 +44,29 @@
 //! - If a narrow domain spans several wide ones, a placement fix can need a second plan.
 
 mod byte_balance;
+pub mod capacity;
 mod cost;
 mod disks;
 mod layout;
 mod leader_balance;
+mod load_balance;
 mod model;
 mod placement;
 mod ranking;
+pub mod read_replicas;
 mod required;
 pub mod resharding;
 mod sequence;
 mod threshold;
+mod utilisation;
 
 use layout::{Layout, MoveOrder};
 pub use model::{
     Action, Blocked, Candidate, Cluster, Move, Node, NodeState, Obstacle, Plan, Reason, Rule, Shard,
 };
+
+/// Bounds the alternation of byte balance and load balance, whose goals can conflict.
+const MAX_ROUNDS: usize = 16;
 
 /// The free space that a node needs to be given a leadership. A node gives it up only when it has none, so a disk that
 /// hovers around its reserve does not make leaders move back and forth.
@@ -79,15 +90,21 @@ pub fn required_moves(cluster: &Cluster) -> Plan {
     required::plan(cluster)
 }
 
-/// Plans placement fixes, byte balance and leader balance, in that order.
+/// Plans placement fixes, load balance, byte balance and leader balance, in that order.
 #[must_use]
 pub fn balancing_moves(cluster: &Cluster) -> Plan {
     let mut layout = Layout::new(cluster, MoveOrder::Any);
     let shards = largest_first(cluster, |_| true);
 
-    let has_fixes = placement::improve(&mut layout, &shards);
-    // A byte move can enable a placement fix if domains overlap. Each fix lowers a shard's cost, so this ends.
-    while byte_balance::balance(&mut layout, &shards, has_fixes) && placement::improve(&mut layout, &shards) {
+    let is_improved = placement::improve(&mut layout, &shards);
+    let has_fixes = load_balance::balance(&mut layout, &shards, is_improved) || is_improved;
+    // A byte move can enable a move for load, or a placement fix if domains overlap.
+    for _ in 0..MAX_ROUNDS {
+        let has_more = byte_balance::balance(&mut layout, &shards, has_fixes)
+            && (placement::improve(&mut layout, &shards) | load_balance::balance(&mut layout, &shards, true));
+        if !has_more {
+            break;
+        }
     }
 
     let (mut moves, leaders) = sequence::replica_moves(&layout, &shards);

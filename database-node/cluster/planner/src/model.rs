@@ -1,7 +1,9 @@
 //! The planner's input and output. Nodes, rules and shards are identified by their index.
 
+use crate::capacity::Peaks;
+
 /// Everything that the planner knows.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub struct Cluster {
     pub nodes: Vec<Node>,
     /// The placement rules. Many shards usually share one.
@@ -16,6 +18,8 @@ pub struct Node {
     pub state: NodeState,
     /// The disk space that it can still use, minus what running moves will add; `None` if unknown, which sets no limit.
     pub free_bytes: Option<u64>,
+    /// The processor time that it may use.
+    pub millicores: u64,
 }
 
 /// Whether a node may keep and receive replicas.
@@ -52,20 +56,70 @@ pub struct Candidate {
 }
 
 /// One Raft group.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub struct Shard {
     /// The index of its rule.
     pub rule: usize,
     /// The size of one replica.
     pub bytes: u64,
-    /// Writes per second.
-    pub load: u64,
+    /// The load of its whole database.
+    pub peaks: Peaks,
+    /// Its part of the database's slots, up to 1.
+    pub share: f64,
     /// The nodes with a voting replica.
     pub voters: Vec<usize>,
     /// The leader, which is one of the voters.
     pub leader: usize,
+    /// The nodes with a read replica. Balancing ignores their bytes, because they yield to voters.
+    pub read_replicas: Vec<usize>,
+    pub wanted_read_replicas: usize,
     /// Whether the shard cannot move now. It still counts towards its nodes' usage.
     pub is_pinned: bool,
+}
+
+impl Shard {
+    /// The nodes with a voter or a read replica.
+    pub fn replicas(&self) -> impl Iterator<Item = usize> + Clone {
+        self.voters.iter().chain(&self.read_replicas).copied()
+    }
+}
+
+impl Cluster {
+    /// The bytes of each node's voters and read replicas.
+    #[must_use]
+    pub fn bytes_by_node(&self) -> Vec<u64> {
+        let mut bytes = vec![0_u64; self.nodes.len()];
+        for shard in &self.shards {
+            for node in shard.replicas() {
+                bytes[node] = bytes[node].saturating_add(shard.bytes);
+            }
+        }
+        bytes
+    }
+
+    /// Changes a shard as the finished move would. The source's space is not freed, because that takes a while.
+    pub fn apply(&mut self, shard: usize, action: Action) {
+        let shard = &mut self.shards[shard];
+        let (from, to) = action.nodes();
+        if let Some(to) = to.filter(|to| !shard.replicas().any(|node| node == *to))
+            && let Some(free) = &mut self.nodes[to].free_bytes
+        {
+            *free = free.saturating_sub(shard.bytes);
+        }
+        match action {
+            Action::TransferLeader { to, .. } => shard.leader = to,
+            Action::AddReadReplica { to } => shard.read_replicas.push(to),
+            Action::RemoveReadReplica { from } => shard.read_replicas.retain(|node| *node != from),
+            Action::MoveReplica { .. } | Action::AddReplica { .. } | Action::RemoveReplica { .. } => {
+                shard.read_replicas.retain(|node| Some(*node) != to);
+                shard.voters.retain(|node| Some(*node) != from);
+                shard.voters.extend(to);
+                if from == Some(shard.leader) {
+                    shard.leader = to.or(shard.voters.iter().copied().min()).unwrap_or(shard.leader);
+                }
+            }
+        }
+    }
 }
 
 /// Ordered moves.
@@ -114,6 +168,26 @@ pub enum Action {
         /// The new leader.
         to: usize,
     },
+    AddReadReplica {
+        /// The target node.
+        to: usize,
+    },
+    RemoveReadReplica {
+        /// The node.
+        from: usize,
+    },
+}
+
+impl Action {
+    /// The node that gives something up, and the node that receives it.
+    #[must_use]
+    pub fn nodes(self) -> (Option<usize>, Option<usize>) {
+        match self {
+            Self::MoveReplica { from, to } | Self::TransferLeader { from, to } => (Some(from), Some(to)),
+            Self::AddReplica { to } | Self::AddReadReplica { to } => (None, Some(to)),
+            Self::RemoveReplica { from } | Self::RemoveReadReplica { from } => (Some(from), None),
+        }
+    }
 }
 
 /// Why a move is planned.
@@ -127,10 +201,14 @@ pub enum Reason {
     ReplicationFactor,
     /// A replica is on an ineligible node, or the replicas can be spread or preferred better.
     Placement,
+    /// The source is busy, and another node has capacity for the shard's load.
+    LoadBalance,
     /// The source holds more than its share of the bytes.
     ByteBalance,
     /// The source leads more than its share.
     LeaderBalance,
+    /// The shard should have more or fewer read replicas.
+    ReadReplicas,
 }
 
 /// A shard that needs a move for which no node qualifies.

@@ -73,12 +73,17 @@ fn place_replicas(layout: &mut Layout, shard: usize, reason: Reason, moves: &mut
         }
         let slot = layout.slot(shard, from).after_evacuation(cluster);
         let has_space = |node| layout.has_space(shard, node);
-        let Some((_, to)) = layout
+        let Some((cost, best)) = layout
             .ranking
             .best_target(&slot, Cost::MAX, f64::INFINITY, has_space)
         else {
             return false;
         };
+        // A read replica restores the redundancy at once.
+        let mut copies = cluster.shards[shard].read_replicas.iter().copied();
+        let is_as_good =
+            |node: &usize| layout.is_active(*node) && slot.admits(*node) && slot.cost(*node) <= cost;
+        let to = copies.find(is_as_good).unwrap_or(best);
         let action = if let Some(from) = from {
             layout.relocate(shard, from, to);
             Action::MoveReplica { from, to }

@@ -25,6 +25,8 @@ pub(crate) fn replica_moves(layout: &Layout, shards: &[usize]) -> (Vec<Move>, Ve
         for (index, &Step { from, to, .. }) in steps.iter().enumerate() {
             let reason = if index < fixes {
                 Reason::Placement
+            } else if layout.moved_for_load.contains(&shard) {
+                Reason::LoadBalance
             } else {
                 Reason::ByteBalance
             };

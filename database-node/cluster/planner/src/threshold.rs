@@ -9,6 +9,14 @@ pub(crate) struct Threshold {
     pub margin: f64,
 }
 
+pub(crate) const LOAD_START: Threshold = Threshold {
+    gap: 0.15,
+    margin: 1.35,
+};
+pub(crate) const LOAD_CONTINUE: Threshold = Threshold {
+    gap: 0.05,
+    margin: 1.25,
+};
 pub(crate) const BYTES_START: Threshold = Threshold {
     gap: 0.15,
     margin: 1.5,

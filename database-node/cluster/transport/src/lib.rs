@@ -8,7 +8,7 @@
 //!  node thread ---put--> outbox --take--> control stream ----\
 //!                          |  \---take--> log stream ---------\
 //!                          \------take--> snapshot stream -----> connection ==> Handle::receive_sized
-//!  tasks -------------------------------> request streams ----/
+//!  tasks ---------------> request channels and streams -------/
 //! ```
 //!
 //! - `certificates`: the cluster CA, node certificates and peer verification
@@ -19,7 +19,8 @@
 //! - `streams`: framing, queueing, sending and receiving envelopes, and request/response RPC
 //! - `seeds`: peer discovery for a joining node; `discovery`: for a member whose peers have moved
 //! - [`socket`]: dual-stack sockets and canonical peer addresses
-//! - `options`, `shared`, `runtime`, `counters`
+//! - `runtime`: the transport's own threads
+//! - `options`, `shared`, `counters`
 
 #![cfg_attr(not(test), warn(clippy::indexing_slicing, clippy::string_slice))]
 
@@ -47,5 +48,7 @@ pub use join::{
 };
 pub use network::{BindError, Network, PeerStatus, Sender};
 pub use options::Options;
+pub use runtime::yield_to_ready_tasks;
 pub use streams::pool::Pool;
-pub use streams::requests::{MAX_REQUEST, MAX_RESPONSE, RequestError};
+pub use streams::requests::{MAX_REQUEST, RequestError};
+pub use streams::response::MAX_RESPONSE;

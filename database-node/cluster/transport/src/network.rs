@@ -22,7 +22,7 @@ use crate::counters::{Counters, DropReason};
 use crate::hooks::{ForeignPeer, Hooks};
 use crate::join::JoinService;
 use crate::options::Options;
-use crate::runtime::BatchingRuntime;
+use crate::runtime::{self, BatchingRuntime};
 use crate::shared::{Parts, Shared};
 use crate::streams::pool::Pool;
 use crate::streams::requests::{self, RequestError};
@@ -72,7 +72,7 @@ pub struct Network {
 }
 
 impl Network {
-    /// Binds the socket. Requires a Tokio runtime. No connections are accepted before [`Network::start`].
+    /// Binds the socket. The current Tokio runtime will run the handlers of requests. No connections are accepted before [`Network::start`].
     ///
     /// # Errors
     /// [`BindError`].
@@ -104,22 +104,28 @@ impl Network {
         config
             .max_udp_payload_size(tls::MAX_DATAGRAM)
             .map_err(|error| failed(io::Error::other(error)))?;
-        let endpoint =
-            Endpoint::new(config, Some(server), socket, Arc::new(BatchingRuntime)).map_err(failed)?;
+        let (runtime, running) = runtime::start().map_err(failed)?;
+        let quic_runtime = Arc::new(BatchingRuntime(runtime.clone()));
+        let endpoint = Endpoint::new(config, Some(server), socket, quic_runtime).map_err(failed)?;
         let mut process = [0; 8];
         rand::fill(&mut process)
             .map_err(|_| CertificateError::generation("the random number generator failed"))?;
-        let parts = Parts {
+        let shared = Arc::new(Shared::new(Parts {
             options,
-            endpoint,
+            endpoint: endpoint.clone(),
             local,
             credentials,
             process: u64::from_ne_bytes(process),
-            runtime: tokio::runtime::Handle::current(),
-        };
-        Ok(Self {
-            shared: Arc::new(Shared::new(parts)),
-        })
+            runtime,
+        }));
+        let stop = shared.stop.clone();
+        shared.runtime.spawn(async move {
+            stop.cancelled().await;
+            // Peers that miss the notification time out.
+            let _ = tokio::time::timeout(CLOSE_TIMEOUT, endpoint.wait_idle()).await;
+            drop(running);
+        });
+        Ok(Self { shared })
     }
 
     /// Returns the bound address.
@@ -234,6 +240,17 @@ impl Network {
         self.shared
             .remote(node)
             .is_some_and(|remote| remote.link.borrow().connection.is_some())
+    }
+
+    /// The number of this node's requests that another node is working on. Without a connection it returns `None`, and dials.
+    #[must_use]
+    pub fn requests_in_flight(&self, node: NodeId) -> Option<usize> {
+        let remote = self.shared.remote(node)?;
+        if remote.link.borrow().connection.is_none() {
+            remote.connect_requested.notify_one();
+            return None;
+        }
+        Some(remote.permits.in_flight())
     }
 
     /// Returns the transport counters.

@@ -13,6 +13,7 @@ use tokio::runtime;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use crate::certificates::Credentials;
 use crate::connection::claims::Claims;
@@ -20,7 +21,7 @@ use crate::connection::codes::CloseCode;
 use crate::connection::hello::{Identity, MAX_ADDRESSES};
 use crate::connection::remote::{Origin, Remote};
 use crate::counters::AtomicCounters;
-use crate::hooks::{ForeignPeer, Hooks};
+use crate::hooks::{ForeignPeer, Hooks, RequestHandler};
 use crate::join::JoinService;
 use crate::options::Options;
 use crate::socket::canonical;
@@ -42,10 +43,13 @@ pub(crate) struct Shared {
     pub(crate) hooks: OnceLock<Hooks>,
     /// The remaining memory for incoming requests, in KiB.
     pub(crate) request_memory: Semaphore,
-    /// Incoming request streams. Closed when the node drains.
+    /// Incoming channels and request streams. Closed when the node drains.
     pub(crate) requests: TaskTracker,
     pub(crate) draining: CancellationToken,
+    /// The transport's own runtime.
     pub(crate) runtime: runtime::Handle,
+    /// The runtime that sends requests and runs their handlers.
+    pub(crate) handlers: runtime::Handle,
     pub(crate) stop: CancellationToken,
     /// Taken on close, so that the socket closes even while other references to `Shared` remain.
     endpoint: Mutex<Option<Endpoint>>,
@@ -79,6 +83,7 @@ impl Shared {
             requests: TaskTracker::new(),
             draining: CancellationToken::new(),
             runtime: parts.runtime,
+            handlers: runtime::Handle::current(),
             stop: CancellationToken::new(),
             endpoint: Mutex::new(Some(parts.endpoint)),
             remotes: Mutex::default(),
@@ -93,11 +98,11 @@ impl Shared {
     }
 
     pub(crate) fn close(&self) -> Option<Endpoint> {
-        self.stop.cancel();
         let endpoint = self.endpoint.lock().take();
         if let Some(endpoint) = &endpoint {
             endpoint.close(CloseCode::Done.into(), b"the node is shutting down");
         }
+        self.stop.cancel();
         endpoint
     }
 
@@ -213,6 +218,16 @@ impl Shared {
 
     pub(crate) fn set_join_service(&self, join_service: Option<Arc<JoinService>>) {
         *self.join_service.lock() = join_service;
+    }
+
+    pub(crate) fn request_handler(&self) -> Option<&RequestHandler> {
+        self.hooks.get()?.request_handler.as_deref()
+    }
+
+    /// Makes a drain wait for the token. Returns `None` if a drain has begun.
+    pub(crate) fn track_request(&self) -> Option<TaskTrackerToken> {
+        // Counted before the check, so that a drain either waits for a request or makes it fail the check.
+        Some(self.requests.token()).filter(|_| !self.draining.is_cancelled())
     }
 
     pub(crate) fn receive(&self, envelope: Envelope, bytes: usize) {

@@ -37,6 +37,15 @@ pub fn seconds(seconds: u64) -> String {
     }
 }
 
+/// Describes a plan's [`Capacity`](super::rebalance::Capacity). `limited_by` is the name of its limit.
+#[must_use]
+pub fn capacity(expected_gain: &str, limited_by: &str) -> String {
+    format!(
+        "{expected_gain} times the capacity at last week's peak; limited by {}",
+        limited_by.to_lowercase()
+    )
+}
+
 /// Formats whole slots as an inclusive range, such as `4-7`, and others as a half-open one, such as `3.25..3.5`.
 #[must_use]
 pub fn slots<T: Copy + Into<Boundary>>(range: &Range<T>) -> String {

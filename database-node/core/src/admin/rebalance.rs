@@ -8,9 +8,13 @@
 //! | `DELETE` | `…/rebalance/plans/{id}/permit` | | |
 //! | `POST` | `…/rebalance/plans/{id}/cancel` | | |
 
+use std::fmt;
+
 use serde::ser::SerializeStruct;
 use serde::{Deserialize, Serialize, Serializer};
 
+use super::boundaries::Boundary;
+use super::display;
 use crate::DatabaseName;
 
 /// The [`Settings::bandwidth`] that means "automatic": only the nodes' own pacing limits transfers.
@@ -57,7 +61,7 @@ pub enum PlannerState {
     Waiting,
     /// There is a plan, or required moves are pending.
     Planned,
-    /// Nothing needs to move.
+    /// Nothing needs to move. There may be a plan that only prepares later splits.
     Balanced,
     /// Nothing can move, but some shards are [`Blocked`].
     Blocked,
@@ -157,6 +161,45 @@ pub struct Plan {
     pub remaining_seconds: u64,
     /// The bytes on each node before and after the plan.
     pub nodes: Vec<PlannedNode>,
+    /// What the plan does to the capacity; `None` if the cluster has had no load in the last week.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub capacity: Option<Capacity>,
+}
+
+/// A prediction for the busiest node, with the mix of requests at the week's peak.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Capacity {
+    /// The load that the cluster can serve after the plan, divided by the load that its nodes with data can serve before.
+    pub expected_gain: f64,
+    /// The requests that take most of that node's time after the plan.
+    pub limited_by: Limit,
+}
+
+impl Capacity {
+    /// The gain with one decimal, such as `2.6`.
+    #[must_use]
+    pub fn rounded_gain(self) -> String {
+        format!("{:.1}", self.expected_gain)
+    }
+}
+
+impl fmt::Display for Capacity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&display::capacity(
+            &self.rounded_gain(),
+            &format!("{:?}", self.limited_by),
+        ))
+    }
+}
+
+/// A class of requests.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Limit {
+    /// Gets, queries and endpoints that read.
+    Reads,
+    /// Transactions and endpoints that write.
+    Writes,
 }
 
 /// How far a plan is.
@@ -203,6 +246,8 @@ pub struct Move {
     pub database: DatabaseName,
     /// The shard's slots when the move starts, such as `4-7` or `3.25..3.5`. `None` if it is the whole database.
     pub slots: Option<String>,
+    /// For a split, the start of the new shard.
+    pub split_at: Option<Boundary>,
     /// What changes.
     pub kind: MoveKind,
     /// The node that gives up its replica or the leadership.
@@ -243,10 +288,14 @@ impl Move {
 
 impl Serialize for Move {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut fields = serializer.serialize_struct("Move", 11 + usize::from(self.slots.is_some()))?;
+        let optional = usize::from(self.slots.is_some()) + usize::from(self.split_at.is_some());
+        let mut fields = serializer.serialize_struct("Move", 11 + optional)?;
         fields.serialize_field("database", &self.database)?;
         if self.slots.is_some() {
             fields.serialize_field("slots", &self.slots)?;
+        }
+        if self.split_at.is_some() {
+            fields.serialize_field("splitAt", &self.split_at)?;
         }
         fields.serialize_field("step", &self.step())?;
         fields.serialize_field("kind", &self.kind)?;
@@ -273,10 +322,14 @@ pub enum MoveKind {
     RemoveReplica,
     /// Transfers leadership. Copies no data.
     TransferLeader,
-    /// Divides a shard into two halves on the same nodes. Copies no data.
+    /// Divides a shard into two parts on the same nodes. Copies no data.
     Split,
     /// Joins a shard to the previous one, which is on the same nodes. Copies no data.
     Merge,
+    /// Copies the shard to a node that then serves its reads, but does not vote.
+    AddReadReplica,
+    /// Removes such a copy.
+    RemoveReadReplica,
 }
 
 /// Why a move is made.
@@ -296,12 +349,16 @@ pub enum MoveReason {
     LeaderBalance,
     /// The shard is larger than the shard size.
     ShardSize,
-    /// The shard receives too many writes for one leader.
+    /// The load at the week's peak needs more shards, or another node for this one.
     ShardLoad,
     /// The database has fewer shards than its minimum.
     ShardCount,
     /// Two adjacent shards are so small that they are merged, or a shard's segments are repacked into one.
     SmallShards,
+    /// The shard should have more or fewer read replicas.
+    ReadReplicas,
+    /// A repack gives a large shard two segments, so that its next split need not wait for one.
+    FutureSplit,
 }
 
 /// How far a move is.
@@ -336,11 +393,11 @@ pub struct Blocked {
 pub struct NodeUsage {
     /// The node's name.
     pub name: String,
-    /// The bytes of its voting replicas, before compression.
+    /// The bytes of its voters and read replicas, before compression.
     pub bytes: u64,
     /// The disk space that it can still use, if it has reported.
     pub free_bytes: Option<u64>,
-    /// The number of its voting replicas.
+    /// The number of its voters and read replicas.
     pub replicas: usize,
     /// The number of shards that it is assigned to lead.
     pub leaders: usize,

@@ -10,7 +10,9 @@
 //! A split may have to repack its shard first. With `?wait=false`, an unfinished split responds with status 202 and its `at`;
 //! `GET …/shards/split?at=SLOT` then responds alike until it has finished.
 
+use std::fmt;
 use std::ops::Range;
+use std::str::FromStr;
 
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -42,6 +44,9 @@ pub struct ShardStatus {
     pub voters: Vec<String>,
     /// The nodes with non-voting replicas.
     pub learners: Vec<String>,
+    /// The learners that are read replicas.
+    #[serde(default)]
+    pub read_replicas: Vec<String>,
     /// Whether it has its desired members and leader.
     pub settled: bool,
     /// The number of forced failovers. Each may have lost unreplicated writes.
@@ -72,7 +77,7 @@ impl ShardStatus {
     }
 }
 
-/// The limits on a database's number of shards. A request changes those that it names, and its response repeats them.
+/// The limits on a database's shards and read replicas. A request changes those that it names, and its response repeats them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ShardLimits {
@@ -86,6 +91,57 @@ pub struct ShardLimits {
         deserialize_with = "deserialize_some"
     )]
     pub max_shards: Option<Option<u16>>,
+    /// Omitted in a response for [`ReadReplicaCount::Auto`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub read_replicas: Option<ReadReplicaCount>,
+}
+
+/// How many read replicas each shard of a database gets. In JSON it is `"Auto"` or a number.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(expecting = "readReplicas must be \"Auto\" or a number from 0 to 65535")]
+pub enum ReadReplicaCount {
+    /// The planner decides.
+    #[default]
+    Auto,
+    /// This many, as far as there are eligible nodes with space.
+    #[serde(untagged)]
+    Fixed(u16),
+}
+
+impl From<Option<u16>> for ReadReplicaCount {
+    fn from(count: Option<u16>) -> Self {
+        count.map_or(Self::Auto, Self::Fixed)
+    }
+}
+
+impl From<ReadReplicaCount> for Option<u16> {
+    fn from(count: ReadReplicaCount) -> Self {
+        match count {
+            ReadReplicaCount::Auto => None,
+            ReadReplicaCount::Fixed(count) => Some(count),
+        }
+    }
+}
+
+impl FromStr for ReadReplicaCount {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        if text.eq_ignore_ascii_case("auto") {
+            return Ok(Self::Auto);
+        }
+        let invalid = |_| format!("readReplicas is {text}; choose Auto or a number from 0 to 65535");
+        text.parse().map(Self::Fixed).map_err(invalid)
+    }
+}
+
+impl fmt::Display for ReadReplicaCount {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Auto => f.write_str("Auto"),
+            Self::Fixed(count) => count.fmt(f),
+        }
+    }
 }
 
 /// Distinguishes null from an omitted field.

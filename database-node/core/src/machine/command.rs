@@ -27,8 +27,8 @@ use crate::{
 /// when its permit closes. Version 9 extends declared schemas, as by relations in expressions and indexes on expressions.
 /// Version 10 adds backups and restores by shard, and the archive of writes. Version 11 adds packed segments, repacks, and
 /// shard boundaries within a slot, and a request record names its subslot. Version 12 makes write endpoints serializable,
-/// checkpoints view builds, and accepts writes while a unique view is built.
-pub const APPLY_VERSION: u16 = 12;
+/// checkpoints view builds, and accepts writes while a unique view is built. Version 13 adds read replicas and the planner's peaks.
+pub const APPLY_VERSION: u16 = 13;
 
 /// The lowest apply version at which a cluster serves clients. Below it, nodes only replicate and apply their logs, until
 /// all of them are upgraded.

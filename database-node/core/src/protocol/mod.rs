@@ -13,6 +13,7 @@
 mod accounts;
 mod encoding;
 mod lane;
+mod routes;
 mod secret;
 mod shards;
 
@@ -28,6 +29,7 @@ use crate::{
 pub use accounts::{AccountsReply, AccountsRequest, ApiKeyInfo, RoleInfo, UserInfo, WhoAmI};
 pub use encoding::{Malformed, WireMessage, decode, encode};
 pub use lane::{LANE_MESSAGE, LENGTH, Lane, TooLong, framed, length_of, prefix};
+pub use routes::{ROUTE_API, RouteHint, RouteQuery};
 pub use secret::Secret;
 pub use shards::{SHARDS_API, ShardLeader, ShardLeaders};
 

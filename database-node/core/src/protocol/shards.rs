@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 use crate::admin::boundaries::Boundary;
 use crate::{SlotCount, Subslot};
 
-/// A built-in API that returns a database's [`ShardLeaders`] as JSON, or `null` unless it has several shards. Protocol
+/// A built-in API that returns a database's [`ShardLeaders`] as JSON, or `null` unless it has several shards. With the input
+/// `true`, it also returns one shard that has read replicas; clients of 0.1.2 would send all its reads to the leader. Protocol
 /// version 3 has no request for this.
 pub const SHARDS_API: &str = "pliantdb.shards";
 
@@ -29,6 +30,9 @@ pub struct ShardLeader {
     pub start: Option<Boundary>,
     /// The name of the node that leads it, if known.
     pub leader: Option<String>,
+    /// If it has read replicas, the names of all nodes that serve its reads, sorted. Each client should choose one at random.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub readers: Vec<String>,
 }
 
 impl ShardLeader {
@@ -39,6 +43,7 @@ impl ShardLeader {
             first_slot: start.slot(),
             start: (!start.is_whole()).then(|| start.into()),
             leader,
+            readers: Vec::new(),
         }
     }
 }

@@ -14,7 +14,7 @@ pub(crate) mod rules;
 mod steps;
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use pliantdb_core::access::Action;
 use pliantdb_core::{ApiName, CollectionName, Error};
@@ -30,6 +30,7 @@ use crate::error::{At, SchemaError, ensure};
 use crate::execution::call::{OFFSET, RESERVED_PARAMETERS};
 use crate::limits::{DEFAULT_LIMIT, MAX_ITEMS, MAX_OFFSET};
 use crate::planning::condition::Condition;
+use crate::planning::footprint::Footprint;
 use crate::planning::query::Query;
 use crate::schema::definition::{self, Field, FieldType, Fields};
 use crate::schema::model::Compiler;
@@ -54,6 +55,7 @@ pub struct Endpoint {
     pub(crate) omissions: Omissions,
     /// See [`crate::Schema::is_short`].
     pub(crate) inline_backoff: InlineBackoff,
+    pub(crate) footprint: OnceLock<Footprint>,
 }
 
 #[derive(Debug)]
@@ -262,6 +264,7 @@ impl Endpoint {
             operation,
             caller_rule,
             inline_backoff: InlineBackoff::default(),
+            footprint: OnceLock::new(),
         })
     }
 
@@ -286,6 +289,7 @@ impl Endpoint {
             rule_admits_users: audience::is_named(&definition.access),
             omissions: Omissions::default(),
             inline_backoff: InlineBackoff::default(),
+            footprint: OnceLock::new(),
         }
     }
 

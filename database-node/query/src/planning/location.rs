@@ -199,6 +199,25 @@ impl Schema {
         meter::briefly(|| self.first_write(call))?
     }
 
+    /// The shard key of a call's home or of its first query, and whether it is a value of `shardBy`.
+    #[must_use]
+    pub fn shard_key(&self, call: &Call) -> Option<(Vec<u8>, bool)> {
+        let location = if call.is_write() {
+            self.home(call)?
+        } else {
+            let query = self.called(call).ok()?.queries().first()?;
+            meter::briefly(|| query.locate(&Filter::bind(&query.conditions, &call.arguments).constraints))?
+        };
+        match location {
+            Location::Documents(collection, ids) => {
+                let (id, is_prefixed) = (ids.first()?.as_str(), self.shard_field(&collection).is_some());
+                Some((if is_prefixed { id_prefix(id) } else { id }.into(), is_prefixed))
+            }
+            Location::ShardKeys(keys) => Some((keys.into_iter().next()?, true)),
+            Location::UniqueKeys(..) | Location::Anywhere => None,
+        }
+    }
+
     fn first_write(&self, call: &Call) -> Option<Location> {
         let locate = |step: &Step| {
             Some(match &step.kind {

@@ -7,6 +7,7 @@ pub(crate) mod condition;
 pub(crate) mod explain;
 pub(crate) mod fan_out;
 pub(crate) mod filter;
+pub(crate) mod footprint;
 pub(crate) mod location;
 pub(crate) mod lookup;
 pub(crate) mod plan;

@@ -28,7 +28,7 @@ use futures::future::Either;
 use pliantdb_cluster::meta::Layout;
 use pliantdb_core::access::{Action, Need, Resource};
 use pliantdb_core::protocol::{
-    BackupSummary, COLLECTIONS_API, DatabaseHandle, Reply, SHARDS_API, SchemaOffer, ServerRequest,
+    BackupSummary, COLLECTIONS_API, DatabaseHandle, ROUTE_API, Reply, SHARDS_API, SchemaOffer, ServerRequest,
 };
 use pliantdb_core::{
     Consistency, DatabaseName, Error, Message, Position, Request, Response, SchemaName, TopicPattern,
@@ -152,8 +152,14 @@ impl Dispatcher {
             }
             ServerRequest::Request {
                 database,
-                request: Request::Call { api, .. },
-            } if api.as_str() == SHARDS_API => return Box::pin(self.call_shards(caller, database)).await,
+                request: Request::Call { api, body },
+            } if api.as_str() == SHARDS_API => {
+                return Box::pin(self.call_shards(caller, database, body)).await;
+            }
+            ServerRequest::Request {
+                database,
+                request: Request::Call { api, body },
+            } if api.as_str() == ROUTE_API => return Box::pin(self.call_route(caller, database, body)).await,
             ServerRequest::Request {
                 database,
                 request: Request::Call { api, body },

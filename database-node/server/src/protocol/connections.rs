@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::ops::ControlFlow;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use axum::Router;
 use axum::body::Body;
@@ -35,6 +35,9 @@ use crate::telemetry::metrics::{Metrics, Protocol};
 
 /// The delay after a failed accept, for example when file descriptors run out.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
+
+/// Clients reconnect this often, so that a load balancer can spread them over nodes that were added or restarted meanwhile.
+pub(crate) const MAX_AGE: Duration = Duration::from_secs(300);
 
 /// How many bytes the kernel queues for a slow reader. By default it takes megabytes, which count against the memory limit.
 #[cfg(target_os = "linux")]
@@ -75,6 +78,8 @@ pub(crate) struct Limits {
     /// How long a connection may send one more request after the stop. Closing an idle connection at once fails the request
     /// that its client is just sending.
     pub(crate) linger: Duration,
+    /// The next response on an older connection closes it.
+    pub(crate) max_age: Duration,
 }
 
 /// Serves connections until `stop` is cancelled, then lets each finish its current request and returns.
@@ -127,7 +132,7 @@ pub(crate) async fn serve(
         let routes = TowerToHyperService::new(router.clone());
         // A token of its own, because every use of a token takes its lock.
         let (stop, shortcut) = (stop.child_token(), shortcut.clone());
-        let stopping = stop.clone();
+        let (stopping, opened) = (stop.clone(), Instant::now());
         let permit = Arc::new(Mutex::new(permit.ok().map(Arc::new)));
         let held = Arc::clone(&permit);
         // Not a layer, which would be instantiated for every route on every connection.
@@ -150,7 +155,8 @@ pub(crate) async fn serve(
                 if let Some(StreamPermit(permit)) = response.extensions_mut().remove::<StreamPermit>() {
                     *held.lock() = Some(permit);
                 }
-                if stopping.is_cancelled() && response.status() != StatusCode::SWITCHING_PROTOCOLS {
+                let is_last = stopping.is_cancelled() || opened.elapsed() >= limits.max_age;
+                if is_last && response.status() != StatusCode::SWITCHING_PROTOCOLS {
                     response
                         .headers_mut()
                         .insert(CONNECTION, HeaderValue::from_static("close"));
@@ -209,4 +215,41 @@ where
 #[cfg(target_os = "linux")]
 fn milliseconds(duration: Duration) -> u32 {
     u32::try_from(duration.as_millis()).unwrap_or(u32::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::routing::get;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpStream;
+
+    use super::*;
+
+    /// The responses to two requests on one connection, of which the second asks to close it.
+    async fn responses(max_age: Duration) -> String {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let limits = Limits {
+            connections: 1,
+            header_timeout: MAX_AGE,
+            send_timeout: MAX_AGE,
+            linger: Duration::ZERO,
+            max_age,
+        };
+        let (router, stop) = (Router::new().route("/", get("done")), CancellationToken::new());
+        tokio::spawn(serve(listener, router, None, limits, None, None, stop));
+        let requests = "GET / HTTP/1.1\r\n\r\nGET / HTTP/1.1\r\nConnection: close\r\n\r\n";
+        stream.write_all(requests.as_bytes()).await.unwrap();
+        let mut responses = String::new();
+        stream.read_to_string(&mut responses).await.unwrap();
+        responses
+    }
+
+    #[tokio::test]
+    async fn old_connection_announces_its_close_in_a_complete_response() {
+        assert_eq!(responses(MAX_AGE).await.matches("done").count(), 2);
+        let old = responses(Duration::ZERO).await;
+        assert_eq!(old.matches("done").count(), 1, "{old}");
+        assert!(old.contains("connection: close"), "{old}");
+    }
 }

@@ -47,6 +47,7 @@ impl Admin {
             header_timeout: settings.header_timeout,
             send_timeout: settings.request_timeout,
             linger: Duration::ZERO,
+            max_age: Duration::MAX,
         };
         let (routes, stop) = (Arc::new(RwLock::new(routes)), CancellationToken::new());
         let current = current(Arc::clone(&routes));

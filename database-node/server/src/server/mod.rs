@@ -454,6 +454,7 @@ impl Server {
             header_timeout: settings.header_timeout,
             send_timeout: settings.request_timeout,
             linger: running.linger(),
+            max_age: connections::MAX_AGE,
         };
         let _metrics = metrics.map(|(listener, metrics_address)| {
             tracing::info!(%metrics_address, "Serving metrics without authentication");

@@ -103,7 +103,7 @@ pub(crate) fn replace_in<S: PointReader>(
     Ok(before)
 }
 
-fn emitted_key(state: &StoredDatabase, view: &ViewRecord, id: &DocumentId) -> Vec<u8> {
+pub(crate) fn emitted_key(state: &StoredDatabase, view: &ViewRecord, id: &DocumentId) -> Vec<u8> {
     let location = EntryLocation::from(view.definition.policy);
     let segment = location.of(&state.segments, state.segment_of(&view.definition.collection, id));
     let id = id.as_str().as_bytes();

@@ -3,6 +3,8 @@
 use std::fs;
 use std::path::Path;
 
+use super::cgroup;
+
 const MIB: u64 = 1 << 20;
 
 /// The store's memory budget, in bytes.
@@ -83,42 +85,15 @@ pub fn limit() -> u64 {
 }
 
 /// [`limit`], with the file system at `root`.
-///
-/// Reads `proc/meminfo`, `proc/self/cgroup`, and under `sys/fs/cgroup` either `memory.max` (v2) or
-/// `memory/memory.limit_in_bytes` (v1). A container often has its own cgroup mounted as the root of the hierarchy, so
-/// the root is always checked too.
 fn limit_under(root: &Path) -> Option<u64> {
-    let groups = fs::read_to_string(root.join("proc/self/cgroup")).unwrap_or_default();
-    // v2: "0::/path". v1: "7:memory:/path", where the second field may list several controllers.
-    let cgroup_limits = groups.lines().filter_map(|line| {
-        let mut fields = line.splitn(3, ':');
-        let (hierarchy, controllers, path) = (fields.next()?, fields.next()?, fields.next()?);
-        if hierarchy == "0" && controllers.is_empty() {
-            smallest_limit(&root.join("sys/fs/cgroup"), path, "memory.max")
-        } else if controllers.split(',').any(|controller| controller == "memory") {
-            smallest_limit(&root.join("sys/fs/cgroup/memory"), path, "memory.limit_in_bytes")
-        } else {
-            None
-        }
+    // "Unlimited" is "max" in v2, which does not parse, and a huge number in v1, which exceeds the host's memory.
+    let cgroup_limits = cgroup::folders(root, "memory").into_iter().filter_map(|folder| {
+        cgroup::read(&folder, "memory.max").or_else(|| cgroup::read(&folder, "memory.limit_in_bytes"))
     });
     let host_memory = fs::read_to_string(root.join("proc/meminfo"))
         .ok()
         .and_then(|text| total(&text));
     cgroup_limits.chain(host_memory).min()
-}
-
-/// The smallest limit on the path from a hierarchy's root down to `group`.
-fn smallest_limit(hierarchy: &Path, group: &str, file: &str) -> Option<u64> {
-    let mut folder = hierarchy.to_owned();
-    let steps = group.split('/').filter(|step| !step.is_empty() && *step != "..");
-    let folders = std::iter::once(folder.clone()).chain(steps.map(|step| {
-        folder.push(step);
-        folder.clone()
-    }));
-    // "Unlimited" is "max" in v2, which does not parse, and a huge number in v1, which exceeds the host's memory.
-    folders
-        .filter_map(|folder| fs::read_to_string(folder.join(file)).ok()?.trim().parse().ok())
-        .min()
 }
 
 /// `MemTotal` of /proc/meminfo, in bytes.
@@ -130,17 +105,8 @@ fn total(meminfo: &str) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
+    use super::cgroup::system;
     use super::*;
-
-    fn system(files: &[(&str, &str)]) -> tempfile::TempDir {
-        let root = tempfile::tempdir().unwrap();
-        for (path, content) in files {
-            let path = root.path().join(path);
-            fs::create_dir_all(path.parent().unwrap()).unwrap();
-            fs::write(path, content).unwrap();
-        }
-        root
-    }
 
     const MEMINFO: (&str, &str) = ("proc/meminfo", "MemTotal:        1048576 kB\nMemFree: 5 kB\n");
 

@@ -28,6 +28,7 @@ mod pod_admission;
 mod point_in_time;
 mod protocols;
 mod quickstart;
+mod read_replicas;
 mod rebalancing;
 mod restarts;
 mod restored_placement;

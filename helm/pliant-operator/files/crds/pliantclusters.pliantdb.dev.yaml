@@ -458,12 +458,13 @@ spec:
                             - Rebalance
                             - Split
                             - Merge
+                            - LeaderTransfer
                             - ModeSwitch
                             - Upgrade
                             - CertificateRotation
                             - Migration
                             type: string
-                          maxItems: 7
+                          maxItems: 8
                           minItems: 1
                           type: array
                         duration:
@@ -2829,6 +2830,7 @@ spec:
                       - Rebalance
                       - Split
                       - Merge
+                      - LeaderTransfer
                       - ModeSwitch
                       - Upgrade
                       - CertificateRotation
@@ -2956,8 +2958,8 @@ spec:
                           type: string
                         kind:
                           description: >-
-                            MoveReplica, AddReplica, RemoveReplica, TransferLeader, Split, Merge or Repack,
-                            which rewrites each replica on its node.
+                            MoveReplica, AddReplica, RemoveReplica, AddReadReplica, RemoveReadReplica,
+                            TransferLeader, Split, Merge or Repack, which rewrites each replica on its node.
                           type: string
                         message:
                           description: Why a pending move cannot start, and the fix.
@@ -2966,8 +2968,9 @@ spec:
                         reason:
                           description: >-
                             Repair, Drain, ReplicationFactor, Placement, ByteBalance, LeaderBalance,
-                            ShardSize, ShardLoad, ShardCount or SmallShards. A Repack has the reason of the split
-                            that it prepares, and otherwise SmallShards.
+                            ShardSize, ShardLoad, ShardCount, SmallShards, ReadReplicas or FutureSplit. A Repack
+                            has the reason of the split that it prepares, FutureSplit if that split is not
+                            planned yet, and otherwise SmallShards.
                           type: string
                         slots:
                           description: >-

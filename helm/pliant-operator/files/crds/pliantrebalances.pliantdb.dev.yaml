@@ -32,6 +32,11 @@ spec:
       jsonPath: .status.progress
       name: Progress
       type: string
+    - description: The expected capacity after the plan, as a multiple of that before
+      jsonPath: .status.capacity.expectedGain
+      name: Gain
+      priority: 1
+      type: string
     - description: When the plan may run
       jsonPath: .status.notBefore
       name: Window
@@ -84,6 +89,24 @@ spec:
                 description: The bytes that all moves copy or repack, before compression.
                 format: int64
                 type: integer
+              capacity:
+                description: >-
+                  What the plan does to the capacity. Absent if the cluster has had no load in
+                  the last week.
+                nullable: true
+                properties:
+                  expectedGain:
+                    description: >-
+                      The load that the cluster can serve after the plan, divided by the load that
+                      its nodes with data can serve before, such as "2.6".
+                    type: string
+                  limitedBy:
+                    description: "Reads or Writes: the requests that take most of that node's time after the plan."
+                    type: string
+                required:
+                - expectedGain
+                - limitedBy
+                type: object
               closes:
                 description: The end of that period. Unfinished transfers resume in the next.
                 format: date-time
@@ -120,8 +143,8 @@ spec:
                       type: string
                     kind:
                       description: >-
-                        MoveReplica, AddReplica, RemoveReplica, TransferLeader, Split, Merge or Repack,
-                        which rewrites each replica on its node.
+                        MoveReplica, AddReplica, RemoveReplica, AddReadReplica, RemoveReadReplica,
+                        TransferLeader, Split, Merge or Repack, which rewrites each replica on its node.
                       type: string
                     message:
                       description: Why a pending move cannot start, and the fix.
@@ -130,8 +153,9 @@ spec:
                     reason:
                       description: >-
                         Repair, Drain, ReplicationFactor, Placement, ByteBalance, LeaderBalance,
-                        ShardSize, ShardLoad, ShardCount or SmallShards. A Repack has the reason of the split
-                        that it prepares, and otherwise SmallShards.
+                        ShardSize, ShardLoad, ShardCount, SmallShards, ReadReplicas or FutureSplit. A Repack
+                        has the reason of the split that it prepares, FutureSplit if that split is not
+                        planned yet, and otherwise SmallShards.
                       type: string
                     slots:
                       description: >-

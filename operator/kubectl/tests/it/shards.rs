@@ -28,7 +28,7 @@ fn run_command(script: &str, arguments: &[&str]) -> Output {
 fn shards_are_printed_as_a_table_or_as_json() {
     let shard = json!({
         "database": "orders", "firstSlot": 4, "lastSlot": 7, "leader": "shop-0", "voters": ["shop-0", "shop-1"],
-        "learners": [], "settled": true, "forced": 0, "bytes": 2048, "writesPerSecond": 1.5,
+        "learners": [], "readReplicas": [], "settled": true, "forced": 0, "bytes": 2048, "writesPerSecond": 1.5,
         "segments": 1, "bytesRepacked": null,
     });
     let script =

@@ -18,6 +18,8 @@ const (
 
 // A Connection serves one goroutine and one address. The zero value connects on first use.
 type Connection struct {
+	// Header lines for every request, each with its line end.
+	Headers  string
 	socket   net.Conn
 	reader   *bufio.Reader
 	lastUsed time.Time
@@ -40,7 +42,7 @@ func (c *Connection) Send(address, method, path string, body []byte) ([]byte, er
 	if err := c.socket.SetDeadline(time.Now().Add(timeout)); err != nil {
 		return nil, err
 	}
-	if _, err := fmt.Fprintf(c.socket, "%s %s HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n%s", method, path, len(body), body); err != nil {
+	if _, err := fmt.Fprintf(c.socket, "%s %s HTTP/1.1\r\nHost: localhost\r\n%sContent-Length: %d\r\n\r\n%s", method, path, c.Headers, len(body), body); err != nil {
 		return nil, err
 	}
 	response, err := http.ReadResponse(c.reader, nil)

@@ -11,7 +11,7 @@ use super::report::Results;
 use super::{Layout, NODES, Restored, Servers, Setup, run_and_sync};
 use crate::nodes::foreground::timed;
 use crate::nodes::mongodb::MongoDb;
-use crate::nodes::shards::application::setup::ShardedMongoDb;
+use crate::nodes::shards::setup::ShardedMongoDb;
 
 struct Peer {
     tools: PathBuf,
@@ -60,10 +60,10 @@ impl Peer {
                 Nodes::Standalone(server)
             }
             Layout::Sharded => {
-                let cluster = ShardedMongoDb::start(mongod, workload.go_programs, directory, NODES)?;
+                let cluster = ShardedMongoDb::start(mongod, workload.go_programs, directory, NODES, 1)?;
                 let shards = Vec::from_iter(cluster.shards.iter().map(MongoDb::seed_list)).join(" ");
                 workload
-                    .client(&cluster.mongos.url())
+                    .client(&cluster.routers[0].url())
                     .run("shard-evenly", &["-shard", &shards])?;
                 Nodes::Sharded(cluster)
             }
@@ -77,7 +77,7 @@ impl Servers for Peer {
     fn url(&self) -> Result<String, Failure> {
         Ok(match &self.nodes {
             Nodes::Standalone(server) => server.url(),
-            Nodes::Sharded(cluster) => cluster.mongos.url(),
+            Nodes::Sharded(cluster) => cluster.routers[0].url(),
         })
     }
 

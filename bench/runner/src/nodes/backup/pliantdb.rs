@@ -11,10 +11,11 @@ use pliantdb_testkit::NodeProcess;
 use super::report::Results;
 use super::{Layout, MIB, NODES, Restored, Servers, Setup, archive, run_and_sync};
 use crate::nodes::admin::Admin;
+use crate::nodes::cgroup::Limit;
 use crate::nodes::cluster::Cluster;
 use crate::nodes::foreground::timed;
-use crate::nodes::shards::application::setup::{REPLICAS, cluster};
 use crate::nodes::shards::database::create_over_http;
+use crate::nodes::shards::setup::{REPLICAS, cluster};
 
 const DATABASE: &str = "bench";
 const SHARDS: usize = 8;
@@ -51,7 +52,13 @@ impl PliantDb {
         let limit = Some(env_number("BACKUP_MEMORY_MIB", 512)? << 20).filter(|bytes| *bytes > 0);
         let nodes = match setup.layout {
             Layout::Standalone => Nodes::Standalone(NodeProcess::start(program, directory, &[])?),
-            Layout::Sharded => Nodes::Sharded(cluster(setup.runtime, program, directory, NODES, limit)?),
+            Layout::Sharded => Nodes::Sharded(cluster(
+                setup.runtime,
+                program,
+                directory,
+                NODES,
+                limit.map(Limit::MemoryBytes),
+            )?),
         };
         let program = program.to_owned();
         Ok(Self { program, nodes })

@@ -15,6 +15,7 @@ use super::dataset::Dataset;
 use super::import::{check_count, import, peak_rss_mib};
 use super::{BENCH, MIB, error_percent, host, positive, progress};
 use crate::nodes::admin::Admin;
+use crate::nodes::cgroup::Limit;
 use crate::nodes::cluster::{Cluster, Mode};
 use crate::nodes::open_loop::Writers;
 use crate::nodes::profile::{Profile, Role, Usage};
@@ -51,11 +52,11 @@ pub fn run(runtime: &Runtime, node: &Path, directory: &Path) -> Result<Vec<Strin
     if config.delay_ms.is_some() {
         host::set_round_trip(0)?;
     }
-    let mut cluster = Cluster::with_memory_limit(
+    let mut cluster = Cluster::with_limit(
         node,
         &directory.join("pliantdb"),
         Mode::Quorum,
-        config.memory_limit,
+        config.memory_limit.map(Limit::MemoryBytes),
     )?;
     let outcome = runtime.block_on(load_and_spread(
         &config,

@@ -1,7 +1,6 @@
 //! Benchmarks of sharded databases in quorum mode.
 
-pub mod application;
+pub mod capacity;
 pub mod database;
 pub mod scale_out;
-
-const BENCH: &str = "shards";
+pub mod setup;

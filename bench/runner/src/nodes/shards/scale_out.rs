@@ -6,7 +6,7 @@
 //!
 //! | | PliantDB | MongoDB |
 //! |---|---|---|
-//! | Before | Three nodes | One shard of three members, one config server, one `mongos` |
+//! | Before | Three nodes, with no plan left | One shard of three members, one config server, one `mongos` |
 //! | After | Six nodes | Two shards of three members |
 //! | The client connects to | The first node | `mongos` |
 //! | The clock starts | Before the new nodes start | At `addShard`, with the new replica set running |
@@ -24,12 +24,12 @@ use load::comparison::{cost_line, rate_line};
 use load::{Failure, env_number};
 use tokio::runtime::Runtime;
 
-use super::BENCH;
 use crate::nodes::admin::Admin;
 use crate::nodes::cluster::{Cluster, Mode};
 use crate::nodes::foreground::{Measured, WARM_UP_AFTER_FILL, Workload};
 use crate::nodes::mongodb::{MongoDb, Mongos};
 
+const BENCH: &str = "shards";
 const MONGODB: &str = "MongoDB 8.3 sharded cluster";
 /// MongoDB moves nothing while its shards differ by less than 384 MiB.
 const MIN_MIB: u64 = 512;
@@ -44,7 +44,7 @@ type Outcome = Measured<Vec<u64>>;
 type Metric = (&'static str, fn(&Outcome) -> f64, Option<f64>);
 
 const METRICS: [Metric; 3] = [
-    ("until_balanced_s", |outcome| outcome.seconds, Some(3.0)),
+    ("until_balanced_s", |outcome| outcome.seconds, Some(1.0)),
     ("foreground_p99_ms", |outcome| outcome.p99_ms, Some(1.0)),
     ("fullest_over_mean", fullest_over_mean, None),
 ];
@@ -107,7 +107,7 @@ fn pliantdb(
     let url = format!("http://{address}");
     workload.fill(&url)?;
     let nodes = cluster.nodes().count();
-    runtime.block_on(admin.wait_until_balanced(0))?;
+    runtime.block_on(admin.wait_until_at_rest())?;
     workload.measure(&url, WARM_UP_AFTER_FILL, || {
         for _ in 0..ADDED_NODES {
             cluster.add_node()?;

@@ -106,13 +106,18 @@ impl<L: OrderedStore> Group<L> {
         waiting
     }
 
-    /// The lowest match index of the other members. On a follower it is `u64::MAX`, because no replica needs its log.
-    pub(crate) fn min_matched(&self) -> u64 {
+    /// The lowest match index of the other members that count. On a follower it is `u64::MAX`, because no replica needs its log.
+    pub(crate) fn min_matched(&self, counts: impl Fn(ReplicaId) -> bool) -> u64 {
         if self.leadership.is_none() {
             return u64::MAX;
         }
         let own = self.replica().to_raft();
-        let others = self.raft.raft.prs().iter().filter(|(id, _)| **id != own);
+        let others = self
+            .raft
+            .raft
+            .prs()
+            .iter()
+            .filter(|(id, _)| **id != own && counts(ReplicaId::from_raft(**id)));
         let min = others.map(|(_, progress)| progress.matched).min();
         min.unwrap_or(u64::MAX)
     }

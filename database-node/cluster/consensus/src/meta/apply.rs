@@ -101,6 +101,7 @@ impl Meta {
         }?;
         self.prune_rebalancing(plan_inputs);
         self.prune_resharding();
+        self.prune_read_replicas();
         match command.single_affected_group(&outcome) {
             Some(group) => self.recompute_desired_for(&[group]),
             None => self.recompute_desired(),

@@ -95,6 +95,7 @@ impl Meta {
         let is_active = |node: &NodeId| self.active().any(|active| active == *node);
         replicas.retain(|node| group == META || voters.contains(node) || is_active(node));
         replicas.extend(self.copy_target(group));
+        replicas.extend(self.read_replicas(group));
         // A forced replica has the only copy of the data, so it stays until the group has settled.
         let is_member = |node: NodeId| self.nodes.contains_key(&node);
         if let Some(forced) = record.forced.filter(|forced| record.settled < forced.epoch)

@@ -7,12 +7,14 @@
 
 mod admission;
 mod apply;
+mod capacity;
 mod command;
 mod default_mode;
 mod desired_state;
 mod filters;
 mod integrity;
 mod placement;
+mod read_replicas;
 mod rebalancing;
 mod recovery;
 mod replay_rules;
@@ -31,9 +33,13 @@ use pliantdb_storage::internal::group::Shard;
 use serde::{Deserialize, Serialize};
 
 pub use admission::{ALLOWS_UNENCRYPTED, AUTHENTICATES, JOIN_REFUSED};
+use capacity::Capacity;
+pub use capacity::PlanDetails;
+pub(crate) use capacity::higher_peaks;
 pub use command::{Consent, Force, MetaCommand, MetaOutcome, MetaRejection};
 pub use integrity::{Finding, Integrity, IntegrityCommand, Repair, Scrub, ShardCheck, Verdict};
 pub use placement::{MACHINE, Policy, Rule, ZONE};
+use read_replicas::ReadReplicas;
 pub use rebalancing::{
     KERNEL, MANAGED, Move, MoveEnd, MoveLimits, MoveRates, Permit, Plan, PlanEnd, PlannedNode,
     RebalanceCommand, Rebalancing, RunningMove, Step, StepKind,
@@ -86,6 +92,11 @@ pub struct Meta {
     has_default_mode: bool,
     #[serde(skip)]
     integrity: Integrity,
+    /// This and the next likewise, from apply version 13.
+    #[serde(skip)]
+    read_replicas: ReadReplicas,
+    #[serde(skip)]
+    capacity: Capacity,
 }
 
 /// The replication mode, which determines when a write is acknowledged.
@@ -233,6 +244,8 @@ impl Meta {
             recovery: Recovery::default(),
             has_default_mode: false,
             integrity: Integrity::default(),
+            read_replicas: ReadReplicas::default(),
+            capacity: Capacity::default(),
         };
         meta.add_group(META, None);
         meta

@@ -6,10 +6,12 @@
 
 use pliantdb_core::{SEGMENTS_VERSION, SlotCount};
 
+use super::capacity::CAPACITY_VERSION;
 use super::integrity::INTEGRITY_VERSION;
 use super::shards::MAX_WHOLE_SHARDS;
 use super::{
-    MAX_SHARDED_SLOTS, MAX_SHARDS, Meta, MetaCommand, MetaRejection, ReshardCommand, RestoreCommand,
+    MAX_SHARDED_SLOTS, MAX_SHARDS, Meta, MetaCommand, MetaRejection, RebalanceCommand, ReshardCommand,
+    RestoreCommand,
 };
 
 pub(super) const REBALANCING_VERSION: u16 = 2;
@@ -76,6 +78,12 @@ impl Meta {
                 SEGMENTS_VERSION
             }
             MetaCommand::Reshard(ReshardCommand::Split { at, .. }) if !at.is_whole() => SEGMENTS_VERSION,
+            MetaCommand::Reshard(ReshardCommand::ProposeWithDetails { .. })
+            | MetaCommand::Rebalance(
+                RebalanceCommand::RecordPeaks { .. }
+                | RebalanceCommand::SetReadReplicas { .. }
+                | RebalanceCommand::DropReadReplicas { .. },
+            ) => CAPACITY_VERSION,
             MetaCommand::Restore(RestoreCommand::BeginAt { .. }) => SEGMENTS_VERSION,
             MetaCommand::Restore(_) => RECOVERY_VERSION,
             MetaCommand::CreateShardedDatabase { .. } | MetaCommand::Reshard(_) => SHARDING_VERSION,

@@ -85,20 +85,24 @@ impl Layout {
         Self { shards: 1, slots }
     }
 
-    /// The start of each shard, and the end of the last. They are whole slots if every shard can have one.
+    /// The start of each shard, and the end of the last.
     #[must_use]
     pub fn boundaries(self) -> Vec<Subslot> {
         let boundary = |shard: u16| {
             let index =
                 u32::from(shard) * u32::from(self.slots.subslot_count()) / u32::from(self.shards.max(1));
-            let exact = self.slots.subslot(u16::try_from(index).unwrap_or(u16::MAX));
-            if self.shards <= self.slots.get() {
-                exact.floor()
-            } else {
-                exact
-            }
+            self.slots.subslot(u16::try_from(index).unwrap_or(u16::MAX))
         };
         (0..=self.shards).map(boundary).collect()
+    }
+
+    /// The boundaries before apply version 13: whole slots, if every shard can have one.
+    pub(super) fn whole_boundaries(self) -> Vec<Subslot> {
+        let is_rounded = self.shards <= self.slots.get();
+        let boundaries = self.boundaries().into_iter();
+        boundaries
+            .map(|at| if is_rounded { at.floor() } else { at })
+            .collect()
     }
 }
 
@@ -267,7 +271,12 @@ impl Meta {
         }
         let id = self.next_database_id()?;
         let slots = layout.slots;
-        self.add_database(name, DatabaseEntry { id, slots }, &layout.boundaries(), &[]);
+        let boundaries = if self.supports_capacity() {
+            layout.boundaries()
+        } else {
+            layout.whole_boundaries()
+        };
+        self.add_database(name, DatabaseEntry { id, slots }, &boundaries, &[]);
         self.start_packed(name);
         Ok(MetaOutcome::Group(GroupId::new(id.get().into())))
     }
@@ -332,6 +341,8 @@ impl Meta {
         }
         self.forget_recovery(name);
         self.forget_sharding(name);
+        self.forget_read_replica_count(name);
+        self.forget_peaks(name);
         self.groups
             .retain(|_, record| record.shard.as_ref().is_none_or(|shard| shard.database != *name));
         self.rebalancing.policies.remove(name);

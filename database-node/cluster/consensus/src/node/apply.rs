@@ -551,7 +551,8 @@ impl<L: OrderedStore> Node<L> {
         } else {
             0
         };
-        let replicated = up_to.min(group.min_matched());
+        let is_read_replica = |node| self.meta().is_some_and(|meta| meta.is_read_replica(id, node));
+        let replicated = up_to.min(group.min_matched(|replica| !is_read_replica(replica.node())));
         let up_to = if must_compact {
             up_to
         } else if must_shrink {

@@ -17,8 +17,8 @@ use crate::meta::{Meta, Resharding};
 ///
 /// Under apply version 1 it is encoded as its three fields. From version 2,
 /// the state of rebalancing follows, from version 3 that of resharding, from version 7 each `maxShards`, from
-/// version 8 the suspended moves, from version 10 the restores, from version 11 the groups that started packed, and
-/// from version 12 whether the mode is the default, and the scrubs and repairs.
+/// version 8 the suspended moves, from version 10 the restores, from version 11 the groups that started packed,
+/// from version 12 whether the mode is the default and the scrubs and repairs, and from version 13 the read replicas and the peaks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Checkpoint {
     pub(crate) at: EntryId,
@@ -31,7 +31,7 @@ impl Checkpoint {
     /// The version of its log record, which follows the apply version. An older build refuses the record instead of
     /// dropping the placement rules (version 2), taking one shard for a whole database (version 3), or breaking the promises
     /// of other leaders (version 4, from apply version 6). Version 5 adds `maxShards`, version 6 suspended moves,
-    /// version 7 restores, version 8 segments, and version 9 the default mode and the scrubs.
+    /// version 7 restores, version 8 segments, version 9 the default mode and the scrubs, and version 10 read replicas.
     pub(crate) fn record_version(&self) -> u8 {
         self.states() + u8::from(self.meta.has_promises())
     }
@@ -45,6 +45,7 @@ impl Checkpoint {
             + u8::from(self.meta.has_recovery())
             + u8::from(self.meta.has_segments())
             + u8::from(self.meta.supports_default_mode())
+            + u8::from(self.meta.supports_capacity())
     }
 }
 
@@ -83,13 +84,16 @@ impl Serialize for Checkpoint {
         if self.meta.supports_default_mode() {
             fields.serialize_element(&(self.meta.has_default_mode(), self.meta.integrity()))?;
         }
+        if self.meta.supports_capacity() {
+            fields.serialize_element(&(self.meta.read_replica_state(), self.meta.capacity()))?;
+        }
         fields.end()
     }
 }
 
 impl<'de> Deserialize<'de> for Checkpoint {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_tuple(10, CheckpointVisitor)
+        deserializer.deserialize_tuple(11, CheckpointVisitor)
     }
 }
 
@@ -134,6 +138,11 @@ impl<'de> Visitor<'de> for CheckpointVisitor {
             let (has_default_mode, integrity) = fields.next_element()?.ok_or_else(|| missing("integrity"))?;
             meta.set_default_mode(has_default_mode);
             meta.set_integrity(integrity);
+        }
+        if meta.supports_capacity() {
+            let (read_replicas, capacity) = fields.next_element()?.ok_or_else(|| missing("capacity"))?;
+            meta.restore_read_replicas(read_replicas);
+            meta.restore_capacity(capacity);
         }
         let meta = Arc::new(meta);
         Ok(Checkpoint { at, config, meta })

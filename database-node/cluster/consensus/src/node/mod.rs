@@ -83,8 +83,8 @@ use snapshots::Snapshots;
 use supervisor::Supervision;
 pub use supervisor::{RebalanceProgress, ShardUsage, SwitchHold};
 use throttle::Throttle;
-pub use usage::Usage;
 use usage::UsageReporter;
+pub use usage::{LOAD_INTERVAL, Usage};
 
 /// The consensus state of one cluster node.
 pub struct Node<L: OrderedStore> {

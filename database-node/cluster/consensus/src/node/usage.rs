@@ -1,6 +1,7 @@
-//! Reports this node's free space, database sizes and transfer progress to the meta leader.
+//! Reports this node's free space, database sizes, load and transfer progress to the meta leader.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use pliantdb_core::GroupId;
 use pliantdb_storage::internal::group::ShardSize;
@@ -8,9 +9,11 @@ use pliantdb_storage::internal::store::OrderedStore;
 
 use super::{FreeSpaceLevel, Node};
 use crate::meta::META;
-use crate::wire::{Message, Peer, UsageReport};
+use crate::wire::{LoadReport, Message, Peer, UsageReport};
 
-/// Unchanged sizes are repeated in every this many reports, because a report can be lost.
+/// How often a node should measure its load.
+pub const LOAD_INTERVAL: Duration = Duration::from_secs(10);
+/// Unchanged sizes and loads are repeated in every this many reports, because a report can be lost.
 const REPEAT_SIZES: u32 = 10;
 
 /// What the node's driver has measured.
@@ -31,6 +34,7 @@ pub struct Usage {
 #[derive(Default)]
 pub(super) struct UsageReporter {
     measured: Usage,
+    load: Option<LoadReport>,
     free_space_level: FreeSpaceLevel,
     /// The meta term in which the sizes were last sent.
     term: u64,
@@ -65,6 +69,11 @@ impl<L: OrderedStore> Node<L> {
         self.usage.measured = usage;
     }
 
+    /// Records the load of the last [`LOAD_INTERVAL`] for the planner.
+    pub fn set_load(&mut self, load: LoadReport) {
+        (self.usage.load, self.usage.reports_until_sizes) = (Some(load), 0);
+    }
+
     /// The databases' groups that this node leads, each with a counter of the command bytes that it has applied.
     #[must_use]
     pub fn led_groups(&self) -> BTreeMap<GroupId, u64> {
@@ -82,10 +91,14 @@ impl<L: OrderedStore> Node<L> {
         let Some((leader, term)) = self.leader_in_term(META).filter(|_| is_needed) else {
             return;
         };
+        let reports_load = self
+            .meta()
+            .is_some_and(|meta| meta.supports_capacity() && meta.is_planner_active());
         let reporter = &mut self.usage;
-        let mut sizes = Vec::new();
+        let (mut sizes, mut load) = (Vec::new(), None);
         if reporter.term != term || reporter.reports_until_sizes == 0 {
             (reporter.term, reporter.reports_until_sizes) = (term, REPEAT_SIZES);
+            load = reporter.load.clone().filter(|_| reports_load);
             sizes.extend(
                 reporter
                     .measured
@@ -104,6 +117,11 @@ impl<L: OrderedStore> Node<L> {
             transfers: self.active_transfers(),
             bytes_per_second: self.throttle.bytes_per_second(),
         };
+        match load {
+            Some(load) if self.id() == Some(leader) => self.handle_load_report(leader, load),
+            Some(load) => self.send_to(Peer::Node(leader), Message::Load(load)),
+            None => {}
+        }
         match self.expected_move_rate() {
             Some(rate) if self.id() == Some(leader) => self.handle_move_rate(leader, rate),
             Some(rate) => self.send_to(Peer::Node(leader), Message::MoveRate(rate)),

@@ -33,8 +33,7 @@ pub enum RetryReason {
     /// The request was routed by an outdated shard map.
     #[error("the database's shards are being split or merged")]
     ShardMoved,
-    /// A batched write involves other shards. It may wait for a transaction whose prepare is in the same batch, and a batch
-    /// responds only as a whole.
+    /// The request must be sent alone. Only release 0.1.2 batches writes, and it expects this message.
     #[error("a transaction across shards cannot be part of a batch")]
     Unbatchable,
     /// The request is from a newer version. The sender can retry after this node's upgrade, or on another node.

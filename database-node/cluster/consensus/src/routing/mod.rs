@@ -28,6 +28,10 @@ const DAMAGE_TIMEOUT: Duration = Duration::from_secs(3);
 const INITIAL_BACKOFF: Duration = Duration::from_millis(5);
 /// The longest delay between two attempts.
 pub const MAX_BACKOFF: Duration = Duration::from_millis(250);
+/// A read goes to the leader while this many requests to it are in flight, beyond twice those to another replica.
+const SPREAD_MARGIN: usize = 4;
+/// A replica that lags or shuts down fails quickly, and would therefore always be the least busy one.
+const AVOIDED_REQUESTS: u16 = 1000;
 
 /// Where a request can run, and whether it can be repeated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -72,6 +76,8 @@ pub struct LeaderCache {
     leader: Option<NodeId>,
     /// The last election that the local replica saw: the winner and the term.
     elected: Option<(NodeId, u64)>,
+    /// A replica that has failed a spread read, and the number of requests for which it is passed over.
+    avoided: Option<(NodeId, u16)>,
 }
 
 impl LeaderCache {
@@ -85,10 +91,7 @@ impl LeaderCache {
     /// have reported.
     pub fn observe(&mut self, elected: Option<(NodeId, u64)>) {
         if let Some((leader, _)) = elected.filter(|_| elected != self.elected) {
-            *self = Self {
-                leader: Some(leader),
-                elected,
-            };
+            (self.leader, self.elected) = (Some(leader), elected);
         }
     }
 
@@ -109,8 +112,6 @@ pub struct Attempt {
     pub id: Option<RequestId>,
     /// Whether the request can be retried, even if this attempt ends without a response.
     pub is_repeatable: bool,
-    /// Whether no other node has been tried yet.
-    pub is_first: bool,
 }
 
 /// The routing state of one request.
@@ -128,9 +129,17 @@ pub struct Route {
     /// The node that serves a read because the local replica lags.
     redirect: Option<NodeId>,
     guesses: usize,
-    forwards: usize,
+    spreading: Spreading,
     /// Whether an attempt has met damaged data. A read then tries the replicas in turn.
     has_met_damage: bool,
+}
+
+/// Only a read's first attempt may go to another node's follower or read replica.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Spreading {
+    Possible,
+    To(NodeId),
+    Over,
 }
 
 /// The id that makes a forwarded write safe to retry when its target fails before responding.
@@ -157,7 +166,7 @@ impl Route {
             target: node,
             redirect: None,
             guesses: 0,
-            forwards: 0,
+            spreading: Spreading::Possible,
             has_met_damage: false,
         }
     }
@@ -176,6 +185,27 @@ impl Route {
         }
     }
 
+    /// Sends a read to the least busy replica if the leader is much busier. Otherwise the leader responds sooner, because it needs
+    /// no read index. `in_flight` counts the routing node's requests to a node, and is `None` for an unreachable one.
+    pub fn spread(&mut self, cache: &LeaderCache, meta: &Meta, in_flight: impl Fn(NodeId) -> Option<usize>) {
+        let may_spread = self.access == Access::Read && self.spreading == Spreading::Possible;
+        let Some(leader) = cache.leader.filter(|_| may_spread) else {
+            return;
+        };
+        let of_leader = in_flight(leader).unwrap_or(usize::MAX);
+        if of_leader <= SPREAD_MARGIN {
+            return;
+        }
+        let avoided = cache.avoided.map(|(node, _)| node);
+        let others = meta
+            .serving_nodes(self.group)
+            .filter(|node| *node != self.node && Some(*node) != avoided);
+        let least = others.filter_map(|node| Some((in_flight(node)?, node))).min();
+        if let Some((_, node)) = least.filter(|(count, _)| 2 * count + SPREAD_MARGIN < of_leader) {
+            self.spreading = Spreading::To(node);
+        }
+    }
+
     /// Chooses the next attempt. `has_replica` says whether the routing node has a usable replica of the group.
     pub fn next(
         &mut self,
@@ -186,6 +216,7 @@ impl Route {
     ) -> Attempt {
         let target = match (has_replica, self.access) {
             (_, Access::Read) if self.has_met_damage => self.next_replica(meta),
+            _ if let Spreading::To(node) = self.spreading => Some(node),
             (true, Access::Read) => self.redirect.take(),
             // If no leader is cached, the local replica names one.
             (true, _) => cache.leader,
@@ -195,18 +226,15 @@ impl Route {
                 .or_else(|| self.guess(meta)),
         };
         self.target = target.unwrap_or(self.node);
-        let is_first = self.forwards == 0;
-        if self.target != self.node {
-            self.forwards += 1;
-            if let (Access::Write(None), GeneratedId::Unneeded) = (self.access, self.generated_id) {
-                self.generated_id = GeneratedId::Assigned(new_id());
-            }
+        if self.target != self.node
+            && let (Access::Write(None), GeneratedId::Unneeded) = (self.access, self.generated_id)
+        {
+            self.generated_id = GeneratedId::Assigned(new_id());
         }
         Attempt {
             target: self.target,
             id: self.id(),
             is_repeatable: self.is_repeatable(),
-            is_first,
         }
     }
 
@@ -250,9 +278,14 @@ impl Route {
 
     /// Records that the last attempt succeeded.
     pub fn succeeded(&self, cache: &mut LeaderCache) {
-        if self.access != Access::Read || (self.target != self.node && !self.has_met_damage) {
+        let is_any_replica =
+            self.target == self.node || self.has_met_damage || matches!(self.spreading, Spreading::To(_));
+        if self.access != Access::Read || !is_any_replica {
             cache.leader = Some(self.target);
         }
+        cache.avoided = cache
+            .avoided
+            .and_then(|(node, requests)| Some((node, requests.checked_sub(1)?)));
     }
 
     /// Returns the delay before the next attempt. `elapsed` is the time since the first.
@@ -265,6 +298,12 @@ impl Route {
         cache: &mut LeaderCache,
         elapsed: Duration,
     ) -> Result<Duration, Failure> {
+        if let (Spreading::To(node), Failure::NotLeader(_) | Failure::Retryable(_) | Failure::Ambiguous(_)) =
+            (self.spreading, &failure)
+        {
+            cache.avoided = Some((node, AVOIDED_REQUESTS));
+        }
+        self.spreading = Spreading::Over;
         let is_remote = self.target != self.node;
         let is_wrong_target = match failure {
             Failure::NotLeader(_) => true,

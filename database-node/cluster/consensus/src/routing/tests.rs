@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use pliantdb_core::{Precondition, Revision, SlotCount, Timestamp};
 
 use super::*;
-use crate::meta::{MetaCommand, NodeRecord, NodeState};
+use crate::meta::{MetaCommand, Mode, NodeRecord, NodeState};
 use crate::node::Refusal;
 
 const GROUP: GroupId = GroupId::new(1);
@@ -103,6 +103,15 @@ impl Request {
         request
     }
 
+    /// A request on a node without a replica, for a group in which nodes 1 to 3 vote and node 2 leads.
+    fn beside_a_quorum(access: Access) -> Self {
+        let mut request = Self::on_follower(access);
+        request.has_replica = false;
+        let switch = MetaCommand::Switch { to: Mode::Quorum };
+        request.meta.apply(&switch, 5).unwrap();
+        request
+    }
+
     fn attempt(&mut self) -> Attempt {
         self.route.next(&self.cache, &self.meta, self.has_replica, || {
             self.generated_ids += 1;
@@ -131,15 +140,55 @@ impl Request {
 }
 
 #[test]
+fn read_goes_to_another_replica_only_while_the_leader_is_much_busier() {
+    let spread = |access, in_flight: [Option<usize>; 3]| {
+        let mut request = Request::beside_a_quorum(access);
+        let in_flight = |node: NodeId| in_flight[node.get() as usize - 1];
+        request.route.spread(&request.cache, &request.meta, in_flight);
+        let first = request.attempt().target;
+        request.route.succeeded(&mut request.cache);
+        assert_eq!(request.cache.leader(), Some(node(2)));
+        if first == node(2) {
+            return (2, 2);
+        }
+        request.fail(redirect(2)).unwrap();
+        request.route.spread(&request.cache, &request.meta, in_flight);
+        (first.get(), request.attempt().target.get())
+    };
+    assert_eq!(spread(Access::Read, [Some(0), Some(4), Some(0)]), (2, 2));
+    assert_eq!(spread(Access::Read, [Some(20), Some(40), Some(20)]), (2, 2));
+    assert_eq!(spread(Access::Read, [Some(9), Some(40), Some(3)]), (3, 2));
+    assert_eq!(spread(Access::Read, [Some(9), Some(40), None]), (1, 2));
+    assert_eq!(spread(Access::LeaderRead, [Some(0), Some(40), Some(0)]).0, 2);
+}
+
+#[test]
+fn replica_that_fails_a_spread_read_is_passed_over_for_a_while() {
+    let mut request = Request::beside_a_quorum(Access::Read);
+    let unused = request.route.clone();
+    let target = |request: &mut Request| {
+        request.route = unused.clone();
+        let in_flight = |node: NodeId| Some([9, 40, 0][node.get() as usize - 1]);
+        request.route.spread(&request.cache, &request.meta, in_flight);
+        request.attempt().target
+    };
+    assert_eq!(target(&mut request), node(3));
+    request.fail(redirect(2)).unwrap();
+    for _ in 0..=AVOIDED_REQUESTS {
+        assert_eq!(target(&mut request), node(1));
+        request.route.succeeded(&mut request.cache);
+    }
+    assert_eq!(target(&mut request), node(3));
+}
+
+#[test]
 fn local_redirect_is_followed_immediately_and_remote_redirect_backs_off() {
     let mut request = Request::new(Access::LeaderRead);
     assert_eq!(request.attempt().target, node(LOCAL));
     assert_eq!(request.fail(redirect(2)), Ok(Duration::ZERO));
-    let attempt = request.attempt();
-    assert_eq!((attempt.target, attempt.is_first), (node(2), true));
+    assert_eq!(request.attempt().target, node(2));
     assert_eq!(request.fail(redirect(3)), Ok(INITIAL_BACKOFF));
-    let attempt = request.attempt();
-    assert_eq!((attempt.target, attempt.is_first), (node(3), false));
+    assert_eq!(request.attempt().target, node(3));
     assert!(matches!(request.time_out(redirect(2)), Failure::Retryable(_)));
 }
 

@@ -11,7 +11,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use pliantdb_core::DatabaseName;
 use pliantdb_core::{GroupId, Timestamp};
+use pliantdb_planner::capacity::Demand;
 use pliantdb_storage::internal::recovery::shared_bytes;
 use pliantdb_storage::internal::shard::SegmentStatus;
 use serde::{Deserialize, Serialize};
@@ -125,6 +127,8 @@ pub enum Message {
     RepackAck(RepackAck),
     /// A step in the repair of damaged replicas.
     Repair(RepairMessage),
+    /// The requests that the sender has received lately, for the meta leader.
+    Load(LoadReport),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -272,6 +276,16 @@ pub struct UsageReport {
     pub transfers: Vec<(GroupId, u64)>,
     /// The rate at which it receives snapshots.
     pub bytes_per_second: u64,
+}
+
+/// A node's load over its last [`crate::node::LOAD_INTERVAL`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LoadReport {
+    /// The processor time that the node may use.
+    pub millicores: u64,
+    pub used_millicores: u64,
+    /// Of the databases that had any.
+    pub demand: Vec<(DatabaseName, Demand)>,
 }
 
 /// The status of a replica.

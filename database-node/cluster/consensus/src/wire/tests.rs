@@ -256,6 +256,23 @@ fn messages() -> Vec<Message> {
             transfers: vec![(GroupId::new(2), 200)],
             bytes_per_second: 100,
         }),
+        Message::Load(LoadReport {
+            millicores: 500,
+            used_millicores: 200,
+            demand: vec![(
+                "shop".parse().unwrap(),
+                Demand {
+                    reads: 1,
+                    lookups: 2,
+                    scans: 3,
+                    query_micros: 4,
+                    writes: 5,
+                    changes: 6,
+                    spanning_changes: 7,
+                    computed_changes: 8,
+                },
+            )],
+        }),
     ]);
     messages
 }

@@ -1,4 +1,4 @@
-//! The threads that read and write snapshot data.
+//! The threads that read and write snapshot data, and those that read ahead of apply.
 //!
 //! They have normal priority, because the budget already paces them. On busy processors, a lower one would hold a move far below
 //! its announced rate, and a repair below its floor.
@@ -14,17 +14,22 @@ use pliantdb_core::sync::Mutex;
 use super::Work;
 
 /// One for each move that a node sends or receives by default.
-const THREADS: usize = 4;
+pub(super) const THREADS: usize = 4;
 
 /// The threads end when the result is dropped. Sending fails if none of them could start.
-pub(super) fn start<'s>(scope: &'s Scope<'s, '_>, results: &'s Weak<Sender<Work>>) -> Sender<BulkJob> {
+pub(super) fn start<'s>(
+    scope: &'s Scope<'s, '_>,
+    results: &'s Weak<Sender<Work>>,
+    name: &str,
+    threads: usize,
+) -> Sender<BulkJob> {
     let (sender, jobs) = channel::<BulkJob>();
     let jobs = Arc::new(Mutex::new(jobs));
-    for _ in 0..THREADS {
+    for _ in 0..threads {
         let jobs = Arc::clone(&jobs);
         let next = move || jobs.lock().recv();
         let _ = thread::Builder::new()
-            .name("node-bulk".to_owned())
+            .name(name.to_owned())
             .spawn_scoped(scope, move || {
                 while let Ok(job) = next() {
                     let work = catch_unwind(AssertUnwindSafe(job.run))
@@ -55,7 +60,7 @@ mod tests {
             None
         });
         thread::scope(|scope| {
-            start(scope, &results)
+            start(scope, &results, "test", 1)
                 .send(BulkJob { blocks: None, run })
                 .unwrap();
         });

@@ -1,7 +1,7 @@
 //! Decides when each task runs. Tasks of one group run in order, and a group that waits does not delay the others.
 //!
-//! A group waits for one of two reasons: its last task needs a sync or a bulk thread, or its next task writes snapshot data while the store is
-//! close to a write stall. A long run of entries, as from a replica that catches up, is applied in slices between the others' tasks.
+//! A group waits if its last task needs a sync or a bulk thread, if its next task's records are being loaded, or if that task writes
+//! snapshot data while the store is close to a write stall. A long run of entries, as from a replica that catches up, is applied in slices between the others' tasks.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
@@ -12,6 +12,8 @@ use pliantdb_cluster::applier::{BulkJob, PendingSync, Started, Task, TaskResult}
 use pliantdb_core::GroupId;
 use pliantdb_storage::internal::shard::{Entry, ShardOperation};
 use pliantdb_storage::internal::store::{OrderedStore, StoreError};
+
+use super::read_ahead::{Loading, ReadAhead};
 
 /// The longest that a snapshot write is postponed. A move must finish even if foreground writes alone keep the store busy.
 pub(super) const MAX_BACKOFF: Duration = Duration::from_millis(250);
@@ -35,10 +37,32 @@ fn is_backlog(entries: &[Entry]) -> bool {
     entries.len() > MAX_ENTRIES || entries.iter().filter(|entry| is_repack(entry)).count() > 1
 }
 
+/// A task that has not started.
+struct Queued {
+    task: Task,
+    arrived: Instant,
+    loading: Loading,
+}
+
+/// The entries of a task that are not applied yet.
+struct Backlog {
+    group: GroupId,
+    rest: vec::IntoIter<Entry>,
+    /// Of the next slice.
+    loading: Loading,
+}
+
+/// The entries of the next turn.
+fn next_slice(entries: &[Entry]) -> &[Entry] {
+    let slice = entries.chunks(SLICE_ENTRIES).next().unwrap_or_default();
+    slice.split_inclusive(is_repack).next().unwrap_or_default()
+}
+
 pub(super) struct Scheduler<S: OrderedStore> {
     applier: Applier<S>,
-    /// Tasks that have not started, with their arrival times. No queue is empty.
-    queues: BTreeMap<GroupId, VecDeque<(Task, Instant)>>,
+    read_ahead: ReadAhead,
+    /// No queue is empty.
+    queues: BTreeMap<GroupId, VecDeque<Queued>>,
     /// The arrival time of a flush that has not started. The node requests one at a time.
     flush: Option<Instant>,
     /// The groups with a bulk job or a backlog, or with a task in `in_sync` or `next_sync`.
@@ -47,8 +71,9 @@ pub(super) struct Scheduler<S: OrderedStore> {
     in_sync: Vec<(Option<GroupId>, PendingSync<S>)>,
     /// The tasks that started after the running sync began. They share the next one.
     next_sync: Vec<(Option<GroupId>, PendingSync<S>)>,
-    /// The remaining entries of each backlog, in the order of their turns.
-    backlogs: VecDeque<(GroupId, vec::IntoIter<Entry>)>,
+    /// In the order of their turns.
+    backlogs: VecDeque<Backlog>,
+    apply_time: Duration,
     results: Vec<TaskResult>,
     jobs: Vec<BulkJob>,
 }
@@ -57,12 +82,14 @@ impl<S: OrderedStore> Scheduler<S> {
     pub(super) fn new(applier: Applier<S>) -> Self {
         Self {
             applier,
+            read_ahead: ReadAhead::default(),
             queues: BTreeMap::new(),
             flush: None,
             blocked: BTreeSet::new(),
             in_sync: Vec::new(),
             next_sync: Vec::new(),
             backlogs: VecDeque::new(),
+            apply_time: Duration::ZERO,
             results: Vec::new(),
             jobs: Vec::new(),
         }
@@ -75,12 +102,23 @@ impl<S: OrderedStore> Scheduler<S> {
 
     /// Starts a task, or queues it if its group has to wait.
     pub(super) fn submit(&mut self, task: Task, now: Instant) {
-        match task.group() {
-            Some(group) if self.queues.contains_key(&group) || self.must_wait(group, &task, now, now) => {
-                self.queues.entry(group).or_default().push_back((task, now));
+        let loading = match &task {
+            Task::Apply { group, entries } if !is_backlog(entries) => {
+                self.read_ahead.start(&self.applier, *group, entries)
+            }
+            _ => Loading::default(),
+        };
+        let queued = Queued {
+            task,
+            arrived: now,
+            loading,
+        };
+        match queued.task.group() {
+            Some(group) if self.queues.contains_key(&group) || self.must_wait(group, &queued, now) => {
+                self.queues.entry(group).or_default().push_back(queued);
             }
             None if self.applier.store().is_flush_premature() => self.flush = Some(now),
-            _ => self.start(task),
+            _ => self.start(queued.task),
         }
     }
 
@@ -88,10 +126,8 @@ impl<S: OrderedStore> Scheduler<S> {
     pub(super) fn resume(&mut self, now: Instant) {
         let mut queues = mem::take(&mut self.queues);
         queues.retain(|group, queue| {
-            while let Some((task, _)) =
-                queue.pop_front_if(|(task, arrived)| !self.must_wait(*group, task, *arrived, now))
-            {
-                self.start(task);
+            while let Some(queued) = queue.pop_front_if(|queued| !self.must_wait(*group, queued, now)) {
+                self.start(queued.task);
             }
             !queue.is_empty()
         });
@@ -128,6 +164,11 @@ impl<S: OrderedStore> Scheduler<S> {
         self.jobs.drain(..)
     }
 
+    /// The jobs that load records. The caller must run them, and then call [`Self::resume`].
+    pub(super) fn read_jobs(&mut self) -> impl Iterator<Item = BulkJob> {
+        self.read_ahead.jobs.drain(..)
+    }
+
     pub(super) fn end_job(&mut self, group: Option<GroupId>, done: Option<TaskResult>) {
         self.results.extend(done);
         if let Some(group) = group {
@@ -144,44 +185,65 @@ impl<S: OrderedStore> Scheduler<S> {
         self.results.drain(..)
     }
 
-    fn must_wait(&self, group: GroupId, task: &Task, arrived: Instant, now: Instant) -> bool {
-        let may_back_off = matches!(task, Task::Stage { .. } | Task::InstallChunk { .. })
-            && now.duration_since(arrived) < MAX_BACKOFF;
-        self.blocked.contains(&group) || (may_back_off && self.applier.store().is_near_write_stall())
+    fn must_wait(&self, group: GroupId, queued: &Queued, now: Instant) -> bool {
+        let may_back_off = matches!(queued.task, Task::Stage { .. } | Task::InstallChunk { .. })
+            && now.duration_since(queued.arrived) < MAX_BACKOFF;
+        self.blocked.contains(&group)
+            || queued.loading.is_running()
+            || (may_back_off && self.applier.store().is_near_write_stall())
     }
 
+    /// Whether [`Self::apply_slice`] has something to do.
     pub(super) fn has_backlog(&self) -> bool {
-        !self.backlogs.is_empty()
+        self.backlogs.iter().any(|backlog| !backlog.loading.is_running())
     }
 
     pub(super) fn apply_slice(&mut self) {
-        let Some((group, mut rest)) = self.backlogs.pop_front() else {
+        let ready = self
+            .backlogs
+            .iter()
+            .position(|backlog| !backlog.loading.is_running());
+        let Some(Backlog { group, mut rest, .. }) = ready.and_then(|index| self.backlogs.remove(index))
+        else {
             return;
         };
-        let repack = rest.as_slice().iter().take(SLICE_ENTRIES).position(is_repack);
-        let entries = rest
-            .by_ref()
-            .take(repack.map_or(SLICE_ENTRIES, |index| index + 1))
-            .collect();
+        let (count, start) = (next_slice(rest.as_slice()).len(), Instant::now());
+        let entries = rest.by_ref().take(count).collect();
         let done = self.applier.run(Task::Apply { group, entries });
+        self.apply_time += start.elapsed();
         if rest.len() > 0 && matches!(done, Some(TaskResult::Applied { .. })) {
-            self.backlogs.push_back((group, rest));
+            self.push_backlog(group, rest);
         } else {
             self.blocked.remove(&group);
         }
         self.results.extend(done);
     }
 
+    /// The time spent on applying entries since the last call.
+    pub(super) fn take_apply_time(&mut self) -> Duration {
+        mem::take(&mut self.apply_time)
+    }
+
+    fn push_backlog(&mut self, group: GroupId, rest: vec::IntoIter<Entry>) {
+        let loading = self
+            .read_ahead
+            .start(&self.applier, group, next_slice(rest.as_slice()));
+        self.backlogs.push_back(Backlog { group, rest, loading });
+    }
+
     fn start(&mut self, task: Task) {
         let task = match task {
             Task::Apply { group, entries } if is_backlog(&entries) => {
                 self.blocked.insert(group);
-                return self.backlogs.push_back((group, entries.into_iter()));
+                return self.push_backlog(group, entries.into_iter());
             }
             task => task,
         };
         let group = task.group();
-        match self.applier.start(task) {
+        let applying = matches!(task, Task::Apply { .. }).then(Instant::now);
+        let started = self.applier.start(task);
+        self.apply_time += applying.map(|start| start.elapsed()).unwrap_or_default();
+        match started {
             Started::Finished(done) => self.results.extend(done),
             Started::Bulk(job) => {
                 self.blocked.extend(job.blocks);

@@ -2,7 +2,10 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::mpsc::channel;
 
 use pliantdb_core::sync::Mutex;
-use pliantdb_core::{APPLY_VERSION, SlotCount};
+use pliantdb_core::{
+    APPLY_VERSION, Body, Command, DocumentAction, DocumentChange, Operation, Precondition, SlotCount,
+    Timestamp,
+};
 use pliantdb_storage::internal::group::{Chunk, GroupState, LogEntry, Position, Shard};
 use pliantdb_storage::internal::shard::{Entry, RepackOperation, ShardCommand, ShardOperation};
 use pliantdb_storage::internal::store::{
@@ -26,6 +29,7 @@ struct GatedStore {
     syncs: AtomicUsize,
     is_near_write_stall: AtomicBool,
     is_flush_premature: AtomicBool,
+    is_cold: AtomicBool,
 }
 
 impl GatedStore {
@@ -37,6 +41,7 @@ impl GatedStore {
             syncs: AtomicUsize::new(0),
             is_near_write_stall: AtomicBool::new(false),
             is_flush_premature: AtomicBool::new(false),
+            is_cold: AtomicBool::new(false),
         };
         (Arc::new(store), release)
     }
@@ -47,7 +52,20 @@ impl OrderedStore for GatedStore {
     type Kept = MemorySnapshot;
 
     fn get<T>(&self, key: &[u8], read: impl FnOnce(&[u8]) -> T) -> Result<Option<T>, StoreError> {
+        if self.is_cold.load(Ordering::SeqCst) {
+            thread::sleep(read_ahead::SLOW_READ);
+        }
         self.inner.get(key, read)
+    }
+
+    fn get_cached<T>(
+        &self,
+        key: &[u8],
+        read: impl FnOnce(&[u8]) -> T,
+    ) -> Result<Option<Option<T>>, StoreError> {
+        (!self.is_cold.load(Ordering::SeqCst))
+            .then(|| self.get(key, read))
+            .transpose()
     }
 
     fn snapshot(&self) -> MemorySnapshot {
@@ -421,4 +439,61 @@ fn other_groups_are_applied_between_the_steps_of_a_repack() {
     scheduler.apply_slice();
     let results: Vec<_> = scheduler.results().map(|done| describe(&done)).collect();
     assert_eq!(results, ["applied 1 at 1", "applied 2 at 1", "applied 1 at 2"]);
+}
+
+fn puts(group: GroupId, index: u64) -> Task {
+    let changes = ["a", "b", "c"].map(|id| DocumentChange {
+        collection: "notes".parse().unwrap(),
+        id: id.parse().unwrap(),
+        precondition: Precondition::None,
+        action: DocumentAction::Put {
+            body: Body::of(&1).unwrap(),
+            emitted: Vec::new(),
+        },
+    });
+    let operation = Operation::Transact {
+        database: shard(group).database,
+        changes: changes.into(),
+    };
+    let command = Some(Command::new(Timestamp::from_bits(index), operation));
+    let entries = vec![
+        LogEntry {
+            index,
+            term: 1,
+            command,
+            config: None,
+        }
+        .into(),
+    ];
+    Task::Apply { group, entries }
+}
+
+#[test]
+fn uncached_records_are_loaded_in_parallel_while_other_groups_apply() {
+    let (store, _release) = GatedStore::new();
+    let (applier, _) = Applier::open(Arc::clone(&store), APPLY_VERSION, ()).unwrap();
+    let (mut scheduler, now) = (Scheduler::new(applier), Instant::now());
+    let mut run = |tasks: Vec<Task>| {
+        tasks.into_iter().for_each(|task| scheduler.submit(task, now));
+        scheduler.resume(now);
+        let results: Vec<_> = scheduler.results().map(|done| describe(&done)).collect();
+        (results, scheduler.read_jobs().collect::<Vec<_>>())
+    };
+    let (results, jobs) = run(vec![create(MOVING), create(NEIGHBOUR), puts(MOVING, 1)]);
+    assert_eq!((results, jobs.len()), (vec!["applied 1 at 1".to_owned()], 0));
+
+    store.is_cold.store(true, Ordering::SeqCst);
+    let (results, jobs) = run(vec![puts(MOVING, 2), puts(MOVING, 3)]);
+    assert_eq!(
+        (results.len(), jobs.len()),
+        (2, 0),
+        "the first slow reads are samples"
+    );
+    let (results, mut jobs) = run(vec![puts(MOVING, 4), apply(MOVING, 5), apply(NEIGHBOUR, 1)]);
+    assert_eq!((results, jobs.len()), (vec!["applied 2 at 1".to_owned()], 3));
+    while let Some(job) = jobs.pop() {
+        assert!(run(Vec::new()).0.is_empty());
+        (job.run)();
+    }
+    assert_eq!(run(Vec::new()).0, ["applied 1 at 4", "applied 1 at 5"]);
 }

@@ -3,12 +3,11 @@
 use std::iter::from_fn;
 use std::sync::Arc;
 use std::thread::available_parallelism;
-use std::time::Duration;
 
 use pliantdb_core::GroupId;
 use pliantdb_storage::internal::StateStore;
 use pliantdb_storage::internal::group::{GroupSnapshot, rehearse_transfer};
-use rustix::time::{ClockId, clock_gettime};
+use pliantdb_storage::internal::processors::thread_time;
 
 const SAMPLE_BYTES: usize = 8 << 20;
 /// Rehearsals vary widely on a busy machine, and a slow one would pace every plan until the next calibration. So the fastest is used.
@@ -30,12 +29,11 @@ pub(crate) fn transfer_cores() -> f64 {
 
 /// Returns bytes per second. It goes by processor time, so that a passing load does not distort it.
 pub(crate) fn send_rate(store: &Arc<StateStore>, group: GroupId) -> Option<u64> {
-    let cpu_time = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).ok();
     let snapshot = GroupSnapshot::read(store, group).ok()??;
     let rehearse = || {
-        let start = cpu_time()?;
+        let start = thread_time();
         let bytes = rehearse_transfer(store.as_ref(), &snapshot, SAMPLE_BYTES, CHUNK_BYTES).ok()?;
-        let seconds = (cpu_time()? - start).as_secs_f64().max(0.001) * NETWORK_FACTOR;
+        let seconds = (thread_time() - start).as_secs_f64().max(0.001) * NETWORK_FACTOR;
         Some((transfer_cores() * bytes as f64 / seconds) as u64)
     };
     let rate = from_fn(rehearse).take(REHEARSALS).max()?;

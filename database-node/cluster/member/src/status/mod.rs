@@ -197,8 +197,8 @@ fn lag(meta: &Meta, reports: Option<&[NodeReport]>, node: NodeId, reported: &[&R
         .groups()
         .iter()
         .filter(|(_, record)| meta.is_assigned(record, node))
-        // Restarts wait for lagging nodes, and must not wait for the next window.
-        .filter(|(group, _)| !meta.is_suspended_on(**group, node));
+        // Restarts wait for lagging nodes, and must wait neither for the next window nor for a read replica.
+        .filter(|(group, _)| !meta.is_suspended_on(**group, node) && !meta.is_read_replica(**group, node));
     let lags = held.map(|(group, _)| {
         let own = reported.iter().filter(|replica| replica.group == *group);
         let applied = own.map(|replica| replica.applied).min().unwrap_or(0);

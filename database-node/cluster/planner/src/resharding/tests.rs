@@ -1,26 +1,27 @@
 use super::*;
-use crate::{Candidate, Node, Rule, Shard};
+use crate::{Action, Candidate, Node, Rule, Shard};
 
 const SIZE: u64 = 1 << 30;
 
-/// One database with 16 slots, and one shard per `(bytes, load)` on the first three nodes.
-fn fixture(nodes: u32, shards: &[(u64, u64)]) -> (Cluster, Database) {
+/// One database with 16 slots, and one shard of each size on the first three nodes.
+fn fixture(nodes: u32, shards: &[u64]) -> (Cluster, Database) {
     let node = Node {
         state: NodeState::Active,
         free_bytes: None,
+        millicores: 1_000,
     };
     let candidates = (0..nodes).map(|node| Candidate {
         is_eligible: true,
         is_preferred: false,
         domains: [0, node],
     });
-    let shard = |&(bytes, load): &(u64, u64)| Shard {
+    let shard = |&bytes: &u64| Shard {
         rule: 0,
         bytes,
-        load,
         voters: vec![0, 1, 2],
         leader: 0,
         is_pinned: false,
+        ..Shard::default()
     };
     let cluster = Cluster {
         nodes: vec![node; nodes as usize],
@@ -38,12 +39,13 @@ fn fixture(nodes: u32, shards: &[(u64, u64)]) -> (Cluster, Database) {
             shards: ranges.collect(),
             min_shards: 1,
             max_shards: 16,
+            ..Database::default()
         },
     )
 }
 
-fn middle(range: &Range<u16>) -> Option<u16> {
-    (range.len() > 1).then(|| range.start.midpoint(range.end))
+fn middle(range: &Range<u16>, wanted: Option<u16>) -> Option<u16> {
+    (range.len() > 1).then(|| wanted.unwrap_or(range.start.midpoint(range.end)))
 }
 
 fn reasons((mut cluster, mut database): (Cluster, Database)) -> Vec<SplitReason> {
@@ -62,9 +64,9 @@ fn merged((cluster, database): &(Cluster, Database)) -> Vec<(usize, usize)> {
 
 #[test]
 fn oversized_shard_is_halved_until_every_part_fits() {
-    assert_eq!(reasons(fixture(3, &[(SIZE, 0)])), []);
-    assert_eq!(reasons(fixture(3, &[(3 * SIZE, 0)])), [SplitReason::Size; 3]);
-    let (mut cluster, mut database) = fixture(3, &[(3 * SIZE, 0)]);
+    assert_eq!(reasons(fixture(3, &[SIZE])), []);
+    assert_eq!(reasons(fixture(3, &[3 * SIZE])), [SplitReason::Size; 3]);
+    let (mut cluster, mut database) = fixture(3, &[3 * SIZE]);
     splits(&mut cluster, &mut database, SIZE, &middle);
     assert_eq!(database.shards, [(0, 0..4), (3, 4..8), (1, 8..12), (2, 12..16)]);
     assert!(
@@ -77,9 +79,9 @@ fn oversized_shard_is_halved_until_every_part_fits() {
 
 #[test]
 fn spare_nodes_split_a_database_down_to_a_sixteenth_of_the_shard_size() {
-    assert_eq!(reasons(fixture(5, &[(SIZE / 8, 0)])), [SplitReason::Balance]);
-    assert_eq!(reasons(fixture(5, &[(SIZE / 16, 0)])), []);
-    let mut filtered = fixture(5, &[(SIZE, 0)]);
+    assert_eq!(reasons(fixture(5, &[SIZE / 8])), [SplitReason::Balance]);
+    assert_eq!(reasons(fixture(5, &[SIZE / 16])), []);
+    let mut filtered = fixture(5, &[SIZE]);
     for node in &mut filtered.0.rules[0].nodes[3..] {
         node.is_eligible = false;
     }
@@ -87,18 +89,33 @@ fn spare_nodes_split_a_database_down_to_a_sixteenth_of_the_shard_size() {
 }
 
 #[test]
-fn load_splits_stop_at_one_shard_per_node() {
-    assert_eq!(reasons(fixture(3, &[(0, SPLIT_LOAD)])), []);
-    assert_eq!(reasons(fixture(3, &[(0, SPLIT_LOAD + 16)])), [SplitReason::Load]);
-    assert_eq!(
-        reasons(fixture(3, &[(0, 100 * SPLIT_LOAD)])),
-        [SplitReason::Load; 2]
-    );
+fn database_is_cut_into_equal_parts_for_its_target() {
+    let (mut cluster, mut database) = fixture(3, &[0]);
+    database.shards[0].1 = 0..900;
+    for (shards, widths) in [(3, vec![300; 3]), (9, vec![100; 9])] {
+        database.target = Some(Target {
+            shards,
+            has_read_replicas: false,
+        });
+        let splits = splits(&mut cluster, &mut database, SIZE, &middle);
+        assert!(splits.iter().all(|split| split.reason == SplitReason::Load));
+        assert_eq!(database.widths(), widths);
+    }
+}
+
+#[test]
+fn merges_keep_the_boundaries_of_equal_parts() {
+    let (cluster, mut database) = fixture(3, &[0; 9]);
+    database.shards = (0..9)
+        .map(|index| (usize::from(index), index * 100..(index + 1) * 100))
+        .collect();
+    database.min_shards = 3;
+    assert_eq!(merged(&(cluster, database)), [(1, 0), (4, 3), (7, 6)]);
 }
 
 #[test]
 fn database_is_split_up_to_its_minimum() {
-    let mut small = fixture(3, &[(0, 0)]);
+    let mut small = fixture(3, &[0]);
     small.1.min_shards = 5;
     assert_eq!(reasons(small), [SplitReason::Count; 4]);
 }
@@ -106,27 +123,23 @@ fn database_is_split_up_to_its_minimum() {
 #[test]
 fn splits_stop_at_single_slots_the_maximum_and_pinned_shards() {
     for (max_shards, is_pinned, expected) in [(64, false, 15), (4, false, 3), (1, false, 0), (64, true, 0)] {
-        let mut huge = fixture(3, &[(100 * SIZE, 0)]);
+        let mut huge = fixture(3, &[100 * SIZE]);
         (huge.1.max_shards, huge.0.shards[0].is_pinned) = (max_shards, is_pinned);
         assert_eq!(reasons(huge).len(), expected);
     }
 }
 
 #[test]
-fn neighbours_merge_at_a_quarter_of_the_thresholds() {
-    let (bytes, load) = (SIZE / 8, SPLIT_LOAD / 8);
-    assert_eq!(merged(&fixture(3, &[(bytes, load); 2])), [(1, 0)]);
-    assert_eq!(merged(&fixture(3, &[(bytes, load), (bytes + 1, load)])), []);
-    assert_eq!(merged(&fixture(3, &[(bytes, load), (bytes, load + 1)])), []);
-    assert_eq!(
-        merged(&fixture(3, &[(SIZE, 0), (0, 0), (0, 0), (0, 0)])),
-        [(2, 1)]
-    );
+fn neighbours_merge_at_a_quarter_of_the_shard_size() {
+    let bytes = SIZE / 8;
+    assert_eq!(merged(&fixture(3, &[bytes; 2])), [(1, 0)]);
+    assert_eq!(merged(&fixture(3, &[bytes, bytes + 1])), []);
+    assert_eq!(merged(&fixture(3, &[SIZE, 0, 0, 0])), [(2, 1)]);
 }
 
 #[test]
 fn merges_keep_the_minimum_and_skip_pinned_shards() {
-    let mut small = fixture(3, &[(0, 0); 4]);
+    let mut small = fixture(3, &[0; 4]);
     assert_eq!(merged(&small), [(1, 0), (3, 2)]);
     small.1.min_shards = 3;
     assert_eq!(merged(&small), [(1, 0)]);
@@ -136,7 +149,7 @@ fn merges_keep_the_minimum_and_skip_pinned_shards() {
 
 #[test]
 fn merge_first_moves_replicas_to_nodes_that_can_receive_them() {
-    let mut apart = fixture(4, &[(1024, 0); 2]);
+    let mut apart = fixture(4, &[1024; 2]);
     apart.0.shards[1].voters = vec![0, 1, 3];
     assert_eq!(merges(&apart.0, &apart.1, SIZE)[0].moves, [(3, 2)]);
     let obstacles: [fn(&mut Cluster); 3] = [
@@ -155,8 +168,8 @@ fn merge_first_moves_replicas_to_nodes_that_can_receive_them() {
 fn planning_again_after_splits_gives_nothing() {
     for nodes in [3, 4, 5, 9] {
         for bytes in [0, SIZE / 15, SIZE / 3, SIZE + 1, 5 * SIZE, 100 * SIZE] {
-            for (load, min_shards) in [(0, 1), (0, 3), (SPLIT_LOAD + 1, 1), (7 * SPLIT_LOAD, 5)] {
-                let mut result = fixture(nodes, &[(bytes, load)]);
+            for min_shards in [1, 3, 5] {
+                let mut result = fixture(nodes, &[bytes]);
                 result.1.min_shards = min_shards;
                 splits(&mut result.0, &mut result.1, SIZE, &middle);
                 assert_eq!(merged(&result), [], "{result:?}");
@@ -170,9 +183,8 @@ fn planning_again_after_splits_gives_nothing() {
 fn merged_shard_is_not_split_again() {
     for nodes in [3, 5] {
         for bytes in [0, SIZE / 128, SIZE / 8] {
-            let load = SPLIT_LOAD / 8;
-            if !merged(&fixture(nodes, &[(bytes, load); 2])).is_empty() {
-                assert_eq!(reasons(fixture(nodes, &[(2 * bytes, 2 * load)])), []);
+            if !merged(&fixture(nodes, &[bytes; 2])).is_empty() {
+                assert_eq!(reasons(fixture(nodes, &[2 * bytes])), []);
             }
         }
     }
@@ -210,11 +222,11 @@ fn settle((mut cluster, mut database): (Cluster, Database)) -> (usize, u64) {
 
 #[test]
 fn balance_gets_no_more_shards_than_it_needs() {
-    assert_eq!(settle(fixture(6, &[(SIZE, 0)])), (2, 100));
-    assert_eq!(settle(fixture(6, &[(2 * SIZE + 4096, 0)])), (4, 100));
-    assert_eq!(settle(fixture(12, &[(SIZE, 0)])), (4, 100));
+    assert_eq!(settle(fixture(6, &[SIZE])), (2, 100));
+    assert_eq!(settle(fixture(6, &[2 * SIZE + 4096])), (4, 100));
+    assert_eq!(settle(fixture(12, &[SIZE])), (4, 100));
     for nodes in 4..=12 {
-        let (shards, fullest) = settle(fixture(nodes, &[(SIZE, 0)]));
+        let (shards, fullest) = settle(fixture(nodes, &[SIZE]));
         assert!(
             shards <= nodes as usize + 1 && fullest <= 125,
             "{nodes} nodes: {shards} shards, {fullest} %"
@@ -224,14 +236,14 @@ fn balance_gets_no_more_shards_than_it_needs() {
 
 #[test]
 fn database_stays_whole_if_moving_another_balances_the_nodes() {
-    let mut two = fixture(6, &[(SIZE, 0)]);
+    let mut two = fixture(6, &[SIZE]);
     two.0.shards.push(two.0.shards[0].clone());
     assert_eq!(settle(two), (1, 100));
 }
 
 #[test]
 fn large_shards_merge_down_to_the_maximum() {
-    let mut large = fixture(3, &[(SIZE, SPLIT_LOAD); 4]);
+    let mut large = fixture(3, &[SIZE; 4]);
     for (maximum, expected) in [(4, 0), (3, 1), (1, 2)] {
         large.1.max_shards = maximum;
         assert_eq!(merged(&large).len(), expected);

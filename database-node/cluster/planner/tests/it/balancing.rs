@@ -146,7 +146,7 @@ fn leader_balance_starts_only_on_clear_imbalance() {
 #[test]
 fn leader_of_a_busy_shard_leads_no_other() {
     let mut cluster = led([4, 3, 3]);
-    cluster.shards[0].load = 1000;
+    (cluster.shards[0].peaks, cluster.shards[0].share) = ([scale_out::puts(20_000); 2], 1.0);
     assert_eq!(leader_counts(&balance(&cluster).1)[0], 1);
 }
 

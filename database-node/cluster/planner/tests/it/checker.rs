@@ -57,9 +57,8 @@ fn apply(before: &Cluster, plan: &Plan) -> Cluster {
     let mut touched = HashSet::new();
     for planned in &plan.moves {
         let ends = match planned.action {
-            Action::MoveReplica { from, to } => vec![from, to],
-            Action::AddReplica { to: node } | Action::RemoveReplica { from: node } => vec![node],
             Action::TransferLeader { .. } => vec![usize::MAX],
+            action => <[_; 2]>::from(action.nodes()).into_iter().flatten().collect(),
         };
         assert!(
             ends.iter().all(|&node| touched.insert((planned.shard, node))),
@@ -68,7 +67,9 @@ fn apply(before: &Cluster, plan: &Plan) -> Cluster {
         let faults = placement_faults(&cluster, planned.shard);
         apply_move(&mut cluster, planned);
         match planned.reason {
-            Reason::Placement => assert!(placement_faults(&cluster, planned.shard) <= faults, "{planned:?}"),
+            Reason::Placement | Reason::LoadBalance => {
+                assert!(placement_faults(&cluster, planned.shard) <= faults, "{planned:?}");
+            }
             Reason::ByteBalance => {
                 assert_eq!(placement_faults(&cluster, planned.shard), faults, "{planned:?}");
             }
@@ -90,11 +91,7 @@ fn apply(before: &Cluster, plan: &Plan) -> Cluster {
 fn apply_move(cluster: &mut Cluster, planned: &Move) {
     let shard = &mut cluster.shards[planned.shard];
     assert!(!shard.is_pinned, "{planned:?}");
-    let (from, to) = match planned.action {
-        Action::MoveReplica { from, to } | Action::TransferLeader { from, to } => (Some(from), Some(to)),
-        Action::AddReplica { to } => (None, Some(to)),
-        Action::RemoveReplica { from } => (Some(from), None),
-    };
+    let (from, to) = planned.action.nodes();
     if let Some(from) = from {
         assert!(shard.voters.contains(&from), "{planned:?}");
         let state = cluster.nodes[from].state;

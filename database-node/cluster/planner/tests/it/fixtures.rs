@@ -20,7 +20,8 @@ pub fn cluster(zones: &[u32], replicas: usize) -> Cluster {
         nodes: vec![
             Node {
                 state: NodeState::Active,
-                free_bytes: None
+                free_bytes: None,
+                millicores: 1_000,
             };
             zones.len()
         ],
@@ -34,10 +35,10 @@ pub fn add_shards(cluster: &mut Cluster, count: usize, bytes: u64, voters: &[usi
     let shard = Shard {
         rule: 0,
         bytes,
-        load: 0,
         voters: voters.to_vec(),
         leader: voters[0],
         is_pinned: false,
+        ..Shard::default()
     };
     cluster.shards.extend(vec![shard; count]);
 }

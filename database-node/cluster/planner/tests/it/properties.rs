@@ -10,7 +10,7 @@ use rand::{RngExt, SeedableRng};
 
 use crate::checker::{balance, placement_faults, repair};
 use crate::fixtures::{self, GIB};
-use crate::scale_out::used_bytes;
+use crate::scale_out::{puts, used_bytes};
 
 const SEEDS: u64 = 2000;
 
@@ -68,6 +68,7 @@ fn random_cluster(rng: &mut StdRng, space: Space) -> Cluster {
         .map(|_| Node {
             state: states[rng.random_range(0..states.len())],
             free_bytes: None,
+            millicores: 4_000,
         })
         .collect();
     let rules: Vec<_> = (0..rng.random_range(1..=3))
@@ -87,10 +88,12 @@ fn random_cluster(rng: &mut StdRng, space: Space) -> Cluster {
             Shard {
                 rule,
                 bytes: rng.random_range(smallest..30.0).exp2() as u64,
-                load: rng.random_range(0.0..12.0_f64).exp2() as u64,
+                peaks: [puts(rng.random_range(0.0..12.0_f64).exp2() as u64); 2],
+                share: 1.0,
                 voters: occupied.iter().copied().take(voters).collect(),
                 leader: occupied[0],
                 is_pinned: rng.random_bool(0.05),
+                ..Shard::default()
             }
         })
         .collect();
@@ -198,7 +201,8 @@ fn noise_after_balancing_causes_no_moves() {
             has_reason(&plan, Reason::ByteBalance) || has_reason(&plan, Reason::Placement);
         let mut perturb = |value: &mut u64| *value = (*value as f64 * rng.random_range(0.97..1.03)) as u64;
         for shard in &mut after.shards {
-            perturb(&mut shard.load);
+            perturb(&mut shard.peaks[0].changes);
+            perturb(&mut shard.peaks[1].changes);
         }
         if has_replica_moves {
             after
@@ -271,7 +275,7 @@ fn extreme_values_give_valid_plans() {
     for_each_cluster(&[Space::Unknown], |mut cluster, rng| {
         let mut extreme = || [0, 1, u64::MAX / 2, u64::MAX][rng.random_range(0..4)];
         for shard in &mut cluster.shards {
-            (shard.bytes, shard.load) = (extreme(), extreme());
+            (shard.bytes, shard.peaks) = (extreme(), [puts(extreme()); 2]);
         }
         for node in &mut cluster.nodes {
             node.free_bytes = Some(extreme()).filter(|&free| free != 1);

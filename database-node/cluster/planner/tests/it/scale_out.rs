@@ -1,5 +1,6 @@
 //! A large cluster that has just gained 10 % more nodes. The `planner_scale` example shares this file.
 
+use pliantdb_planner::capacity::Demand;
 use pliantdb_planner::{Action, Candidate, Cluster, Node, NodeState, Plan, Rule, Shard};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -28,10 +29,12 @@ pub fn cluster(seed: u64, nodes: usize, shards: usize) -> Cluster {
             Shard {
                 rule: 0,
                 bytes,
-                load: rng.random_range(0.0..10.0_f64).exp2() as u64,
+                peaks: [puts(rng.random_range(0.0..10.0_f64).exp2() as u64); 2],
+                share: 1.0,
                 leader: voters[rng.random_range(0..ZONES)],
                 voters,
                 is_pinned: false,
+                ..Shard::default()
             }
         })
         .collect();
@@ -47,6 +50,7 @@ pub fn cluster(seed: u64, nodes: usize, shards: usize) -> Cluster {
             .map(|used| Node {
                 state: NodeState::Active,
                 free_bytes: Some(disk - used),
+                millicores: 4_000,
             })
             .collect(),
         rules: vec![Rule {
@@ -96,5 +100,13 @@ pub fn quality(cluster: &Cluster, plan: &Plan) -> Quality {
     Quality {
         fullest_to_mean: used.into_iter().fold(0.0, f64::max) / mean,
         moved_to_minimum: moved / minimum,
+    }
+}
+
+pub fn puts(per_second: u64) -> Demand {
+    Demand {
+        writes: per_second,
+        changes: per_second,
+        ..Demand::default()
     }
 }

@@ -18,6 +18,7 @@ use crate::connection::remote::{Origin, Remote};
 use crate::connection::{address, tls};
 use crate::shared::Shared;
 use crate::socket::canonical;
+use crate::streams::channel::caller::Channels;
 use crate::streams::outbox::Class;
 use crate::streams::reader::{self, CloseReason};
 use crate::streams::{framing, writer};
@@ -83,7 +84,7 @@ struct Connected {
     connection: Connection,
     us: Identity,
     them: Identity,
-    reuses_streams: bool,
+    has_channels: bool,
 }
 
 impl Dialer {
@@ -160,7 +161,7 @@ impl Dialer {
                 connection,
                 us,
                 them,
-                reuses_streams: welcome.reuses_streams,
+                has_channels: welcome.has_channels,
             }),
             Err(reason) => {
                 connection.close(CloseCode::WrongPeer.into(), reason.as_bytes());
@@ -175,15 +176,20 @@ impl Dialer {
             connection,
             us,
             them,
-            reuses_streams,
+            has_channels,
         } = connected;
         let node = self.remote.node;
         let since = Instant::now();
         self.shared.counters.connection_opened();
         tracing::debug!(%node, address, "connected to peer");
+        let channels = (has_channels && us.node().is_some()).then(Arc::<Channels>::default);
+        if let Some(channels) = channels.clone() {
+            // It runs beside the callers, so that it sends the requests of all that are ready at once.
+            self.shared.handlers.spawn(channels.run(connection.clone()));
+        }
         self.remote.link.send_modify(|link| {
             link.connection = Some(connection.clone());
-            link.idle_streams = reuses_streams.then(Arc::default);
+            link.channels = channels;
             link.reason.clear();
         });
         let to = Peer::Node(node);
@@ -208,7 +214,7 @@ impl Dialer {
         self.last_reason.clear();
         self.remote.link.send_modify(|link| {
             link.connection = None;
-            link.idle_streams = None;
+            link.channels = None;
             link.reason = reason;
         });
     }

@@ -48,9 +48,12 @@ pub(crate) struct Welcome {
     /// For a joining node: the addresses of the other nodes, since any of them may be the meta leader. A node can appear
     /// twice: first with its recorded address, and then with the one that its connection uses.
     pub(crate) nodes: Vec<(NodeId, String)>,
-    /// Whether the responder serves several requests on one stream. Older nodes neither send nor read this field.
+    /// Always false, so that a node of release 0.1.2 opens a stream for each request.
     #[serde(deserialize_with = "false_if_absent")]
     pub(crate) reuses_streams: bool,
+    /// Whether the responder serves channels. Release 0.1.2 neither sends nor reads this field.
+    #[serde(deserialize_with = "false_if_absent")]
+    pub(crate) has_channels: bool,
 }
 
 fn false_if_absent<'de, D: Deserializer<'de>>(deserializer: D) -> Result<bool, D::Error> {
@@ -71,11 +74,11 @@ mod tests {
     use crate::streams::framing::{decode, encode};
 
     #[test]
-    fn welcome_is_compatible_with_releases_that_do_not_reuse_streams() {
-        let released = (None::<Identity>, 7_u64, Vec::<(NodeId, String)>::new());
+    fn welcome_is_compatible_with_the_release_without_channels() {
+        let released = (None::<Identity>, 7_u64, Vec::<(NodeId, String)>::new(), true);
         let mut welcome: Welcome = decode(&encode(&released).unwrap()).unwrap();
-        assert!(!welcome.reuses_streams);
-        welcome.reuses_streams = true;
+        assert!(!welcome.has_channels);
+        welcome.has_channels = true;
         let bytes = encode(&welcome).unwrap();
         assert_eq!(decode(&bytes), Ok(released));
         assert_eq!(decode(&bytes), Ok(welcome));

@@ -190,7 +190,8 @@ async fn exchange_identities(shared: &Shared, connection: &Connection) -> Result
         identity: us,
         process: shared.process,
         nodes,
-        reuses_streams: true,
+        reuses_streams: false,
+        has_channels: true,
     };
     let written = framing::write_one(&mut send, &welcome).await;
     written.map_err(|reason| (CloseCode::Done, reason))?;
@@ -263,9 +264,8 @@ async fn serve(shared: &Arc<Shared>, connection: &Connection, hello: &Hello) -> 
                 Err(error) => return (CloseCode::Done, describe_error(&error)),
             },
             stream = connection.accept_bi() => match (stream, from.node()) {
-                (Ok((send, receive)), Some(node)) => {
-                    let shared = Arc::clone(shared);
-                    streams.spawn(async move { requests::serve(&shared, node, send, receive).await });
+                (Ok(stream), Some(node)) => {
+                    streams.spawn(requests::serve(Arc::clone(shared), connection.clone(), node, stream));
                 }
                 (Ok(_), None) => return (CloseCode::Malformed, "a node cannot send requests before it has joined".to_owned()),
                 (Err(error), _) => return (CloseCode::Done, describe_error(&error)),

@@ -6,12 +6,13 @@ use std::sync::atomic::AtomicBool;
 
 use pliantdb_cluster::NodeId;
 use pliantdb_core::sync::Mutex;
-use quinn::{Connection, RecvStream, SendStream};
-use tokio::sync::{Notify, Semaphore, watch};
+use quinn::Connection;
+use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
+use crate::streams::channel::caller::Channels;
 use crate::streams::outbox::{Bounds, Outbox};
-use crate::streams::pool::LIMITS;
+use crate::streams::pool::Permits;
 
 /// Where an address comes from. A later variant overrides an earlier one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,22 +33,19 @@ pub(crate) struct Remote {
     pub(crate) peer_seen: Notify,
     /// Where a probe has found the peer. It serves one connection attempt, because another node may get the address later.
     pub(crate) discovered: Mutex<Option<SocketAddr>>,
-    /// By pool.
-    pub(crate) permits: [Arc<Semaphore>; LIMITS.len()],
+    pub(crate) permits: Permits,
     pub(crate) stop: CancellationToken,
     /// Whether the peer is known only from its own connection or from a probe. It changes under the lock of all peers.
     pub(crate) is_provisional: AtomicBool,
     address: watch::Sender<String>,
 }
 
-pub(crate) type IdleStreams = Arc<Mutex<Vec<(SendStream, RecvStream)>>>;
-
 /// The state of the outgoing connection.
-#[derive(Debug, Clone, Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Link {
     pub(crate) connection: Option<Connection>,
-    /// The connection's streams that await another request; `None` if the peer needs a new stream for each.
-    pub(crate) idle_streams: Option<IdleStreams>,
+    /// `None` if the peer runs release 0.1.2, which needs a stream for each request.
+    pub(crate) channels: Option<Arc<Channels>>,
     /// The number of failed connection attempts.
     pub(crate) failures: u64,
     /// Why there is no connection.
@@ -63,7 +61,7 @@ impl Remote {
             connect_requested: Notify::new(),
             peer_seen: Notify::new(),
             discovered: Mutex::default(),
-            permits: LIMITS.map(|limit| Arc::new(Semaphore::new(limit as usize))),
+            permits: Permits::new(),
             stop,
             is_provisional: AtomicBool::new(false),
             address: watch::Sender::new(address),

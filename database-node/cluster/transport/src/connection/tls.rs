@@ -31,9 +31,9 @@ const KEEP_ALIVE: Duration = Duration::from_millis(500);
 /// this.
 const INITIAL_RTT: Duration = Duration::from_millis(100);
 
-/// Bidirectional streams per connection: all requests, plus the handshake. QUIC returns the credit of closed streams only
+/// Bidirectional streams per connection: all large requests, the two channels and the handshake. QUIC returns the credit of closed streams only
 /// in batches of an eighth, and a request must not wait for that.
-pub(crate) const REQUEST_STREAMS: u32 = (crate::streams::pool::TOTAL + 1) * 5 / 4;
+pub(crate) const REQUEST_STREAMS: u32 = (crate::streams::pool::STREAMS + 3) * 5 / 4;
 /// Envelope streams per connection, one per traffic class.
 pub(crate) const ENVELOPE_STREAMS: u32 = 3;
 /// The flow control window per stream, in bytes. It limits a move to this much per round trip.

@@ -18,8 +18,24 @@ const VERSION: u8 = 1;
 pub(crate) enum StreamKind {
     /// A unidirectional stream of envelopes.
     Envelopes = 1,
-    /// A bidirectional stream of requests and their responses. Each request repeats this byte.
+    /// A bidirectional stream with one request and its response.
     Request = 2,
+    /// A bidirectional stream of small requests, or a unidirectional one with a large response to one of them.
+    Channel = 3,
+    /// The same for [`crate::Pool::ReadIndex`].
+    ReadIndexChannel = 4,
+}
+
+impl StreamKind {
+    pub(crate) fn from_byte(byte: u8) -> Option<Self> {
+        let kinds = [
+            Self::Envelopes,
+            Self::Request,
+            Self::Channel,
+            Self::ReadIndexChannel,
+        ];
+        kinds.into_iter().find(|kind| *kind as u8 == byte)
+    }
 }
 
 pub(crate) fn encode<T: Serialize>(message: &T) -> Result<Vec<u8>, String> {

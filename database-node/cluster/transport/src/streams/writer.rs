@@ -34,7 +34,7 @@ async fn write_all(
     counters: &AtomicCounters,
 ) -> Result<std::convert::Infallible, String> {
     let mut stream = connection.open_uni().await.map_err(|error| error.to_string())?;
-    // Higher priorities are sent first. Request streams have priority 0.
+    // Higher priorities are sent first. Large requests and responses have priority 0.
     let priority = match class {
         Class::Control => 2,
         Class::Log => 1,

@@ -293,7 +293,7 @@ async fn cancelled_request_leaves_no_response_for_the_next() {
         let request = Bytes::from(number.to_string());
         let response = one.request(id(2), request.clone(), TIMEOUT).await.unwrap();
         assert!(response.ends_with(&request), "{number}: {response:?}");
-        // The first poll sends the request on the idle stream.
+        // The first poll queues the request.
         tokio::select! {
             biased;
             _ = one.request(id(2), Bytes::from_static(b"abandoned"), TIMEOUT) => {}
@@ -303,7 +303,7 @@ async fn cancelled_request_leaves_no_response_for_the_next() {
 }
 
 #[tokio::test]
-async fn drain_refuses_requests_on_idle_streams() {
+async fn drain_refuses_small_and_large_requests() {
     let testbed = Testbed::new();
     let (one, two, _) = echo_pair(&testbed);
     let request = |bytes| one.request(id(2), vec![0; bytes].into(), TIMEOUT);
@@ -317,4 +317,51 @@ async fn drain_refuses_requests_on_idle_streams() {
             "{response:?}"
         );
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn slow_large_or_failing_request_delays_no_other_in_its_channel() {
+    let testbed = Testbed::new();
+    let (one, two) = (testbed.network(1), testbed.network(2));
+    two.start(Hooks::new(|_, _| {}).on_request(|_, request: Bytes| async move {
+        match request.as_ref() {
+            b"wait" => std::future::pending().await,
+            b"panic" => panic!("the handler fails"),
+            b"large" => vec![7; 8 << 20].into(),
+            _ => request,
+        }
+    }));
+    introduce(&one, 2, &two);
+    let call = |request: &'static [u8]| one.request(id(2), Bytes::from_static(request), LARGE_TIMEOUT);
+    let others = async { tokio::join!(call(b"large"), call(b"panic"), call(b"small")) };
+    let (large, failed, small) = tokio::select! {
+        biased;
+        response = call(b"wait") => panic!("{response:?}"),
+        others = others => others,
+    };
+    assert!(large.unwrap() == vec![7; 8 << 20]);
+    assert!(failed.unwrap_err().to_string().contains("its handler failed"));
+    assert_eq!(small, Ok(Bytes::from_static(b"small")));
+}
+
+#[test]
+fn read_index_is_served_while_the_runtime_of_the_handlers_is_busy() {
+    let testbed = Testbed::new();
+    // Nothing drives this runtime.
+    let busy = tokio::runtime::Builder::new_current_thread().build().unwrap();
+    let leader = {
+        let _context = busy.enter();
+        testbed.network(2)
+    };
+    leader.start(Hooks::new(|_, _| {}).on_request(|_, request| async { request }));
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let follower = testbed.network(1);
+        introduce(&follower, 2, &leader);
+        let call = |pool| follower.request_in(pool, id(2), Bytes::from_static(b"index"), TIMEOUT);
+        tokio::select! {
+            biased;
+            response = call(Pool::Bulk) => panic!("{response:?}"),
+            response = call(Pool::ReadIndex) => assert_eq!(response, Ok(Bytes::from_static(b"index"))),
+        }
+    });
 }

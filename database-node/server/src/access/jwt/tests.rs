@@ -122,6 +122,7 @@ async fn check_outage_and_rotation(source: fn(&str) -> Source) {
         header_timeout: RELOAD_INTERVAL,
         send_timeout: RELOAD_INTERVAL,
         linger: Duration::ZERO,
+        max_age: RELOAD_INTERVAL,
     };
     tokio::spawn(crate::protocol::connections::serve(
         listener,

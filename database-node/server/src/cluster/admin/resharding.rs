@@ -1,8 +1,8 @@
-//! The limits on the number of shards.
+//! The limits on the number of shards, and the number of read replicas.
 
-use pliantdb_cluster::meta::{MAX_SHARDS, MetaCommand, ReshardCommand};
+use pliantdb_cluster::meta::{MAX_SHARDS, MetaCommand, RebalanceCommand, ReshardCommand};
 use pliantdb_core::DatabaseName;
-use pliantdb_core::admin::shards::ShardLimits;
+use pliantdb_core::admin::shards::{ReadReplicaCount, ShardLimits};
 
 use super::changes::{AdminResult, invalid};
 use super::{AdminError, Cluster};
@@ -17,7 +17,24 @@ impl Cluster {
         Ok(ShardLimits {
             minimum: Some(meta.minimum_shards(database)),
             max_shards: meta.maximum_shards(database).map(Some),
+            read_replicas: Some(meta.read_replica_count(database))
+                .filter(|count| *count != ReadReplicaCount::Auto),
         })
+    }
+
+    pub(crate) async fn set_read_replicas(
+        &self,
+        database: &DatabaseName,
+        count: ReadReplicaCount,
+    ) -> AdminResult {
+        let command = MetaCommand::Rebalance(RebalanceCommand::SetReadReplicas {
+            database: database.clone(),
+            count: count.into(),
+        });
+        // A meta leader of an older release could not decode it.
+        let supported = self.meta()?.check_version(&command);
+        supported.map_err(|refusal| AdminError::Refused(format!("cannot set readReplicas: {refusal}")))?;
+        self.change_and_apply(command).await.map(drop)
     }
 
     pub(crate) async fn set_shard_limits(

@@ -70,6 +70,7 @@ impl Cluster {
                 leader: usage.leader.as_ref().map(name),
                 voters: record.voters.iter().map(name).collect(),
                 learners: learners.map(name).collect(),
+                read_replicas: meta.read_replicas(group).map(|node| name(&node)).collect(),
                 settled: meta.is_in_place(group, record),
                 forced: record.incarnation.predecessor_count(),
                 bytes: usage.bytes,

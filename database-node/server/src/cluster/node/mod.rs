@@ -9,12 +9,14 @@
 //! - `pubsub`: delivers messages to subscribers on every node; `sessions`: shares logins between nodes
 //! - `feed`: keeps change feed cursors within one history
 //! - `maintenance`: background work on views and expiry
+//! - `load`: reports requests and processor time to the planner
 //! - `recovery`: backups, the archive and restores
 //! - `readiness`: tracks whether the local replicas have caught up since startup
 //! - `shard_leaders`: the shard map for clients; `queue`: the route to the task queue's broker
 
 mod accounts;
 mod feed;
+mod load;
 mod maintenance;
 mod metadata;
 mod pubsub;
@@ -149,6 +151,7 @@ impl ClusterNode {
         maintenance::start(&clustered, retention);
         clustered.track_catch_up();
         clustered.guard_archive_space();
+        clustered.report_load();
         Ok(clustered)
     }
 
@@ -251,6 +254,7 @@ impl ClusterNode {
     ) -> Result<Served, Error> {
         let access = work.access(options.id);
         let _running = self.deletions.admit(first, &database.name, access)?;
+        self.router.count_request(first, &work);
         let served = match work {
             Work::Declared(DeclaredWork::Call(call)) if call.is_write() => {
                 boxed(|| self.write_call(first, call, options.consistency)).await
@@ -273,6 +277,7 @@ impl ClusterNode {
         consistency: Consistency,
     ) -> Result<(Found, Option<Position>), Error> {
         let map = self.find(database).await?;
+        self.router.count_lookup(map.first);
         Ok(self.router.look_up(&map, key, max_bytes, consistency).await?)
     }
 

@@ -98,10 +98,12 @@ impl ClusterNode {
         self.catch_up.lagging.lock().remove(&id);
     }
 
-    /// Whether this node should have a usable replica. The target of a move has none until the throttled copy ends.
+    /// Whether this node should have a usable replica. The target of a move has none until the throttled copy ends,
+    /// and nothing waits for a read replica.
     pub(super) fn holds(&self, group: GroupId) -> bool {
         let Ok(catalog) = self.catalog() else { return false };
         catalog.meta.copy_target(group) != Some(self.router.node)
+            && !catalog.meta.is_read_replica(group, self.router.node)
             && catalog
                 .meta
                 .group(group)

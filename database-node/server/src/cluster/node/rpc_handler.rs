@@ -4,15 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::join_all;
 use pliantdb_cluster::NodeId;
 use pliantdb_cluster::node::Freshness;
-use pliantdb_cluster::routing::{Access, Failure};
+use pliantdb_cluster::routing::{Access, Failure, RetryReason};
 use pliantdb_core::DatabaseName;
 use pliantdb_storage::internal::workers;
+use serde_bytes::ByteBuf;
 use tokio::time::timeout;
 
 use super::ClusterNode;
-use crate::cluster::router::{rpc, serve_batch};
+use crate::cluster::router::rpc;
 use crate::execution::boxing::boxed;
 use crate::execution::executor::read_snapshot;
 use crate::execution::work::{DeclaredWork, Output, Work};
@@ -20,6 +22,8 @@ use crate::limits::memory::{MemoryBudget, SMALL};
 
 /// How long a request waits for this node to apply the meta log.
 const AWAIT_META_TIMEOUT: Duration = Duration::from_secs(4);
+/// The limit for all responses of a batch.
+const MAX_BATCH_BYTES: usize = 8 << 20;
 
 /// Decodes `$bytes` as one of the listed requests, and encodes the result of its handler.
 macro_rules! dispatch {
@@ -69,7 +73,7 @@ impl ClusterNode {
         }
         let (router, groups) = (&self.router, &self.router.groups);
         dispatch! { bytes,
-            ForwardBatch { requests } => serve_batch(requests.iter().map(|bytes| self.handle_forward(bytes, true))).await,
+            ForwardBatch { requests } => self.handle_batch(&requests).await,
             Propose { group, operation } => router.replica(&groups.get(group)).propose(operation).await?,
             ReadIndex { group } => router.replica(&groups.get(group)).read_index(Freshness::Linearizable).await?,
             QuorumReadIndex { group } => router.replica(&groups.get(group)).read_index(Freshness::Quorum).await?,
@@ -116,24 +120,40 @@ impl ClusterNode {
         }
     }
 
+    /// The sender repeats each request whose response does not fit.
+    async fn handle_batch(&self, requests: &[ByteBuf]) -> Vec<ByteBuf> {
+        let responses = join_all(requests.iter().map(|bytes| self.handle_forward(bytes, true))).await;
+        let mut bytes = 0;
+        let bounded = |response: Vec<u8>| {
+            bytes += response.len();
+            let too_large = || rpc::encode_failure(&RetryReason::Unbatchable.into());
+            ByteBuf::from(if bytes > MAX_BATCH_BYTES {
+                too_large()
+            } else {
+                response
+            })
+        };
+        responses.into_iter().map(bounded).collect()
+    }
+
     async fn handle_forward(&self, bytes: &[u8], is_batched: bool) -> Vec<u8> {
         dispatch! { bytes,
             Forward { group, work, options } => {
                 // The sender may already know that the version has risen.
                 self.check_upgraded().map_err(|error| Failure::retryable(error.to_string()))?;
                 let group = self.router.groups.get(group);
-                if let Some(database) = group.database() && work.access(options.id) == Access::Read {
+                let is_read = matches!(work.access(options.id), Access::Read);
+                if is_batched && !is_read {
+                    return Err(RetryReason::Unbatchable.into());
+                }
+                if let Some(database) = group.database() && is_read {
                     workers::admit(database.blocking().name()).await;
                 }
                 match work {
                     Work::Declared(DeclaredWork::Call(call)) if call.is_write() => {
                         boxed(|| self.queue_call(group, call, options.consistency)).await?
                     }
-                    _ => {
-                        let mut replica = self.router.replica(&group);
-                        replica.is_batched = is_batched;
-                        replica.execute(work, options).await?
-                    }
+                    _ => self.router.replica(&group).execute(work, options).await?,
                 }
             },
         }

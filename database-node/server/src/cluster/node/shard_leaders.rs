@@ -8,25 +8,28 @@ use super::ClusterNode;
 use crate::cluster::router::Catalog;
 
 impl ClusterNode {
-    /// Returns `None` for a database with one shard.
+    /// Returns `None` for a database with one shard, unless that has read replicas and the client `uses_readers`.
     pub(crate) async fn shard_leaders(
         &self,
         database: &DatabaseHandle,
+        uses_readers: bool,
     ) -> Result<Option<ShardLeaders>, Error> {
         let map = self.find(database).await?;
-        if !map.is_sharded() {
-            return Ok(None);
-        }
         let catalog = self.catalog()?;
+        let name = |node| Some(catalog.meta.nodes().get(&node)?.name.clone());
         let shards = map.ranges().into_iter().map(|(slots, group)| {
-            let leader = self.likely_leader(&catalog, group);
-            let name = leader.and_then(|leader| Some(catalog.meta.nodes().get(&leader)?.name.clone()));
-            ShardLeader::new(slots.start, name)
+            let mut shard = ShardLeader::new(slots.start, self.likely_leader(&catalog, group).and_then(name));
+            if catalog.meta.read_replicas(group).next().is_some() {
+                shard
+                    .readers
+                    .extend(catalog.meta.serving_nodes(group).filter_map(name));
+                shard.readers.sort();
+            }
+            shard
         });
-        Ok(Some(ShardLeaders {
-            slots: map.entry.slots,
-            shards: shards.collect(),
-        }))
+        let (slots, shards) = (map.entry.slots, Vec::from_iter(shards));
+        let has_readers = shards.iter().any(|shard| !shard.readers.is_empty());
+        Ok((map.is_sharded() || (uses_readers && has_readers)).then_some(ShardLeaders { slots, shards }))
     }
 
     pub(super) fn likely_leader(&self, catalog: &Catalog, id: GroupId) -> Option<NodeId> {

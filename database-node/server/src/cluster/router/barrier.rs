@@ -9,6 +9,7 @@ use std::time::Duration;
 use pliantdb_cluster::Incarnation;
 use pliantdb_cluster::node::{Freshness, LogPosition, NodeRequest, NodeResponse, Refusal};
 use pliantdb_cluster::routing::{Failure, MAX_BACKOFF, RETRY_TIMEOUT, Route};
+use pliantdb_cluster_transport::yield_to_ready_tasks;
 use pliantdb_core::{Consistency, Error, Position};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
@@ -121,15 +122,15 @@ impl<'r> Replica<'r> {
         }
     }
 
-    /// Waits until the replica has reached the leader's read index. That index is only valid for reads that arrived
-    /// before it was requested, so reads that arrive meanwhile share the next one.
+    /// Waits until the replica has reached the leader's read index.
     async fn batched(self, freshness: Freshness) -> Result<(), Failure> {
         let (sender, confirmed) = oneshot::channel();
         if self.waiting_reads(freshness).push(sender) {
             let (router, group) = (Arc::clone(self.router), Arc::clone(self.group));
             tokio::spawn(async move {
                 let replica = router.replica(&group);
-                while let Some(reads) = replica.waiting_reads(freshness).take(usize::MAX) {
+                yield_to_ready_tasks().await;
+                while let Some(reads) = replica.waiting_reads(freshness).take() {
                     let result = replica.reach_read_index(freshness).await;
                     for read in reads {
                         // Fails only if the read was cancelled.

@@ -2,12 +2,11 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use pliantdb_cluster::META;
 use pliantdb_cluster::node::LogPosition;
 use pliantdb_cluster::routing::{Failure, LeaderCache};
-use pliantdb_cluster_transport::Pool;
 use pliantdb_core::sync::{Mutex, MutexGuard, RwLock};
 use pliantdb_core::{GroupId, Timestamp};
 use pliantdb_storage::AsyncDatabase;
@@ -15,14 +14,15 @@ use pliantdb_storage::internal::DatabaseState;
 use pliantdb_storage::internal::shard::{Locks, Monitor};
 use tokio::sync::oneshot;
 
-use super::batch::{Queue, QueuedWrite};
+use super::demand::DemandCounters;
+use super::read_queue::ReadQueue;
 use super::shards::target::check_read;
 use super::shards::{DeclaredCache, RecentKeys};
 use crate::execution::keyed_locks::KeyedLocks;
 use crate::execution::work::Work;
 
 /// The reads that wait for the next read index.
-pub(super) type WaitingReads = Queue<oneshot::Sender<Result<(), Failure>>>;
+pub(super) type WaitingReads = ReadQueue<oneshot::Sender<Result<(), Failure>>>;
 
 pub(crate) struct Group {
     pub(crate) id: GroupId,
@@ -35,16 +35,13 @@ pub(crate) struct Group {
     pub(super) is_lagging: AtomicBool,
     pub(super) lease_reads: WaitingReads,
     pub(super) quorum_reads: WaitingReads,
-    forwarded_writes: Queue<QueuedWrite>,
-    forwarded_steps: Queue<QueuedWrite>,
-    /// How many further writes skip the batches.
-    pub(super) unbatched_writes: AtomicU32,
     /// Held while this node coordinates a schema change.
     pub(super) schema_change: tokio::sync::Mutex<()>,
     /// The writes that wait for a transaction's lock, by the hash of its key.
     pub(super) lock_queues: KeyedLocks<u64>,
-    /// Only a database's first group has one.
+    /// Only a database's first group uses this and the next.
     pub(super) declared: DeclaredCache,
+    pub(super) demand: DemandCounters,
     pub(super) recent_keys: Mutex<RecentKeys>,
 }
 
@@ -64,13 +61,11 @@ impl Group {
             database: RwLock::default(),
             monitor: RwLock::default(),
             is_lagging: AtomicBool::default(),
-            lease_reads: Queue::new(),
-            quorum_reads: Queue::new(),
-            forwarded_writes: Queue::new(),
-            forwarded_steps: Queue::new(),
-            unbatched_writes: AtomicU32::default(),
+            lease_reads: ReadQueue::new(),
+            quorum_reads: ReadQueue::new(),
             lock_queues: KeyedLocks::new(),
             declared: DeclaredCache::default(),
+            demand: DemandCounters::default(),
             recent_keys: Mutex::default(),
             schema_change: tokio::sync::Mutex::default(),
         }
@@ -83,14 +78,6 @@ impl Group {
     /// Every node has a replica of the meta group, although it is not a database.
     pub(crate) fn has_replica(&self) -> bool {
         self.id == META || self.database.read().is_some()
-    }
-
-    /// The writes that wait for the next batch of a pool.
-    pub(super) fn forwarded(&self, pool: Pool) -> &Queue<QueuedWrite> {
-        match pool {
-            Pool::ShardWrite => &self.forwarded_steps,
-            _ => &self.forwarded_writes,
-        }
     }
 
     pub(super) fn state(&self) -> Option<DatabaseState> {

@@ -3,19 +3,20 @@
 //! A write takes this path:
 //!
 //! 1. [`Router::execute`] asks [`Route`] for a target, and calls that [`Shard`].
-//! 2. A `peer` forwards the write to the leader, in a `batch` with others. There it continues with step 3.
+//! 2. A `peer` forwards the write to the leader. There it continues with step 3.
 //! 3. The local `replica` has the storage prepare an operation, and proposes it to the consensus driver. The driver
 //!    responds once the entry is synced on a quorum and applied.
 //!
-//! A read runs on the local replica after a `barrier`, or on the leader if that replica is missing, lags or is damaged. Every
+//! A read runs on the local replica after a `barrier`, or on another one if that replica is missing, lags or is damaged. Every
 //! step fails with a [`Failure`]. For a database with several `shards`, that module chooses the groups.
 
 mod barrier;
-mod batch;
 mod catalog;
+mod demand;
 mod groups;
 mod peer;
 mod peers;
+mod read_queue;
 mod remote_snapshot;
 mod replica;
 mod request;
@@ -50,7 +51,6 @@ use crate::execution::executor::Executor;
 use crate::execution::patch::Patch;
 use crate::execution::work::{Output, RequestOptions, Served, Work};
 use crate::security::accounts_lease::AccountsLease;
-pub(crate) use batch::serve_batch;
 pub(crate) use catalog::Catalog;
 use catalog::CatalogCache;
 pub(crate) use groups::{Group, Groups};
@@ -145,11 +145,7 @@ impl Router {
 
     /// This node's replica of a group, which may not exist.
     pub(crate) fn replica<'r>(self: &'r Arc<Self>, group: &'r Arc<Group>) -> Replica<'r> {
-        Replica {
-            router: self,
-            group,
-            is_batched: false,
-        }
+        Replica { router: self, group }
     }
 
     fn shard<'r>(self: &'r Arc<Self>, group: &'r Arc<Group>, attempt: Attempt) -> Shard<'r> {
@@ -183,12 +179,13 @@ impl Router {
             let avoids_damage = access == Access::Read
                 && leaders.leader().is_some_and(|leader| leader != self.node)
                 && self.handle.is_unreadable(group.id);
-            let next = route.next(
-                &leaders,
-                &catalog.meta,
-                group.has_replica() && !avoids_damage,
-                &new_id,
-            );
+            let has_replica = group.has_replica() && !avoids_damage;
+            if !has_replica {
+                route.spread(&leaders, &catalog.meta, |node| {
+                    self.peers.requests_in_flight(node)
+                });
+            }
+            let next = route.next(&leaders, &catalog.meta, has_replica, &new_id);
             let failure = match attempt(Arc::clone(&group), next, &catalog).await {
                 Ok(output) => {
                     route.succeeded(&mut group.hints().leaders);

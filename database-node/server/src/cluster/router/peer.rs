@@ -1,17 +1,16 @@
 //! The remote shard: forwards one attempt to another node's replica.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use pliantdb_cluster::NodeId;
 use pliantdb_cluster::node::{Freshness, LogPosition};
-use pliantdb_cluster::routing::{Access, Attempt, Failure, RetryReason};
+use pliantdb_cluster::routing::{Access, Attempt, Failure};
 use pliantdb_cluster_transport::Pool;
 use pliantdb_core::{Operation, Outcome, Rejection, Request};
 use tokio::time::{sleep, timeout};
 
-use super::{Group, Router, ShardWork, batch, rpc};
+use super::{Group, Router, ShardWork, rpc};
 use crate::execution::work::{DeclaredWork, RequestOptions, Served, Work};
 
 /// Caps a forwarded long poll, because the number of concurrent long polls between nodes is limited.
@@ -22,8 +21,6 @@ const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(25);
 const DEPOSED_LEADER_GRACE: Duration = Duration::from_millis(150);
 /// The same for a write, while that node keeps responding. A transaction across shards can outlast a planned transfer.
 const RESPONSIVE_LEADER_GRACE: Duration = Duration::from_secs(5);
-/// How many writes are sent alone after one that a batch could not serve. They probably involve other shards too.
-const UNBATCHED_WRITES: u32 = 16;
 
 #[derive(Clone, Copy)]
 pub(super) struct Peer<'r> {
@@ -44,6 +41,7 @@ impl Peer<'_> {
             | Work::Patch(_)
             | Work::Define(_)
             | Work::Request(Request::Call { .. } | Request::DeleteMatching(_)) => Pool::Compound,
+            Work::Request(request) if request.is_write() => Pool::Write,
             _ => Pool::Bulk,
         };
         if let Some(wait) = work.long_poll() {
@@ -59,38 +57,13 @@ impl Peer<'_> {
         } else {
             None
         };
-        let unbatched = &self.group.unbatched_writes;
-        let is_batchable = match &work {
-            Work::Request(request) if request.is_write() => unbatched
-                .fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1))
-                .is_err(),
-            work => matches!(work, Work::Shard(_, ShardWork::Propose(_))),
-        };
         let request = rpc::encode(&rpc::Forward {
             group: self.group.id,
             work,
             options,
         })?;
-        let node = self.attempt.target;
-        // A batch leaves blocked writes and large responses to a retry, which is sent alone.
-        if is_batchable && self.attempt.is_first && self.attempt.is_repeatable && batch::accepts(&request) {
-            let response = self
-                .while_leader(batch::forward(
-                    self.router,
-                    self.group,
-                    (node, pool),
-                    request.clone(),
-                ))
-                .await?;
-            match rpc::decode_response::<rpc::Forward>(&response) {
-                Err(Failure::Retryable(RetryReason::Unbatchable)) => {
-                    unbatched.store(UNBATCHED_WRITES, Relaxed);
-                }
-                result => return result,
-            }
-        }
         let response = self
-            .while_leader(self.router.peers.send(node, pool, &request))
+            .while_leader(self.router.peers.send(self.attempt.target, pool, &request))
             .await?;
         rpc::decode_response::<rpc::Forward>(&response)
     }
@@ -131,10 +104,12 @@ impl Peer<'_> {
     /// Awaits a response. A repeatable attempt is abandoned when another node is elected. Any other waits while the
     /// connection lasts, because only the target knows the outcome.
     async fn while_leader<T>(self, response: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+        // Only a local replica sees elections.
+        let may_abandon = self.attempt.is_repeatable && self.group.has_replica();
         tokio::select! {
             biased;
             response = response => response,
-            leader = self.successor(), if self.attempt.is_repeatable => {
+            leader = self.successor(), if may_abandon => {
                 Err(Failure::Ambiguous(format!("leadership of the database moved to node {leader}")))
             }
         }
@@ -162,16 +137,8 @@ impl Peer<'_> {
 
     /// Takes at least [`DEPOSED_LEADER_GRACE`].
     async fn until_unresponsive(self) {
-        loop {
-            let probe = self
-                .router
-                .peers
-                .call(self.attempt.target, &rpc::LastMetaIndex {});
-            let (response, ()) =
-                tokio::join!(timeout(DEPOSED_LEADER_GRACE, probe), sleep(DEPOSED_LEADER_GRACE));
-            if !matches!(response, Ok(Ok(_))) {
-                return;
-            }
-        }
+        let (peers, target) = (&self.router.peers, self.attempt.target);
+        let probe = || peers.is_responsive(target, DEPOSED_LEADER_GRACE);
+        while tokio::join!(probe(), sleep(DEPOSED_LEADER_GRACE)).0 {}
     }
 }

@@ -12,7 +12,6 @@ use pliantdb_cluster_transport::{MAX_RESPONSE, Pool, RequestError};
 use pliantdb_core::sync::Mutex;
 use pliantdb_core::{DatabaseName, Error};
 use pliantdb_storage::internal::workers::{Capacity, FairSemaphore, Permit};
-use serde_bytes::ByteBuf;
 use tokio::time::{sleep, timeout};
 
 use super::rpc::{self, Rpc};
@@ -26,7 +25,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 const UNREACHABLE_TTL: Duration = Duration::from_secs(1);
 /// The delay before a poll repeats a failed request.
 const POLL_BACKOFF: Duration = Duration::from_millis(100);
-/// Divides the 64 requests of a pool, so that the slow reads of one database cannot fill it.
+/// Divides the smallest pool, so that the slow reads of one database cannot fill it.
 const READS: Capacity = Capacity {
     shared: 48,
     reserve: 16,
@@ -38,6 +37,8 @@ pub(crate) struct Peers {
     cluster: Arc<Cluster>,
     /// When a broadcast to each node last failed.
     failed: Mutex<HashMap<NodeId, Instant>>,
+    /// The time and the result of the last probe of each node.
+    probes: tokio::sync::Mutex<HashMap<NodeId, (Instant, bool)>>,
     /// By node and pool.
     reads: Mutex<HashMap<(NodeId, usize), FairSemaphore>>,
 }
@@ -48,6 +49,7 @@ impl Peers {
             node,
             cluster,
             failed: Mutex::default(),
+            probes: tokio::sync::Mutex::default(),
             reads: Mutex::default(),
         }
     }
@@ -80,19 +82,28 @@ impl Peers {
         })
     }
 
-    /// Sends encoded [`rpc::Forward`] requests in one call, and returns their encoded responses.
-    pub(super) async fn send_batch(
-        &self,
-        node: NodeId,
-        pool: Pool,
-        requests: Vec<ByteBuf>,
-    ) -> Result<Vec<ByteBuf>, Failure> {
-        let request = rpc::encode(&rpc::ForwardBatch { requests })?;
-        rpc::decode_response::<rpc::ForwardBatch>(&self.send(node, pool, &request).await?)
+    /// Whether a node responds within `time_limit`. Callers within that time share one probe.
+    pub(super) async fn is_responsive(&self, node: NodeId, time_limit: Duration) -> bool {
+        let mut probes = self.probes.lock().await;
+        if let Some((_, result)) = probes.get(&node).filter(|(at, _)| at.elapsed() < time_limit) {
+            return *result;
+        }
+        let is_responsive = match timeout(time_limit, self.call(node, &rpc::LastMetaIndex {})).await {
+            // A node that is shutting down refuses new requests, and finishes the others.
+            Ok(Err(Failure::Retryable(_))) => self.is_connected(node),
+            response => matches!(response, Ok(Ok(_))),
+        };
+        probes.insert(node, (Instant::now(), is_responsive));
+        is_responsive
     }
 
     pub(crate) fn is_connected(&self, node: NodeId) -> bool {
         self.cluster.member().network().is_connected(node)
+    }
+
+    /// `None` if the node is not connected.
+    pub(super) fn requests_in_flight(&self, node: NodeId) -> Option<usize> {
+        self.cluster.member().network().requests_in_flight(node)
     }
 
     /// The other nodes, and whether each is connected.

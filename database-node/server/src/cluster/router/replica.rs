@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use pliantdb_cluster::node::{Freshness, LogPosition, NodeRequest, NodeResponse, Refusal};
-use pliantdb_cluster::routing::{Access, Failure, RetryReason};
+use pliantdb_cluster::routing::{Access, Failure};
 use pliantdb_core::{
     Consistency, Error, Operation, Outcome, Position, Rejection, Request, RequestId, Response, TakeSnapshot,
 };
@@ -22,8 +22,6 @@ use crate::execution::work::{DeclaredWork, Output, RequestOptions, Served, Work}
 pub(crate) struct Replica<'r> {
     pub(super) router: &'r Arc<Router>,
     pub(super) group: &'r Arc<Group>,
-    /// Whether other requests wait for this one, so that it must not wait for a view build or for other shards.
-    pub(crate) is_batched: bool,
 }
 
 impl Replica<'_> {
@@ -109,10 +107,6 @@ impl Replica<'_> {
         loop {
             let reads_related = database.prepare_reads(&request, &retry);
             let prepared = if reads_related && !shard_of(database.blocking())?.is_whole() {
-                // The reads may wait for a transaction of the same batch.
-                if self.is_batched {
-                    return Err(RetryReason::Unbatchable.into());
-                }
                 let first = self.shard_map()?.first;
                 self.router
                     .prepare_across_shards(first, database, request.clone(), id)
@@ -130,11 +124,6 @@ impl Replica<'_> {
                 }
                 Err(error) => (Additions::default(), Err(error)),
             };
-            if let Err(Error::Rejected(building @ Rejection::ViewBuilding { .. })) = &outcome
-                && self.is_batched
-            {
-                return Err(Failure::retryable(building.to_string()));
-            }
             if let Some(result) = retry.settle_write(&additions, outcome).await {
                 return Ok(result?);
             }
@@ -152,9 +141,6 @@ impl Replica<'_> {
             let state = shard.state().map_err(|_| target::moved())?;
             needs_coordination(&operation, &state, &shard.slots())
         };
-        if is_coordinated && self.is_batched {
-            return Err(RetryReason::Unbatchable.into());
-        }
         let started = Instant::now();
         let result = if is_coordinated {
             self.coordinate(operation).await?
@@ -180,9 +166,6 @@ impl Replica<'_> {
             })
         };
         let response = if self.is_contended(&operation) {
-            if self.is_batched {
-                return Err(RetryReason::Unbatchable.into());
-            }
             let is_locked =
                 |response: &Result<_, Failure>| response.as_ref().err() == Some(&Refusal::Locked.into());
             Box::pin(self.in_turn(

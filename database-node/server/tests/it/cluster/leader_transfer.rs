@@ -14,7 +14,7 @@ use pliantdb_testkit::cluster::node_name;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::nodes::{TestCluster, is_settled, node, send, start_cluster, token, until};
+use super::nodes::{TestCluster, is_settled, node, send, start_cluster_in, token, until};
 use crate::node::{Node, agent, http_request};
 use crate::queue::eventually;
 
@@ -186,7 +186,16 @@ async fn a_forwarded_call_finishes_before_the_old_leader_exits() {
 
 #[test]
 fn forwarded_transaction_keeps_its_outcome_when_the_leadership_moves_while_it_prepares() {
-    let cluster = start_cluster(4);
+    check_transaction_outlasts_its_leader(false);
+}
+
+#[test]
+fn forwarded_transaction_keeps_its_outcome_when_its_leader_stops_while_it_prepares() {
+    check_transaction_outlasts_its_leader(true);
+}
+
+fn check_transaction_outlasts_its_leader(leader_stops: bool) {
+    let cluster = start_cluster_in(tempfile::tempdir().unwrap(), 4, &["--transfer-on-shutdown"]);
     cluster.create("shop", 4);
     let shards = cluster.shards("shop");
     let node_of = |name: &Value| &cluster.nodes[(0..4).find(|index| *name == node_name(*index)).unwrap()];
@@ -214,11 +223,18 @@ fn forwarded_transaction_keeps_its_outcome_when_the_leadership_moves_while_it_pr
         let sending = node_of(participant).with_thread_suspended("node-applier", || {
             let sending =
                 scope.spawn(|| entry.send("POST", "/v1/shop/_transaction", &[], &changes.to_string()));
-            let drain = format!("/nodes/{}/drain", coordinator.as_str().unwrap());
-            cluster.admin("POST", &drain, &json!({}));
-            let leader = || cluster.shards("shop")[0]["leader"].take();
-            eventually(leader, |leader| leader.is_string() && leader != coordinator);
+            // The pauses only make the overlap likely. The outcome must be the same without them.
             std::thread::sleep(Duration::from_millis(300));
+            if leader_stops {
+                node_of(coordinator).terminate();
+                std::thread::sleep(Duration::from_millis(1500));
+            } else {
+                let drain = format!("/nodes/{}/drain", coordinator.as_str().unwrap());
+                cluster.admin("POST", &drain, &json!({}));
+                let leader = || cluster.shards("shop")[0]["leader"].take();
+                eventually(leader, |leader| leader.is_string() && leader != coordinator);
+                std::thread::sleep(Duration::from_millis(300));
+            }
             sending
         });
         sending.join().unwrap()

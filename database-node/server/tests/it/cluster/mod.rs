@@ -21,6 +21,7 @@ mod index_builds;
 mod leader_transfer;
 pub(crate) mod nodes;
 mod queue;
+mod read_replicas;
 mod readiness;
 mod rebalancing;
 mod resharding;

@@ -74,7 +74,12 @@ fn sharded_database_is_listed_once_and_merges_for_one_leader_mode() {
         .map(|line| Vec::from_iter(line.split('\t').take(2)).join(" "));
     assert_eq!(
         Vec::from_iter(rows),
-        ["default 0-15", "shop 0-4", "shop 5-9", "shop 10-15"]
+        [
+            "default 0-15",
+            "shop 0..5.3125",
+            "shop 5.3125..10.625",
+            "shop 10.625..16"
+        ]
     );
     assert_eq!(json(&b, &["shards", "--database", "default"])["lastSlot"], 15);
     assert!(refused(&b, &["shards", "--database", "nothing"], 1).contains("nothing"));

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use pliantdb_client::protocol::{SHARDS_API, ShardLeaders};
 use pliantdb_client::{Client, Collection, Connection, Options, RemoteDatabase, StorageConnection};
+use pliantdb_core::Request;
 use serde::{Deserialize, Serialize};
 
 use super::nodes::{TestCluster, is_settled, node, status};
@@ -139,5 +140,64 @@ fn client_writes_to_every_shard_after_a_leader_stops() {
     increment_all();
     for key in 0..64 {
         assert_eq!(shop.key_value("n").get::<u64>(&key.to_string()).unwrap(), Some(2));
+    }
+}
+
+const ROUTED_SCHEMA: &str = r"
+version: 1
+collections:
+  orders:
+    shardBy: customer
+    fields: {customer: {type: string, required: true}}
+    indexes: [{fields: [customer]}]
+endpoints:
+  place:
+    parameters: {customer: {type: string, required: true}}
+    write: [{insert: orders, set: {customer: params.customer}}]
+  history:
+    parameters: {customer: {type: string, required: true}}
+    from: orders
+    where: doc.customer == params.customer
+";
+
+#[test]
+fn client_routes_endpoints_and_prefixed_ids_by_their_shard_key() {
+    let cluster = TestCluster::new();
+    let (nodes, shop) = start(&cluster);
+    crate::declared::ok(crate::declared::apply(&nodes[0], "shop", ROUTED_SCHEMA));
+    crate::declared::wait_for(&nodes[0], "shop", "Ready");
+    let reach_leaders = |map: &ShardLeaders, customer: String| {
+        let call = |endpoint| {
+            let parameters = serde_json::json!({ "customer": customer });
+            shop.endpoint_response::<serde_json::Value>(endpoint, &parameters)
+                .unwrap();
+            customer.clone()
+        };
+        let get = || {
+            let (collection, id) = (
+                "orders".parse().unwrap(),
+                format!("{customer}:1").parse().unwrap(),
+            );
+            shop.ask(
+                Ok(Request::Get {
+                    collection,
+                    ids: vec![id],
+                }),
+                Ok,
+            )
+            .unwrap();
+            customer.clone()
+        };
+        reaches_leader(&nodes, map, "call", || call("place"))
+            && reaches_leader(&nodes, map, "call", || call("history"))
+            && reaches_leader(&nodes, map, "get", get)
+    };
+    let start = Instant::now();
+    loop {
+        let map = shard_map(&nodes[0], "shop").unwrap();
+        if (0..16).all(|number| reach_leaders(&map, format!("c{number}"))) {
+            return;
+        }
+        assert!(start.elapsed() < TIMEOUT, "requests miss the leaders of {map:?}");
     }
 }

@@ -14,6 +14,7 @@ use pliantdb_query::meter::{self, Supervisor};
 
 use super::usage::{Account, Share};
 use super::{FairSemaphore, Permit, WORKERS};
+use crate::resources::processors::thread_time;
 
 const TIME_SLICE: Duration = Duration::from_millis(2);
 /// A turn that lasts this long belongs to work without checkpoints, or to a thread that is blocked. Others then run as long without one.
@@ -73,7 +74,12 @@ impl Job {
         });
         CURRENT.set(Some(Rc::clone(&running)));
         let _leave = Leave;
-        running.checkpoint().then(|| meter::supervise(running, work))
+        let (account, started) = (Arc::clone(&running.job.account), thread_time());
+        let result = running.checkpoint().then(|| meter::supervise(running, work));
+        account
+            .job_micros
+            .fetch_add(thread_time().saturating_sub(started).as_micros() as u64, Relaxed);
+        result
     }
 }
 

@@ -10,6 +10,7 @@ mod job;
 mod usage;
 mod write_window;
 
+use std::collections::HashMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, LazyLock};
@@ -96,6 +97,12 @@ pub async fn admit_write(database: &DatabaseName, bytes: usize) -> Option<WriteP
         .then(|| WORKERS.usage.account(database))?;
     let entering = tokio::time::timeout(MAX_ADMISSION_DELAY, account.writes.enter(bytes));
     Box::pin(entering).await.ok()?
+}
+
+/// The processor time that each active database has used in [`run`] since the last call.
+#[must_use]
+pub fn take_job_times() -> HashMap<DatabaseName, Duration> {
+    WORKERS.usage.take_job_times()
 }
 
 fn timed<T>(account: &Account, work: impl FnOnce() -> T) -> Option<T> {

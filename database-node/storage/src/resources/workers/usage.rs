@@ -54,6 +54,8 @@ pub(super) struct Account {
     pub(super) database: DatabaseName,
     /// Since the last review.
     spent_micros: AtomicU64,
+    /// The processor time of its jobs since it was last taken.
+    pub(super) job_micros: AtomicU64,
     load: AtomicU64,
     last_active_ms: AtomicU64,
     is_busy: AtomicBool,
@@ -104,6 +106,7 @@ impl Usage {
         let new = || Account {
             database: database.clone(),
             spent_micros: AtomicU64::new(0),
+            job_micros: AtomicU64::new(0),
             load: AtomicU64::new(0),
             last_active_ms: AtomicU64::new(self.last_review_ms.load(Relaxed)),
             is_busy: AtomicBool::new(false),
@@ -117,6 +120,15 @@ impl Usage {
                 .entry(database.clone())
                 .or_insert_with(|| Arc::new(new())),
         )
+    }
+
+    pub(super) fn take_job_times(&self) -> HashMap<DatabaseName, Duration> {
+        let accounts = self.accounts.read();
+        let take = |account: &Account| Duration::from_micros(account.job_micros.swap(0, Relaxed));
+        accounts
+            .iter()
+            .map(|(database, account)| (database.clone(), take(account)))
+            .collect()
     }
 
     pub(super) fn charge(&self, account: &Account, time: Duration, now: Instant) {

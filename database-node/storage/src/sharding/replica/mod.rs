@@ -9,6 +9,7 @@
 //! receiver stages them as they arrive ([`stage`]) and installs them once all are present ([`install`]).
 //!
 //! - `state`, `apply`: the replica, and applying its log
+//! - `read_ahead`: the records that applying will read
 //! - `requests`: shard reads, and the conversion of writes into operations
 //! - `local_data`: node-local data derived from a replica
 //! - `records`: a group's metadata
@@ -25,6 +26,7 @@ mod cleanup;
 mod damage;
 mod installation;
 pub(super) mod local_data;
+mod read_ahead;
 mod receiver;
 pub(crate) mod records;
 mod requests;
@@ -50,6 +52,7 @@ pub use damage::{Assessment, Footprint, assess_damage, record_unreadable, verify
 #[cfg(feature = "mistakes")]
 pub use installation::install_unmarked;
 pub use installation::{Installation, install, is_installing};
+pub use read_ahead::MAX_READ_AHEAD_BYTES;
 pub use receiver::Receiver;
 #[cfg(test)]
 pub(crate) use records::decode_all as decode_records;

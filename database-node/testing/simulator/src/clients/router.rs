@@ -204,6 +204,11 @@ impl ActiveRoute {
                     return ControlFlow::Break(Err(self.route.give_up(&failure)));
                 };
                 let has_replica = node.incarnation(group).is_some() && !node.is_fetching(group);
+                if !has_replica {
+                    let busy = cache.leader().filter(|_| world.rng.random_bool(0.5));
+                    self.route
+                        .spread(cache, meta, |node| Some(if Some(node) == busy { 99 } else { 0 }));
+                }
                 let new_id = || RequestId::new(machine.clock.now(now).wall_ms, world.rng.random());
                 let attempt = self.route.next(cache, meta, has_replica, new_id);
                 self.send(world, cache, attempt, token)

@@ -38,6 +38,9 @@ impl Faults {
             }
             return;
         }
+        if world.rng.random_bool(0.1) {
+            return self.set_read_replicas(world, &meta);
+        }
         let is_satisfied = || databases(&meta).all(|(name, record)| is_satisfied(meta.policy(name), record));
         let is_idle = rebalancing.plan.is_none() && rebalancing.moves.is_empty() && is_satisfied();
         if is_idle || world.rng.random_bool(0.02) {
@@ -62,6 +65,15 @@ impl Faults {
             repair_delay_seconds: Some(world.rng.random_range(10..45)),
         };
         self.command(world, command);
+    }
+
+    pub(super) fn set_read_replicas(&mut self, world: &mut World, meta: &Meta) {
+        let chosen = databases(meta).choose(&mut world.rng);
+        if let Some((database, _)) = chosen.filter(|_| meta.supports_capacity()) {
+            let counts = [None, Some(0), Some(1), Some(1), Some(2), Some(9)];
+            let (database, count) = (database.clone(), counts[world.rng.random_range(0..counts.len())]);
+            self.command(world, RebalanceCommand::SetReadReplicas { database, count });
+        }
     }
 
     /// Lets every plan run to its end once the faults are over.

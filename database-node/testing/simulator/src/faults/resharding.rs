@@ -52,6 +52,7 @@ impl Faults {
             }
             15..65 => 1,
             65..75 => world.rng.random_range(2..=5),
+            75..90 => return self.set_read_replicas(world, &meta),
             _ => return,
         };
         self.reshard(

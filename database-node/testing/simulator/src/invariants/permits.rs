@@ -33,7 +33,10 @@ pub(crate) fn is_planned(running: &RunningMove) -> bool {
     running.change.is_repack()
         || matches!(
             running.change.reason,
-            MoveReason::Placement | MoveReason::ByteBalance | MoveReason::LeaderBalance
+            MoveReason::Placement
+                | MoveReason::ByteBalance
+                | MoveReason::LeaderBalance
+                | MoveReason::ReadReplicas
         )
 }
 

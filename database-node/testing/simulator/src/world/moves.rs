@@ -35,11 +35,13 @@ pub enum MoveEvent {
     PlanCompleted,
     /// The apply version rose while the cluster ran.
     VersionRaised,
+    /// A read replica began to serve reads.
+    ReadReplicaAdded,
 }
 
 impl MoveEvent {
     /// Every event.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::PlannedStart,
         Self::RequiredStart,
         Self::Finished,
@@ -48,6 +50,7 @@ impl MoveEvent {
         Self::RolledBack,
         Self::PlanCompleted,
         Self::VersionRaised,
+        Self::ReadReplicaAdded,
     ];
 }
 
@@ -115,6 +118,14 @@ impl Moves {
             && matches!(new.history.last(), Some((_, PlanEnd::Completed)))
         {
             self.count(MoveEvent::PlanCompleted);
+        }
+        let is_added = |&group| {
+            after
+                .read_replicas(group)
+                .any(|node| !before.is_read_replica(group, node))
+        };
+        if after.groups().keys().any(is_added) {
+            self.count(MoveEvent::ReadReplicaAdded);
         }
         if after.apply_version() > before.apply_version() {
             self.count(MoveEvent::VersionRaised);

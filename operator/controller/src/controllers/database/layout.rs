@@ -1,9 +1,10 @@
 //! Whether a database has, or can be created with, the shards and slots of its spec. Pure.
 
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use pliant_crds::{Mode, PliantDatabaseSpec};
 use pliantdb_core::SlotCount;
 use pliantdb_core::admin::placement::Explanation;
-use pliantdb_core::admin::shards::ShardLimits;
+use pliantdb_core::admin::shards::{ReadReplicaCount, ShardLimits};
 use pliantdb_core::admin::{self, ClusterStatus};
 
 use super::status::Outcome;
@@ -33,18 +34,27 @@ fn changed_minimum(spec: &PliantDatabaseSpec, existing: &Explanation) -> Option<
     (desired != existing.minimum_shards.unwrap_or(1)).then_some(desired)
 }
 
-/// The limits to change, given the database's `maxShards`. A minimum that the spec leaves open yields to the maximum.
+/// The limits to change, given the database's current ones. A minimum that the spec leaves open yields to the maximum.
 pub(super) fn changed_limits(
     spec: &PliantDatabaseSpec,
     existing: &Explanation,
-    maximum: Option<u16>,
+    current: ShardLimits,
 ) -> Option<ShardLimits> {
     let desired = spec.max_shards.and_then(|count| u16::try_from(count).ok());
     let limits = ShardLimits {
         minimum: changed_minimum(spec, existing).or(desired.filter(|_| desired < existing.minimum_shards)),
-        max_shards: (desired != maximum).then_some(desired),
+        max_shards: (desired != current.max_shards.flatten()).then_some(desired),
+        read_replicas: Some(read_replicas(spec))
+            .filter(|desired| *desired != current.read_replicas.unwrap_or_default()),
     };
     (limits != ShardLimits::default()).then_some(limits)
+}
+
+fn read_replicas(spec: &PliantDatabaseSpec) -> ReadReplicaCount {
+    match spec.read_replicas {
+        Some(IntOrString::Int(count)) => u16::try_from(count).ok().into(),
+        _ => ReadReplicaCount::Auto,
+    }
 }
 
 fn default_slots() -> i32 {
@@ -167,5 +177,30 @@ mod tests {
         assert_eq!(reported(json!({"shards": 4}), &existing), None);
         assert_eq!(reported(json!({"shards": 1}), &existing), None);
         assert_eq!(reported(json!({"shards": 4, "slots": 16}), &existing), Some(4));
+    }
+
+    #[test]
+    fn read_replicas_follow_the_spec_and_return_to_auto_without_it() {
+        use ReadReplicaCount::{Auto, Fixed};
+        let existing = json!({"database": "orders", "placement": {}, "replicationFactor": 3, "satisfied": true, "nodes": []});
+        let existing: Explanation = serde_json::from_value(existing).expect("an explanation");
+        let change = |fields, read_replicas| {
+            let current = ShardLimits {
+                read_replicas,
+                ..ShardLimits::default()
+            };
+            changed_limits(&spec(fields), &existing, current).map(|limits| limits.read_replicas)
+        };
+        assert_eq!(
+            change(json!({"readReplicas": 0}), Some(Auto)),
+            Some(Some(Fixed(0)))
+        );
+        assert_eq!(change(json!({"readReplicas": 2}), Some(Fixed(2))), None);
+        assert_eq!(
+            change(json!({"readReplicas": "Auto"}), Some(Fixed(2))),
+            Some(Some(Auto))
+        );
+        assert_eq!(change(json!({}), Some(Fixed(2))), Some(Some(Auto)));
+        assert_eq!(change(json!({}), None), None);
     }
 }

@@ -9,6 +9,7 @@ use kube::runtime::controller::Action;
 use pliant_crds::{DeletionPolicy, Mode, PliantCluster, PliantDatabase, PliantDatabaseSpec};
 use pliantdb_core::DatabaseName;
 use pliantdb_core::admin::placement::{Explanation, Placement};
+use pliantdb_core::admin::shards::ShardLimits;
 
 use super::status::{Outcome, status};
 use super::{DatabaseContext, bootstrap, data_loss, functions, layout, schema};
@@ -204,15 +205,19 @@ pub(super) async fn apply(
             let note = format!("created the empty database {name}");
             resource_events::normal(context, database, "DatabaseCreated", &note).await;
         }
-        let mut maximum = None;
-        let was_set = database
-            .status
-            .as_ref()
-            .is_some_and(|status| status.max_shards.is_some());
-        if was_set || spec.max_shards.is_some() {
-            maximum = client.shard_limits(node, name).await?.max_shards.flatten();
+        // A limit that was set through the admin API stays, unless the spec has or had one.
+        let status = database.status.as_ref();
+        let has_maximum =
+            spec.max_shards.is_some() || status.is_some_and(|status| status.max_shards.is_some());
+        let has_read_replicas =
+            spec.read_replicas.is_some() || status.is_some_and(|status| status.read_replicas.is_some());
+        let mut current = ShardLimits::default();
+        if has_maximum || has_read_replicas {
+            current = client.shard_limits(node, name).await?;
+            current.max_shards.take_if(|_| !has_maximum);
+            current.read_replicas.take_if(|_| !has_read_replicas);
         }
-        if let Some(limits) = layout::changed_limits(spec, &explanation, maximum) {
+        if let Some(limits) = layout::changed_limits(spec, &explanation, current) {
             client.set_shard_limits(node, name, limits).await?;
         }
         Ok(explanation)

@@ -141,6 +141,13 @@ pub(super) fn status(
             Outcome::Applied(_) => database.spec.max_shards,
             _ => database.status.as_ref().and_then(|status| status.max_shards),
         },
+        read_replicas: match outcome {
+            Outcome::Applied(_) => database.spec.read_replicas.clone(),
+            _ => database
+                .status
+                .as_ref()
+                .and_then(|status| status.read_replicas.clone()),
+        },
         cluster_id: database
             .status
             .as_ref()

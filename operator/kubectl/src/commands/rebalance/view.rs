@@ -130,6 +130,13 @@ impl Plan {
                 Some(format!("{:?}{}", status.phase, message.unwrap_or_default())),
             ),
             ("reason", Some(status.reason.clone())),
+            (
+                "expected",
+                status
+                    .capacity
+                    .as_ref()
+                    .map(|capacity| display::capacity(&capacity.expected_gain, &capacity.limited_by)),
+            ),
             ("window", window),
             (
                 "windows",

@@ -121,6 +121,11 @@ impl Meta {
                 self.running_move(*group, *id)?;
                 self.end_move(*group, *end);
             }
+            RebalanceCommand::SetReadReplicas { database, count } => {
+                self.set_read_replica_count(database, *count)?;
+            }
+            RebalanceCommand::DropReadReplicas { node } => self.drop_read_replicas(*node),
+            RebalanceCommand::RecordPeaks { now_ms, peaks } => self.record_peaks(*now_ms, peaks),
         }
         Ok(())
     }
@@ -360,6 +365,10 @@ impl Meta {
             (StepKind::RemoveReplica, Some(from), None) => votes(from) && record.voters.len() > desired,
             (StepKind::TransferLeader, Some(_), Some(to)) => votes(to) && is_active(to),
             (StepKind::Repack, None, None) => self.has_segments() && !self.is_restoring_group(record),
+            (StepKind::AddReadReplica, None, Some(to)) => {
+                self.allows_read_replica(change.group, record, to) && !self.is_read_replica(change.group, to)
+            }
+            (StepKind::RemoveReadReplica, Some(from), None) => self.is_read_replica(change.group, from),
             _ => false,
         }
     }
@@ -375,6 +384,11 @@ impl Meta {
         };
         running.previous = Some((record.voters.clone(), record.leader));
         let Move { kind, from, to, .. } = running.change;
+        match (kind, from.or(to)) {
+            (StepKind::AddReadReplica, Some(node)) => return self.add_read_replica(group, node),
+            (StepKind::RemoveReadReplica, Some(node)) => return self.remove_read_replica(group, node),
+            _ => {}
+        }
         let mut voters = record.voters.clone();
         if kind != StepKind::TransferLeader {
             voters.retain(|node| Some(*node) != from);

@@ -1,9 +1,10 @@
-//! The meta commands of apply version 2.
+//! The meta commands of rebalancing.
 
 use std::collections::BTreeMap;
 
 use pliantdb_core::admin::rebalance::Approval;
 use pliantdb_core::{DatabaseName, GroupId};
+use pliantdb_planner::capacity::Peaks;
 use serde::{Deserialize, Serialize};
 
 use super::{Move, Permit, PlannedNode};
@@ -81,6 +82,19 @@ pub enum RebalanceCommand {
         id: u64,
         end: MoveEnd,
     },
+    /// Sets the number of read replicas per shard, or with `None` leaves it to the planner. From apply version 13.
+    SetReadReplicas {
+        database: DatabaseName,
+        count: Option<u16>,
+    },
+    /// Removes all read replicas from a node, without a permit. From apply version 13.
+    DropReadReplicas { node: NodeId },
+    /// Sets the day's peaks of some databases. From apply version 13.
+    RecordPeaks {
+        /// The meta leader's wall clock.
+        now_ms: u64,
+        peaks: BTreeMap<DatabaseName, Peaks>,
+    },
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -100,7 +114,12 @@ impl RebalanceCommand {
     pub(crate) fn is_internal(&self) -> bool {
         matches!(
             self,
-            Self::Propose { .. } | Self::Start { .. } | Self::Promote { .. } | Self::End { .. }
+            Self::Propose { .. }
+                | Self::Start { .. }
+                | Self::Promote { .. }
+                | Self::End { .. }
+                | Self::DropReadReplicas { .. }
+                | Self::RecordPeaks { .. }
         )
     }
 }

@@ -64,10 +64,9 @@ impl Meta {
         self.attribute(node, KERNEL).ok_or(node)
     }
 
-    /// The machine of each voter of a group.
+    /// The machine of each replica of a group.
     pub(crate) fn kernels(&self, group: GroupId) -> impl Iterator<Item = Result<&str, NodeId>> {
-        let voters = self.group(group).into_iter().flat_map(|record| &record.voters);
-        voters.map(|node| self.kernel(*node))
+        self.serving_nodes(group).map(|node| self.kernel(node))
     }
 
     /// The expected running time of moves in this order, which is that of their tightest bottleneck.

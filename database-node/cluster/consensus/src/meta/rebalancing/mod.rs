@@ -11,6 +11,7 @@
 //!
 //! While it is copying, the target is only a learner, so rolling back costs no redundancy. `Promote` changes the
 //! desired voters, and the group's leader gets there by joint consensus. Moves that copy nothing start in `Finishing`.
+//! The target of a new read replica stays a learner.
 //!
 //! `End(Suspended)` also returns a move to `Pending`, but its learner stays, so that the next `Start` continues the copy.
 //!
@@ -139,6 +140,9 @@ pub enum StepKind {
     Merge,
     /// Rewrites a shard's segments on each of its replicas. From apply version 11.
     Repack,
+    /// This and the next exist from apply version 13.
+    AddReadReplica,
+    RemoveReadReplica,
 }
 
 impl StepKind {
@@ -152,6 +156,8 @@ impl StepKind {
             Self::TransferLeader => Some(MoveKind::TransferLeader),
             Self::Split => Some(MoveKind::Split),
             Self::Merge => Some(MoveKind::Merge),
+            Self::AddReadReplica => Some(MoveKind::AddReadReplica),
+            Self::RemoveReadReplica => Some(MoveKind::RemoveReadReplica),
             Self::Repack => None,
         }
     }
@@ -202,7 +208,9 @@ impl Move {
             | MoveReason::ShardSize
             | MoveReason::ShardLoad
             | MoveReason::ShardCount
-            | MoveReason::SmallShards => true,
+            | MoveReason::SmallShards
+            | MoveReason::ReadReplicas
+            | MoveReason::FutureSplit => true,
         }
     }
 }
@@ -248,6 +256,16 @@ pub struct Plan {
     pub nodes: BTreeMap<NodeId, PlannedNode>,
     /// The number of groups when it was made.
     pub groups: usize,
+}
+
+impl Plan {
+    /// Whether it only prepares later splits, so that the cluster is balanced without it.
+    #[must_use]
+    pub fn is_preparation(&self) -> bool {
+        self.steps
+            .iter()
+            .all(|step| step.change.reason == MoveReason::FutureSplit)
+    }
 }
 
 /// A move in a plan.

@@ -27,7 +27,7 @@ impl Meta {
                     shards => Layout::new(Some(shards as u64), Some(restore.slots.get().into()))
                         .map_err(|error| MetaRejection::Invalid(error.to_string()))?,
                 };
-                self.begin_restore(restore, voters, &layout.boundaries(), false)?;
+                self.begin_restore(restore, voters, &layout.whole_boundaries(), false)?;
             }
             RestoreCommand::BeginAt {
                 restore,

@@ -46,6 +46,13 @@ impl Meta {
                 now_ms,
                 moves,
                 nodes,
+            }
+            | ReshardCommand::ProposeWithDetails {
+                as_of,
+                now_ms,
+                moves,
+                nodes,
+                ..
             } => {
                 let steps = moves
                     .iter()
@@ -61,6 +68,9 @@ impl Meta {
                 self.resharding
                     .plans
                     .extend(self.rebalancing.plan.as_ref().map(|plan| (plan.id, shards)));
+                if let ReshardCommand::ProposeWithDetails { details, .. } = command {
+                    self.set_plan_details(details);
+                }
             }
             ReshardCommand::Merge { group } => {
                 let recipient = self.previous_shard(*group).filter(|recipient| {
@@ -197,7 +207,7 @@ impl Meta {
         };
         let (range, slots) = (shard.range(), shard.entry.slots);
         let recipient = planned.recipient.filter(|_| planned.range(slots) == range);
-        match (change.kind, recipient, self.split_point(&range, slots)) {
+        match (change.kind, recipient, self.step_cut(step.0, step.1)) {
             (StepKind::Split, Some(child), Some(at))
                 if self.is_idle(change.group) && !self.groups.contains_key(&child) =>
             {

@@ -45,7 +45,25 @@ impl Transfer {
 }
 
 impl Meta {
-    /// Where a planned split divides a shard; `None` if it is too narrow.
+    /// Whether a shard can be cut there.
+    pub(crate) fn can_cut(&self, range: &Range<Subslot>, at: Subslot, slots: SlotCount) -> bool {
+        (at.is_whole() || self.has_segments()) && leaves_wide_parts(range, at, slots)
+    }
+
+    /// Where a split of a plan divides its shard. Before apply version 13, that is always the middle.
+    #[must_use]
+    pub fn step_cut(&self, plan: u64, step: usize) -> Option<Subslot> {
+        let shard = self.step_shard(plan, step)?;
+        match self.plan_details(plan) {
+            Some(details) => details.cuts.get(&shard.recipient?).copied(),
+            None => {
+                let slots = self.layout(&shard.database)?.slots();
+                self.split_point(&shard.range(slots), slots)
+            }
+        }
+    }
+
+    /// Where a shard is halved; `None` if it is too narrow.
     ///
     /// Several whole slots are divided between two of them, so a plan keeps its meaning across the upgrade to version 11.
     #[must_use]
@@ -57,7 +75,7 @@ impl Meta {
         } else {
             middle
         };
-        ((at.is_whole() || self.has_segments()) && leaves_wide_parts(range, at, slots)).then_some(at)
+        self.can_cut(range, at, slots).then_some(at)
     }
 
     /// The group whose shard a manual split divides.
@@ -88,7 +106,7 @@ impl Meta {
         )))
     }
 
-    /// The cuts that a repack makes within its shard, in order: one for each later split of its slots.
+    /// The cuts that a repack makes within its shard, in order: one for each later split of its slots, and the spare ones.
     #[must_use]
     pub fn step_boundaries(&self, plan: &Plan, index: usize) -> Vec<Subslot> {
         let repacked = self.step_shard(plan.id, index);
@@ -101,9 +119,16 @@ impl Meta {
         let later = plan.steps.iter().enumerate().skip(index);
         let mut cuts: Vec<Subslot> = later
             .filter(|(_, step)| step.change.kind == StepKind::Split && step.database == repacked.database)
-            .filter_map(|(index, _)| self.split_point(&self.step_shard(plan.id, index)?.range(slots), slots))
+            .filter_map(|(index, _)| self.step_cut(plan.id, index))
             .filter(|at| repacked.range(slots).contains(at))
             .collect();
+        let details = self.plan_details(plan.id).zip(plan.steps.get(index));
+        cuts.extend(
+            details
+                .and_then(|(details, step)| details.spare_cuts.get(&step.change.group))
+                .into_iter()
+                .flatten(),
+        );
         cuts.sort_unstable();
         cuts
     }

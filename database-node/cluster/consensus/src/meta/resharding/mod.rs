@@ -26,7 +26,7 @@ use serde::{Deserialize, Serialize};
 
 pub use boundaries::{min_width, width};
 
-use super::{Meta, Move, PlannedNode};
+use super::{Meta, Move, PlanDetails, PlannedNode};
 use crate::ids::{Epoch, NodeId};
 
 pub const DEFAULT_SHARD_SIZE: u64 = 1 << 30;
@@ -124,6 +124,14 @@ pub enum ReshardCommand {
         database: DatabaseName,
         minimum: Option<u16>,
         maximum: Option<u16>,
+    },
+    /// Replaces `Propose` from apply version 13.
+    ProposeWithDetails {
+        as_of: Epoch,
+        now_ms: u64,
+        moves: Vec<(Move, StepShard)>,
+        nodes: BTreeMap<NodeId, PlannedNode>,
+        details: PlanDetails,
     },
 }
 
@@ -266,17 +274,23 @@ impl Meta {
             .map(|(group, ..)| group)
     }
 
-    /// Whether two groups have settled on the same nodes.
+    /// Whether two groups have settled on the same nodes, apart from their read replicas.
     #[must_use]
     pub fn are_colocated(&self, [one, other]: [GroupId; 2]) -> bool {
-        self.group(one)
-            .zip(self.group(other))
-            .is_some_and(|(one, other)| {
-                one.is_settled()
-                    && other.is_settled()
-                    && one.voters == other.voters
-                    && one.replicas.keys().eq(other.replicas.keys())
-            })
+        let nodes = |group| {
+            let replicas = self
+                .group(group)
+                .into_iter()
+                .flat_map(|record| record.replicas.keys());
+            replicas.filter(move |node| !self.is_read_replica(group, **node))
+        };
+        nodes(one).eq(nodes(other))
+            && self
+                .group(one)
+                .zip(self.group(other))
+                .is_some_and(|(one, other)| {
+                    one.is_settled() && other.is_settled() && one.voters == other.voters
+                })
     }
 
     /// Whether a transfer of a group can start.

@@ -37,6 +37,7 @@ impl<L: OrderedStore> Node<L> {
                     self.handle_fetch(now, node, fetch, bytes as usize, Some(chunks));
                 }
                 (Message::MoveRate(rate), Peer::Node(node)) => self.handle_move_rate(node, rate),
+                (Message::Load(report), Peer::Node(node)) => self.handle_load_report(node, report),
                 (Message::Usage(report), Peer::Node(node)) => self.handle_usage_report(node, report),
                 (Message::Slots(mut reports), Peer::Node(node)) => {
                     reports.retain(|report| report.replica.node() == node);

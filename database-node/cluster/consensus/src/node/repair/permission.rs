@@ -167,6 +167,10 @@ impl<L: OrderedStore> Node<L> {
             return;
         }
         for (id, copy) in copies {
+            // It can be dropped at any time.
+            if self.meta().is_some_and(|meta| meta.is_read_replica(id, from)) {
+                continue;
+            }
             self.repairs
                 .permissions
                 .copies

@@ -2,6 +2,7 @@
 
 mod batching;
 mod bootstrap;
+mod capacity;
 mod databases;
 mod filters;
 mod forced_failover;
@@ -10,6 +11,7 @@ mod lease_state;
 mod outcomes;
 mod promises;
 mod quiescence;
+mod read_replicas;
 mod rebalancing;
 mod repack;
 mod repair;

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use jiff::Timestamp;
-use pliantdb_cluster::meta::{Move, Permit, Plan, PlanEnd, RunningMove, width};
+use pliantdb_cluster::capacity::{Forecast, Limit};
+use pliantdb_cluster::meta::{Move, Permit, Plan, PlanEnd, RunningMove, StepKind, width};
 use pliantdb_cluster::node::RebalanceProgress;
 use pliantdb_cluster::{META, Meta, NodeId};
 use pliantdb_core::admin::display;
@@ -69,7 +70,7 @@ impl Source<'_> {
     fn usage(self, node: NodeId, name: &str) -> admin::NodeUsage {
         // In one-leader mode, followers hold data without voting.
         let held = self.meta.groups().iter().filter(|(group, record)| {
-            let holds = record.voters.contains(&node)
+            let holds = self.meta.serving_nodes(**group).any(|other| other == node)
                 || (!self.meta.is_planner_active() && self.meta.is_assigned(record, node));
             **group != META && holds
         });
@@ -162,6 +163,10 @@ impl Source<'_> {
         admin::Move {
             database: database.clone(),
             slots,
+            split_at: step
+                .filter(|_| change.kind == StepKind::Split)
+                .and_then(|(plan, index)| self.meta.step_cut(plan.id, index))
+                .map(Into::into),
             // A repack has no nodes, which distinguishes it from a move.
             kind: change.kind.move_kind().unwrap_or(MoveKind::MoveReplica),
             from: change.from.map(name),
@@ -253,6 +258,11 @@ impl Source<'_> {
             expected_seconds: seconds(&|change| (change.state != MoveState::Skipped).then_some(change.bytes)),
             remaining_seconds: (remaining as f64 * self.progress.slowdown.unwrap_or(1.0)).ceil() as u64,
             nodes: nodes.collect(),
+            capacity: self
+                .meta
+                .plan_details(plan.id)
+                .and_then(|details| details.forecast)
+                .map(capacity),
             moves,
         }
     }
@@ -290,6 +300,16 @@ impl Source<'_> {
     }
 }
 
+fn capacity(forecast: Forecast) -> admin::Capacity {
+    admin::Capacity {
+        expected_gain: f64::from(forecast.gain_percent) / 100.0,
+        limited_by: match forecast.limited_by {
+            Limit::Reads => admin::Limit::Reads,
+            Limit::Writes => admin::Limit::Writes,
+        },
+    }
+}
+
 fn has_ended(change: &admin::Move) -> bool {
     matches!(
         change.state,
@@ -300,12 +320,16 @@ fn has_ended(change: &admin::Move) -> bool {
 fn reason(moves: &[admin::Move]) -> String {
     let goals = [
         (MoveReason::ShardSize, "limit the size of shards"),
-        (MoveReason::ShardLoad, "spread writes"),
+        (MoveReason::ShardLoad, "spread the load"),
         (MoveReason::ShardCount, "reach the minimum number of shards"),
         (MoveReason::SmallShards, "reduce the number of shards"),
         (MoveReason::Placement, "meet placement rules"),
         (MoveReason::ByteBalance, "even out data"),
         (MoveReason::LeaderBalance, "even out leaders"),
+        (
+            MoveReason::ReadReplicas,
+            "match the load or the configured number",
+        ),
     ];
     let parts = goals.into_iter().filter_map(|(reason, goal)| {
         let nouns = moves
@@ -314,16 +338,32 @@ fn reason(moves: &[admin::Move]) -> String {
             .map(|change| match change.kind {
                 MoveKind::Split => "split",
                 MoveKind::Merge => "merge",
+                MoveKind::AddReadReplica => "new read replica",
+                MoveKind::RemoveReadReplica => "removed read replica",
                 _ => "move",
             });
-        let counts = ["split", "move", "merge"]
-            .into_iter()
-            .filter_map(|noun| count(nouns.clone().filter(|other| *other == noun).count(), noun));
+        let counts = [
+            "split",
+            "move",
+            "merge",
+            "new read replica",
+            "removed read replica",
+        ]
+        .into_iter()
+        .filter_map(|noun| count(nouns.clone().filter(|other| *other == noun).count(), noun));
         let counts: Vec<String> = counts.collect();
         (!counts.is_empty()).then(|| format!("{} to {goal}", counts.join(" and ")))
     });
-    let repacks = count(moves.iter().filter(|change| change.is_repack()).count(), "repack");
-    let repacks = repacks.map(|repacks| format!("{repacks} to store each shard as one segment"));
+    let repacks = [
+        (false, "store each shard as one segment"),
+        (true, "prepare later splits"),
+    ];
+    let repacks = repacks.into_iter().filter_map(|(is_preparation, goal)| {
+        let matching = moves.iter().filter(|change| {
+            change.is_repack() && (change.reason == MoveReason::FutureSplit) == is_preparation
+        });
+        Some(format!("{} to {goal}", count(matching.count(), "repack")?))
+    });
     parts.chain(repacks).collect::<Vec<_>>().join(", ")
 }
 

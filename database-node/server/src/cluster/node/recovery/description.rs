@@ -25,6 +25,8 @@ pub(super) struct Settings {
     pub(super) spread_by: Option<String>,
     pub(super) minimum_shards: Option<u16>,
     pub(super) max_shards: Option<u16>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) read_replicas: Option<u16>,
 }
 
 fn policy(meta: &Meta, name: &DatabaseName) -> Result<Policy, Error> {
@@ -35,6 +37,7 @@ fn policy(meta: &Meta, name: &DatabaseName) -> Result<Policy, Error> {
         spread_by: rule.spread_by,
         minimum_shards: Some(meta.minimum_shards(name)),
         max_shards: meta.maximum_shards(name),
+        read_replicas: meta.read_replica_count(name).into(),
     };
     Ok(Policy {
         filter: rule.filter,

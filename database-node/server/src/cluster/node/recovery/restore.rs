@@ -5,7 +5,9 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use futures::future::{join_all, try_join_all};
-use pliantdb_cluster::meta::{MAX_SHARDS, MetaCommand, NewRestore, RestoreCommand, Rule, ShardMap};
+use pliantdb_cluster::meta::{
+    MAX_SHARDS, MetaCommand, NewRestore, RebalanceCommand, RestoreCommand, Rule, ShardMap,
+};
 use pliantdb_cluster::routing::Failure;
 use pliantdb_cluster::{EntryId, Meta};
 use pliantdb_core::admin::display;
@@ -59,6 +61,16 @@ fn check_layout(layout: &SegmentLayout, slots: SlotCount) -> Result<(), CallErro
     })
 }
 
+fn settings(request: &BeginRestore) -> Handled<Settings> {
+    let settings =
+        serde_json::from_value::<Option<Settings>>(request.policy.settings.clone()).map_err(|error| {
+            CallError::Refused(format!(
+                "policy.settings is invalid: {error}; pass the policy that the backup recorded"
+            ))
+        })?;
+    Ok(settings.unwrap_or_default())
+}
+
 impl ClusterNode {
     pub(super) async fn begin_restore(&self, request: BeginRestore) -> Handled<RestoreState> {
         let (name, layout) = (&request.name, &request.layout);
@@ -76,6 +88,13 @@ impl ClusterNode {
             .any_map(name)
             .filter(|_| has_begun(&catalog.meta))
             .ok_or_else(cancelled)?;
+        let (database, count) = (name.clone(), settings(&request)?.read_replicas);
+        if count.is_some() && catalog.meta.is_restoring(name) && catalog.meta.supports_capacity() {
+            let command = RebalanceCommand::SetReadReplicas { database, count };
+            self.member()
+                .change_with_index(MetaCommand::Rebalance(command))
+                .await?;
+        }
         if layout.is_packed && catalog.meta.is_restoring(name) {
             let create = |slots: Range<Subslot>| {
                 let starts = layout
@@ -102,13 +121,7 @@ impl ClusterNode {
     async fn create_hidden(&self, meta: &Arc<Meta>, request: &BeginRestore) -> Handled<()> {
         let name = &request.name;
         meta.check_restore_name(name)?;
-        let settings =
-            serde_json::from_value::<Option<Settings>>(request.policy.settings.clone()).map_err(|error| {
-                CallError::Refused(format!(
-                    "policy.settings is invalid: {error}; pass the policy that the backup recorded"
-                ))
-            })?;
-        let settings = settings.unwrap_or_default();
+        let settings = settings(request)?;
         let rule = Rule {
             replication_factor: settings.replication_factor,
             filter: request.policy.filter.clone(),

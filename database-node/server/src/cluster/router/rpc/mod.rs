@@ -61,7 +61,7 @@ rpcs! {
     /// Executes work that the sender has already authorized.
     0, Bulk: Forward { group: GroupId, work: Work, options: RequestOptions } -> [0, 0] Served;
     /// Gets a position that covers every acknowledged write, from the group's leader.
-    1, Control: ReadIndex { group: GroupId } -> [1] LogPosition;
+    1, ReadIndex: ReadIndex { group: GroupId } -> [1] LogPosition;
     /// Delivers a message to the node's subscribers, and counts them.
     2, Bulk: Publish { group: GroupId, message: Message } -> [2] u64;
     /// Gets the last index of the node's meta log, whether applied or not.
@@ -84,10 +84,10 @@ rpcs! {
     /// Notifies the node's subscribers that they missed messages, and counts them.
     12, Control: MessagesLost { group: GroupId, messages: u64 } -> [2] u64;
     /// Like [`ReadIndex`], confirmed by a majority.
-    13, Control: QuorumReadIndex { group: GroupId } -> [1] LogPosition;
+    13, ReadIndex: QuorumReadIndex { group: GroupId } -> [1] LogPosition;
     // Ids 14 to 16 and tags 10 and 11 are retired, and must not be reused.
-    /// Executes several encoded [`Forward`] requests, and returns their encoded responses.
-    17, Bulk: ForwardBatch { requests: Vec<ByteBuf> } -> [12] Vec<ByteBuf>;
+    /// Executes several encoded [`Forward`] reads, and returns their encoded responses.
+    17, ShardRead: ForwardBatch { requests: Vec<ByteBuf> } -> [12] Vec<ByteBuf>;
     /// Seals a shard's part of a snapshot at `at`, holds it for at least `lifetime`, and reads from it.
     18, ShardRead: ReadShardSnapshot { number: u64, at: Timestamp, read: Option<ShardRead>, lifetime: Duration } -> [13] Option<ShardResponse>;
     19, Control: ReleaseShardSnapshot { number: u64 } -> [2] bool;

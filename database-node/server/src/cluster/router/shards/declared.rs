@@ -19,7 +19,7 @@ use crate::cluster::router::Router;
 use crate::execution::shard_work::UniqueViews;
 use crate::execution::work::{DeclaredWork, RequestOptions, Work};
 
-pub(super) struct Declared {
+pub(crate) struct Declared {
     pub(super) schema: Arc<Schema>,
     /// `None` if the schema was taken from a local replica, and serves only for routing.
     pub(super) unique_views: Option<UniqueViews>,
@@ -31,6 +31,12 @@ pub(in crate::cluster::router) struct DeclaredCache {
     current: RwLock<Option<Arc<Declared>>>,
     /// Keeps concurrent requests from compiling the same schema.
     compiling: tokio::sync::Mutex<()>,
+}
+
+impl DeclaredCache {
+    pub(in crate::cluster::router) fn schema(&self) -> Option<Arc<Schema>> {
+        Some(Arc::clone(&self.current.read().as_ref()?.schema))
+    }
 }
 
 /// Places documents by this node's copy of the schema. If that is outdated, a shard refuses the request.
@@ -141,7 +147,7 @@ impl Router {
         current.filter(|declared| declared.unique_views.is_some())
     }
 
-    pub(super) async fn fetch_declared(
+    pub(crate) async fn fetch_declared(
         self: &Arc<Self>,
         first: GroupId,
         consistency: Consistency,

@@ -9,7 +9,6 @@ use pliantdb_cluster::NodeId;
 use pliantdb_cluster::coordinator::Observer;
 use pliantdb_cluster::meta::ShardMap;
 use pliantdb_cluster::routing::Failure;
-use pliantdb_cluster_transport::Pool;
 use pliantdb_core::sync::Mutex;
 use pliantdb_core::{Consistency, GroupId, Subslot, Timestamp};
 use pliantdb_storage::internal::shard::{ShardRead, ShardResponse, Validity};
@@ -71,14 +70,10 @@ impl Shards {
         let (router, catalog) = (&self.router, self.router.catalog()?);
         let nodes = |(group, _): &(GroupId, ShardRead)| {
             let is_remote = reads.len() > 1 && !router.groups.get(*group).has_replica();
-            let voters = catalog
-                .meta
-                .group(*group)
-                .filter(|_| is_remote)
+            let serving = is_remote.then(|| catalog.meta.serving_nodes(*group));
+            serving
                 .into_iter()
-                .flat_map(|record| &record.voters);
-            voters
-                .copied()
+                .flatten()
                 .filter(|node| router.peers.is_connected(*node))
                 .collect()
         };
@@ -122,8 +117,10 @@ impl Shards {
                 );
                 requests.push(rpc::encode(&rpc::Forward { group, work, options })?.into());
             }
-            let batch = Box::pin(self.router.peers.send_batch(node, Pool::ShardRead, requests));
-            responses = batch.await.unwrap_or_default();
+            let batch = rpc::ForwardBatch { requests };
+            responses = Box::pin(self.router.peers.call(node, &batch))
+                .await
+                .unwrap_or_default();
         }
         let (mut responses, mut outputs) = (responses.into_iter(), Vec::new());
         for position in positions {

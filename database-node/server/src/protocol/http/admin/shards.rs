@@ -87,7 +87,20 @@ async fn put_limits(
             result?;
         }
         (Some(minimum), None) => set_minimum(&app, &caller, &name, minimum).await?,
-        (None, None) => return Err(Problem::invalid("minimum", "", "give minimum, maxShards or both")),
+        (None, None) if body.read_replicas.is_some() => {}
+        (None, None) => {
+            return Err(Problem::invalid(
+                "minimum",
+                "",
+                "give minimum, maxShards or readReplicas",
+            ));
+        }
+    }
+    if let Some(count) = body.read_replicas {
+        let result = cluster(&app)?.set_read_replicas(&name, count).await;
+        let failure = result.as_ref().err().map(Error::invalid);
+        caller.record("set read replicas", Some(name.as_str()), None, failure.as_ref());
+        result?;
     }
     Ok(Json(body))
 }

@@ -254,7 +254,7 @@ fn windows_needed(
 }
 
 /// What a window must allow for the whole plan to run in it. Repacks belong to splits and merges. A plan of repacks
-/// alone counts as a merge, because one follows every merge.
+/// alone counts as a merge, because one follows every merge, unless it prepares splits.
 fn operation_kind(plan: &Plan) -> OperationKind {
     let has_only = |kind| {
         plan.moves
@@ -263,8 +263,23 @@ fn operation_kind(plan: &Plan) -> OperationKind {
     };
     match (has_only(MoveKind::Split), has_only(MoveKind::Merge)) {
         (true, false) => OperationKind::Split,
+        (true, true)
+            if plan
+                .moves
+                .iter()
+                .all(|step| step.reason == MoveReason::FutureSplit) =>
+        {
+            OperationKind::Split
+        }
         (_, true) => OperationKind::Merge,
-        (false, false) => OperationKind::Rebalance,
+        _ if plan
+            .moves
+            .iter()
+            .all(|step| step.kind == MoveKind::TransferLeader) =>
+        {
+            OperationKind::LeaderTransfer
+        }
+        _ => OperationKind::Rebalance,
     }
 }
 
@@ -346,6 +361,10 @@ mod tests {
         assert_eq!(kinds.map(|kind| runs_in(kind, &plan)), [true, false, true]);
         (plan.moves[1].from, plan.moves[1].to) = (Some("shop-0".into()), Some("shop-3".into()));
         assert_eq!(kinds.map(|kind| runs_in(kind, &plan)), [true, false, false]);
+        plan.moves[1].kind = MoveKind::TransferLeader;
+        assert!(!runs_in("LeaderTransfer", &plan));
+        plan.moves.remove(0);
+        assert!(runs_in("LeaderTransfer", &plan) && runs_in("Rebalance", &plan) && !runs_in("Split", &plan));
     }
 
     fn scheduled(maintenance: Value, plan: &Plan, now: &str) -> Scheduling {

@@ -210,9 +210,17 @@ fn note(event: RebalanceEvent, spec: &PliantRebalanceSpec, status: &PliantRebala
             Some(1) => " in 1 window".into(),
             Some(count) => format!(" in {count} windows"),
         };
+        let capacity = status.capacity.as_ref().map(|capacity| {
+            format!(
+                "; {}",
+                display::capacity(&capacity.expected_gain, &capacity.limited_by)
+            )
+        });
         return format!(
-            "{operation}: {} moves, {bytes}, about {duration}{windows}: {}",
-            status.moves_total, status.reason
+            "{operation}: {} moves, {bytes}, about {duration}{windows}: {}{}",
+            status.moves_total,
+            status.reason,
+            capacity.unwrap_or_default()
         );
     }
     let message = status.message.as_ref().map(|message| format!("; {message}"));

@@ -4,8 +4,8 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt;
 use pliant_crds::{
-    BlockedDatabase, NodeBytes, OperationKind, PendingOperation, PliantCluster, PliantRebalanceSpec,
-    PliantRebalanceStatus, RebalancePhase, RebalanceSummary,
+    BlockedDatabase, NodeBytes, OperationKind, PendingOperation, PlanCapacity, PliantCluster,
+    PliantRebalanceSpec, PliantRebalanceStatus, RebalancePhase, RebalanceSummary,
 };
 use pliantdb_core::admin::display;
 use pliantdb_core::admin::rebalance::{
@@ -132,6 +132,10 @@ pub(super) fn record(
     PliantRebalanceStatus {
         phase: phase(plan),
         reason: plan.reason.clone(),
+        capacity: plan.capacity.map(|capacity| PlanCapacity {
+            expected_gain: capacity.rounded_gain(),
+            limited_by: format!("{:?}", capacity.limited_by),
+        }),
         warnings: Vec::new(),
         message: explanation.or_else(|| plan.message.clone()),
         started: started.map(Time),

@@ -3,7 +3,8 @@
 //! Plans and moves live in the meta group. The state here is only observation, which a new leader rebuilds.
 //!
 //! - `view`: what the leader knows at one point in time
-//! - `planning`, `resharding`: the planner's input and output
+//! - `model`, `planning`, `resharding`: the planner's input and output
+//! - `peaks`: the load that it plans for
 //! - `executor`: when a move starts, is promoted and ends
 //! - `repacks`: the same for repacks
 //! - `cooldown`: pauses between splits and merges
@@ -13,7 +14,9 @@
 mod cooldown;
 mod executor;
 mod full_disks;
+mod model;
 mod pace;
+mod peaks;
 mod planning;
 mod progress;
 mod repacks;
@@ -25,9 +28,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use pliantdb_core::GroupId;
-use pliantdb_core::admin::rebalance::Blocked;
+use pliantdb_core::admin::rebalance::{Blocked, MoveReason};
 use pliantdb_storage::internal::store::OrderedStore;
 
+use planning::Proposal;
 pub use progress::RebalanceProgress;
 pub(super) use repacks::DonorState;
 pub use shard_usage::ShardUsage;
@@ -35,7 +39,10 @@ use view::View;
 
 use super::{Supervisor, UNREACHABLE_AFTER};
 use crate::ids::NodeId;
-use crate::meta::{Meta, MetaCommand, Move, MoveRates, ReshardCommand, Transfer, TransferPhase, width};
+use crate::meta::{
+    Meta, MetaCommand, Move, MoveRates, Plan, RebalanceCommand, ReshardCommand, Transfer, TransferPhase,
+    width,
+};
 use crate::node::Node;
 use crate::timing::{Instant, Now};
 use crate::wire::{SegmentReport, UsageReport};
@@ -44,8 +51,11 @@ use crate::wire::{SegmentReport, UsageReport};
 const PLANNING_INTERVAL: Duration = Duration::from_secs(2);
 /// How long the set of reachable nodes must be unchanged before a plan is made. Nodes often join in quick succession.
 const STABLE_FOR: Duration = Duration::from_secs(5);
-/// The time constant of the write load's moving average. It is long, so that a burst moves no leaders.
-const LOAD_AVERAGE: Duration = Duration::from_secs(300);
+/// The time constant of the write rate's moving average.
+const RATE_AVERAGE: Duration = Duration::from_secs(300);
+
+/// How long a disk may still show a staged copy, or dropped read replicas, as used.
+const SPACE_DELAY: Duration = Duration::from_secs(60);
 
 /// How long after a split or merge a reported size may still be that of the old slots.
 const STALE_SIZE: Duration = Duration::from_secs(2);
@@ -59,7 +69,8 @@ pub(super) struct Rebalancer {
     pace: Option<pace::Pace>,
     cooldowns: cooldown::Cooldowns,
     /// Each group's last log index, and its average writes per second.
-    load: BTreeMap<GroupId, (u64, f64)>,
+    write_rates: BTreeMap<GroupId, (u64, f64)>,
+    peaks: peaks::PeakObserver,
     /// When each group was last seen with newly transferred slots.
     resized: BTreeMap<GroupId, Instant>,
     /// The groups whose size is only their part of a size from before a split or merge.
@@ -79,6 +90,12 @@ pub(super) struct Rebalancer {
     /// The required moves that have not started.
     required: Vec<Move>,
     blocked_required: Vec<Blocked>,
+    /// Whether one of those lacks space.
+    awaits_space: bool,
+    /// The nodes that had space reserved within [`SPACE_DELAY`], and when.
+    staging: BTreeMap<NodeId, Instant>,
+    /// When read replicas were last dropped.
+    last_drop: Option<Instant>,
     blocked_placement: Vec<Blocked>,
     /// Whether the planner's last run found nothing to balance.
     is_balanced: bool,
@@ -131,7 +148,7 @@ impl Rebalancer {
         }
     }
 
-    /// Divides the size and the load of groups whose slots have changed.
+    /// Divides the size and the write rate of groups whose slots have changed.
     fn observe_transfers(&mut self, meta: &Meta, now: Instant) {
         for transfer in meta
             .resharding()
@@ -139,14 +156,14 @@ impl Rebalancer {
             .values()
             .filter(|transfer| transfer.phase == TransferPhase::Settling)
         {
-            let load = |group| self.load.get(&group).map_or(0.0, |(_, load)| *load);
+            let load = |group| self.write_rates.get(&group).map_or(0.0, |(_, load)| *load);
             let total_load = load(transfer.donor) + load(transfer.recipient);
             let sizes = transfer
                 .groups()
                 .map(|group| (group, self.divided_size(meta, transfer, group)));
             self.sizes.extend(sizes);
             for group in transfer.groups() {
-                self.load
+                self.write_rates
                     .entry(group)
                     .and_modify(|(_, load)| *load = total_load * slot_share(meta, transfer, group));
                 self.estimated.insert(group);
@@ -167,10 +184,10 @@ impl Rebalancer {
         (bytes as f64 * slot_share(meta, transfer, group)).round() as u64
     }
 
-    fn sample_load(supervisor: &mut Supervisor, meta: &Meta, elapsed: Duration) {
-        let weight = (elapsed.as_secs_f64() / LOAD_AVERAGE.as_secs_f64()).min(1.0);
+    fn sample_write_rates(supervisor: &mut Supervisor, meta: &Meta, elapsed: Duration) {
+        let weight = (elapsed.as_secs_f64() / RATE_AVERAGE.as_secs_f64()).min(1.0);
         let load = meta.groups().iter().filter_map(|(group, record)| {
-            let before = supervisor.rebalancer.load.get(group).copied();
+            let before = supervisor.rebalancer.write_rates.get(group).copied();
             let reported = supervisor.leader(*group, record).map(|leader| leader.last.index);
             let index = reported.or(before.map(|(index, _)| index))?;
             let (previous, average) = before.unwrap_or((index, 0.0));
@@ -179,11 +196,11 @@ impl Rebalancer {
                 *group,
                 (
                     index,
-                    average * (1.0 - weight) + writes / LOAD_AVERAGE.as_secs_f64(),
+                    average * (1.0 - weight) + writes / RATE_AVERAGE.as_secs_f64(),
                 ),
             ))
         });
-        supervisor.rebalancer.load = load.collect();
+        supervisor.rebalancer.write_rates = load.collect();
         supervisor
             .rebalancer
             .sizes
@@ -194,17 +211,63 @@ impl Rebalancer {
             .retain(|node, _| meta.nodes().contains_key(node));
     }
 
-    /// Runs the planner, and returns a new plan if one is due.
+    /// Samples the load if that is due, and returns the command that records new peaks.
+    fn observe_peaks(supervisor: &mut Supervisor, meta: &Meta, now: Now) -> Option<MetaCommand> {
+        if !supervisor.rebalancer.peaks.is_due(now.monotonic) {
+            return None;
+        }
+        let sample = View {
+            meta,
+            supervisor,
+            now,
+        }
+        .sample_demand();
+        let observer = &mut supervisor.rebalancer.peaks;
+        observer.retain_nodes(|node| meta.nodes().contains_key(&node));
+        observer.add_sample(now.monotonic, sample);
+        let (peaks, now_ms) = (
+            View {
+                meta,
+                supervisor,
+                now,
+            }
+            .new_peaks(),
+            now.wall_ms,
+        );
+        (!peaks.is_empty()).then_some(MetaCommand::Rebalance(RebalanceCommand::RecordPeaks {
+            now_ms,
+            peaks,
+        }))
+    }
+
+    /// Runs the planner, and returns a new plan or a removal of read replicas, if one is due.
     fn plan(supervisor: &mut Supervisor, meta: &Meta, now: Now) -> Option<MetaCommand> {
-        let (required, blocked) = View {
+        let view = View {
+            meta,
+            supervisor,
+            now,
+        };
+        let staging = meta.nodes().keys().filter(|node| view.reserved_bytes(**node) > 0);
+        let staging = Vec::from_iter(staging.map(|node| (*node, now.monotonic)));
+        let this = &mut supervisor.rebalancer;
+        this.staging.extend(staging);
+        this.staging
+            .retain(|_, at| now.monotonic.since(*at) < SPACE_DELAY);
+        let required = View {
             meta,
             supervisor,
             now,
         }
         .required_moves();
         let this = &mut supervisor.rebalancer;
-        (this.required, this.blocked_required, this.is_balanced) = (required, blocked, false);
-        this.was_obstructed = false;
+        (this.required, this.blocked_required) = (required.moves, required.blocked);
+        (this.awaits_space, this.is_balanced, this.was_obstructed) = (required.awaits_space, false, false);
+        if let Some(node) = required.node_to_clear {
+            this.last_drop = Some(now.monotonic);
+            return Some(MetaCommand::Rebalance(RebalanceCommand::DropReadReplicas {
+                node,
+            }));
+        }
         let view = View {
             meta,
             supervisor,
@@ -214,18 +277,43 @@ impl Rebalancer {
             supervisor.rebalancer.was_obstructed = true;
             return None;
         }
-        if view.has_valid_plan() {
+        // A preparation that waits for a window must not hide a plan that balances.
+        let is_valid = view.has_valid_plan();
+        if is_valid && !meta.rebalancing().plan.as_ref().is_some_and(Plan::is_preparation) {
             return None;
         }
-        let (moves, blocked, nodes) = view.balancing_moves();
+        let Proposal {
+            moves,
+            blocked,
+            nodes,
+            details,
+        } = view.balancing_moves();
         let this = &mut supervisor.rebalancer;
         (this.blocked_placement, this.is_balanced) = (blocked, moves.is_empty());
+        if is_valid
+            && moves
+                .iter()
+                .all(|(step, _)| step.reason == MoveReason::FutureSplit)
+        {
+            return None;
+        }
+        let (as_of, now_ms) = (meta.epoch(), now.wall_ms);
         (!moves.is_empty() || meta.rebalancing().plan.is_some()).then(|| {
-            MetaCommand::Reshard(ReshardCommand::Propose {
-                as_of: meta.epoch(),
-                now_ms: now.wall_ms,
-                moves,
-                nodes,
+            MetaCommand::Reshard(if meta.supports_capacity() {
+                ReshardCommand::ProposeWithDetails {
+                    as_of,
+                    now_ms,
+                    moves,
+                    nodes,
+                    details,
+                }
+            } else {
+                ReshardCommand::Propose {
+                    as_of,
+                    now_ms,
+                    moves,
+                    nodes,
+                }
             })
         })
     }
@@ -237,6 +325,9 @@ impl Rebalancer {
             || now.monotonic.since(supervisor.since) >= UNREACHABLE_AFTER;
         if !is_informed || applied < supervisor.rebalancer.proposed {
             return Vec::new();
+        }
+        if let Some(command) = Self::observe_peaks(supervisor, meta, now) {
+            return vec![command];
         }
         // Until the nodes have reported their progress, a new leader would credit it to the time since its election.
         if now.monotonic.since(supervisor.since) >= UNREACHABLE_AFTER {
@@ -262,7 +353,7 @@ impl Rebalancer {
         let is_unblocked = supervisor.rebalancer.was_obstructed && view.planning_obstacle().is_none();
         if index != applied || elapsed >= PLANNING_INTERVAL || is_unblocked {
             supervisor.rebalancer.planned = Some((now.monotonic, applied));
-            Self::sample_load(supervisor, meta, elapsed);
+            Self::sample_write_rates(supervisor, meta, elapsed);
             if let Some(proposal) = Self::plan(supervisor, meta, now) {
                 return vec![proposal];
             }

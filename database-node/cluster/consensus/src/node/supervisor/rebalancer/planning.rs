@@ -1,18 +1,19 @@
-//! Translates between the meta group's state and the planner, and decides when a plan is due.
+//! Runs the planner, and decides when a plan is due.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use pliantdb_core::GroupId;
 use pliantdb_core::admin::display;
-use pliantdb_core::admin::rebalance::{Blocked, MoveReason, MoveState};
+use pliantdb_core::admin::rebalance::{Blocked, MoveState};
 use pliantdb_planner as planner;
 
-use super::STABLE_FOR;
+use super::model::Model;
 use super::resharding::{Resharded, Steps};
 use super::view::View;
+use super::{SPACE_DELAY, STABLE_FOR};
 use crate::ids::NodeId;
-use crate::meta::{GroupRecord, Move, NodeState, PlanEnd, PlannedNode, Policy, StepKind};
+use crate::meta::{GroupRecord, Move, PlanDetails, PlanEnd, PlannedNode, StepKind};
 
 /// The most moves in one plan, which every node keeps in memory. The next plan continues the work.
 const MAX_PLAN_MOVES: usize = 1_000;
@@ -23,135 +24,24 @@ const RECLAMATION_DELAY: Duration = Duration::from_secs(5);
 /// The most databases that a refused drain names.
 const MAX_NAMED: usize = 10;
 
-/// The planner's input, with the ids behind its indexes.
-pub(super) struct Model {
-    pub(super) cluster: planner::Cluster,
-    pub(super) nodes: Vec<NodeId>,
-    pub(super) groups: Vec<GroupId>,
+/// A balancing plan that has not been proposed yet.
+pub(super) struct Proposal {
+    pub(super) moves: Steps,
+    pub(super) blocked: Vec<Blocked>,
+    pub(super) nodes: BTreeMap<NodeId, PlannedNode>,
+    pub(super) details: PlanDetails,
 }
 
-impl Model {
-    fn to_move(&self, planned: &planner::Move) -> Option<Move> {
-        let (kind, from, to) = match planned.action {
-            planner::Action::MoveReplica { from, to } => (StepKind::MoveReplica, Some(from), Some(to)),
-            planner::Action::AddReplica { to } => (StepKind::AddReplica, None, Some(to)),
-            planner::Action::RemoveReplica { from } => (StepKind::RemoveReplica, Some(from), None),
-            planner::Action::TransferLeader { from, to } => (StepKind::TransferLeader, Some(from), Some(to)),
-        };
-        let node = |index: Option<usize>| self.nodes.get(index?).copied();
-        let copies = matches!(kind, StepKind::MoveReplica | StepKind::AddReplica);
-        Some(Move {
-            group: *self.groups.get(planned.shard)?,
-            kind,
-            from: node(from),
-            to: node(to),
-            reason: match planned.reason {
-                planner::Reason::Repair => MoveReason::Repair,
-                planner::Reason::Drain => MoveReason::Drain,
-                planner::Reason::ReplicationFactor => MoveReason::ReplicationFactor,
-                planner::Reason::Placement => MoveReason::Placement,
-                planner::Reason::ByteBalance => MoveReason::ByteBalance,
-                planner::Reason::LeaderBalance => MoveReason::LeaderBalance,
-            },
-            bytes: if copies {
-                self.cluster.shards.get(planned.shard)?.bytes
-            } else {
-                0
-            },
-        })
-    }
+/// What needs no permit.
+pub(super) struct Required {
+    pub(super) moves: Vec<Move>,
+    pub(super) blocked: Vec<Blocked>,
+    pub(super) awaits_space: bool,
+    /// A node that must drop its read replicas.
+    pub(super) node_to_clear: Option<NodeId>,
 }
 
 impl View<'_> {
-    fn node_state(self, node: NodeId, state: NodeState) -> planner::NodeState {
-        match state {
-            _ if self.has_failed(node) => planner::NodeState::Failed,
-            NodeState::Draining => planner::NodeState::Draining,
-            NodeState::Active if self.is_reachable(node) => planner::NodeState::Active,
-            NodeState::Active => planner::NodeState::Unreachable,
-        }
-    }
-
-    fn rule(self, policy: &Policy) -> planner::Rule {
-        let mut numbers: BTreeMap<Option<&str>, u32> = BTreeMap::new();
-        let nodes = self.meta.nodes().keys().map(|node| planner::Candidate {
-            is_eligible: policy.allows(*node),
-            is_preferred: policy.preferred.contains(node),
-            domains: self.meta.domains(policy, *node).map(|domain| {
-                let next = numbers.len() as u32;
-                *numbers.entry(domain).or_insert(next)
-            }),
-        });
-        planner::Rule {
-            replicas: self.meta.replicas_under(policy).into(),
-            nodes: nodes.collect(),
-        }
-    }
-
-    fn model(self, can_move: impl Fn(GroupId, &GroupRecord) -> bool) -> Model {
-        let nodes: Vec<NodeId> = self.meta.nodes().keys().copied().collect();
-        let states = self.meta.nodes().iter().map(|(id, node)| planner::Node {
-            state: self.node_state(*id, node.state),
-            free_bytes: self.free_bytes(*id),
-        });
-        let default = Policy::default();
-        let mut cluster = planner::Cluster {
-            nodes: states.collect(),
-            rules: vec![self.rule(&default)],
-            shards: Vec::new(),
-        };
-        let mut groups = Vec::new();
-        for (group, record) in self.shards() {
-            let running = self.meta.rebalancing().moves.get(&group);
-            let copying = running
-                .filter(|running| running.is_copying())
-                .map(|running| running.change);
-            let staying = record
-                .voters
-                .iter()
-                .filter(|node| copying.is_none_or(|change| change.from != Some(**node)));
-            let voters = staying.copied().chain(copying.and_then(|change| change.to));
-            let voters: Vec<usize> = voters
-                .filter_map(|node| nodes.binary_search(&node).ok())
-                .collect();
-            let leader = nodes
-                .binary_search(&record.leader)
-                .ok()
-                .filter(|leader| voters.contains(leader));
-            let Some(leader) = leader.or(voters.last().copied()) else {
-                continue;
-            };
-            let policy = self.meta.policy_of(record);
-            let rule = if *policy == default {
-                0
-            } else {
-                cluster.rules.len()
-            };
-            if rule != 0 {
-                cluster.rules.push(self.rule(policy));
-            }
-            groups.push(group);
-            cluster.shards.push(planner::Shard {
-                rule,
-                bytes: self.size(group).unwrap_or(0),
-                load: self
-                    .supervisor
-                    .rebalancer
-                    .load
-                    .get(&group)
-                    .map_or(0, |(_, load)| *load as u64),
-                voters,
-                leader,
-                is_pinned: running.is_some() || self.meta.is_transferring(group) || !can_move(group, record),
-            });
-        }
-        Model {
-            cluster,
-            nodes,
-            groups,
-        }
-    }
-
     fn describe(self, model: &Model, blocked: &planner::Blocked) -> Option<Blocked> {
         let group = *model.groups.get(blocked.shard)?;
         let need = match blocked.reason {
@@ -190,54 +80,89 @@ impl View<'_> {
 
     /// Plans repair, drains and replication-factor changes. A group need not be settled: one with an unreachable voter
     /// never is.
-    pub(super) fn required_moves(self) -> (Vec<Move>, Vec<Blocked>) {
+    pub(super) fn required_moves(self) -> Required {
         let model =
             self.model(|group, record| self.leader(group).is_some() && record.unconfirmed().is_none());
-        let (moves, blocked) = self.translate(&model, &planner::required_moves(&model.cluster));
-        // Leadership transfers come first, because writes fail until then.
-        ([self.full_disk_moves(), moves].concat(), blocked)
+        let plan = planner::required_moves(&model.cluster);
+        let (moves, blocked) = self.translate(&model, &plan);
+        let rebalancer = &self.supervisor.rebalancer;
+        // The last drop may be enough.
+        let is_freeing = rebalancer
+            .last_drop
+            .is_some_and(|at| self.now.monotonic.since(at) < SPACE_DELAY);
+        let waiting = if is_freeing { &[] } else { plan.blocked.as_slice() };
+        let is_staging = |index| {
+            model
+                .nodes
+                .get(index)
+                .is_some_and(|node| rebalancer.staging.contains_key(node))
+        };
+        let cleared = planner::read_replicas::node_to_clear(&model.cluster, waiting, is_staging);
+        Required {
+            // Leadership transfers come first, because writes fail until then.
+            moves: [self.full_disk_moves(), moves].concat(),
+            blocked,
+            awaits_space: plan
+                .blocked
+                .iter()
+                .any(|blocked| blocked.obstacle == planner::Obstacle::NoSpace),
+            node_to_clear: cleared.and_then(|index| model.nodes.get(index).copied()),
+        }
     }
 
-    pub(super) fn balancing_moves(self) -> (Steps, Vec<Blocked>, BTreeMap<NodeId, PlannedNode>) {
+    pub(super) fn balancing_moves(self) -> Proposal {
         let mut model = self.model(|_, record| {
             record.is_settled() && !self.has_failed_voter(record) && !self.meta.is_restoring_group(record)
         });
+        let before = model.cluster.clone();
         let Resharded {
             mut steps,
             repacks,
+            preparations,
             shards,
             blocked: oversized,
             is_merging,
+            mut details,
         } = self.reshard(&mut model);
-        let (balancing, mut blocked) = self.translate(&model, &planner::balancing_moves(&model.cluster));
+        let mut plan = planner::balancing_moves(&model.cluster);
+        if is_merging {
+            plan.moves.clear();
+        } else {
+            for planned in &plan.moves {
+                model.cluster.apply(planned.shard, planned.action);
+            }
+            plan.moves
+                .extend(planner::read_replicas::moves(&mut model.cluster));
+        }
+        let (balancing, mut blocked) = self.translate(&model, &plan);
         blocked.extend(oversized);
+        let balancing = balancing.into_iter();
+        steps.extend(balancing.filter_map(|change| Some((change, shards.get(&change.group)?.clone()))));
         if !is_merging {
-            steps.extend(
-                balancing
-                    .into_iter()
-                    .filter_map(|change| Some((change, shards.get(&change.group)?.clone()))),
-            );
             steps.extend(repacks);
         }
-        let nodes = self.bytes_by_node().into_iter().map(|(node, bytes_before)| {
-            let total = |end: fn(&Move) -> Option<NodeId>| -> u64 {
-                steps
-                    .iter()
-                    .map(|(change, _)| change)
-                    .filter(|change| end(change) == Some(node))
-                    .map(|change| change.bytes)
-                    .sum()
-            };
+        if steps.is_empty() {
+            steps = preparations;
+        }
+        let sizes = self
+            .bytes_by_node()
+            .into_iter()
+            .zip(model.cluster.bytes_by_node());
+        let nodes = sizes.map(|((node, bytes_before), bytes_after)| {
             let planned = PlannedNode {
                 name: self.node_name(node).to_owned(),
                 bytes_before,
-                bytes_after: (bytes_before + total(|change| change.to))
-                    .saturating_sub(total(|change| change.from)),
+                bytes_after,
             };
             (node, planned)
         });
-        let nodes = nodes.collect();
-        (steps, blocked, nodes)
+        details.forecast = planner::capacity::forecast(&before, &model.cluster);
+        Proposal {
+            moves: steps,
+            blocked,
+            nodes: nodes.collect(),
+            details,
+        }
     }
 
     fn has_failed_voter(self, record: &GroupRecord) -> bool {
@@ -246,10 +171,10 @@ impl View<'_> {
 
     fn bytes_by_node(self) -> BTreeMap<NodeId, u64> {
         let mut bytes: BTreeMap<NodeId, u64> = self.meta.nodes().keys().map(|node| (*node, 0)).collect();
-        for (group, record) in self.shards() {
-            for node in &record.voters {
+        for (group, _) in self.shards() {
+            for node in self.meta.serving_nodes(group) {
                 bytes
-                    .entry(*node)
+                    .entry(node)
                     .and_modify(|bytes| *bytes += self.size(group).unwrap_or(0));
             }
         }
@@ -271,6 +196,10 @@ impl View<'_> {
         }
         if self.now.monotonic.since(rebalancer.reachable.1) < STABLE_FOR {
             return Some("Waiting for the set of nodes to be stable".to_owned());
+        }
+        let mut reachable = rebalancer.reachable.0.iter().copied();
+        if let Some(node) = reachable.find(|node| self.meta.has_peaks() && !self.has_reported_load(*node)) {
+            return Some(format!("Measuring the load of node {}", self.node_name(node)));
         }
         if self.awaits_compaction() {
             return Some("Waiting for the space of moved replicas to be reclaimed".to_owned());
@@ -302,13 +231,19 @@ impl View<'_> {
         })
     }
 
-    /// Whether there is a plan that can still finish and whose sizes are still roughly right.
+    /// Whether there is a plan that can still finish and whose sizes and load are still roughly right.
     pub(super) fn has_valid_plan(self) -> bool {
         let Some(plan) = &self.meta.rebalancing().plan else {
             return false;
         };
         let planned_bytes: u64 = plan.nodes.values().map(|node| node.bytes_before).sum();
-        let drift = planned_bytes.abs_diff(self.bytes_by_node().values().sum());
+        let final_bytes: u64 = plan.nodes.values().map(|node| node.bytes_after).sum();
+        let bytes: u64 = self.bytes_by_node().values().sum();
+        // A running plan adds and drops read replicas.
+        let drift = match plan.started_ms {
+            Some(_) => bytes.saturating_sub(planned_bytes.max(final_bytes)),
+            None => bytes.abs_diff(planned_bytes),
+        };
         let done = plan.steps.iter().filter(|step| step.state == MoveState::Done);
         let added = done
             .map(|step| {
@@ -340,8 +275,11 @@ impl View<'_> {
                 || (self.has_planned_slots(plan.id, index, step.change.group)
                     && !self.has_space_for(&self.remeasured(step.change)))
         });
+        let planned_targets = self.meta.plan_details(plan.id).map(|details| &details.targets);
+        let has_other_load = plan.started_ms.is_none()
+            && planned_targets.is_some_and(|planned| *planned != self.changed_targets());
         // A cancelled plan stays, or its replacement would run without the user's approval.
-        plan.is_cancelled || !(has_drifted || is_stuck)
+        plan.is_cancelled || !(has_drifted || is_stuck || has_other_load)
     }
 
     /// Explains why the drain of a node cannot finish, even if all unreachable nodes return.
@@ -353,11 +291,19 @@ impl View<'_> {
             }
         }
         let index = model.nodes.binary_search(&node).ok()?;
-        let mut blocked = planner::required_moves(&model.cluster).blocked;
-        blocked.retain(|blocked| {
-            let shard = model.cluster.shards.get(blocked.shard);
-            shard.is_some_and(|shard| shard.voters.contains(&index))
-        });
+        let blocked_in = |cluster: &planner::Cluster| {
+            let mut blocked = planner::required_moves(cluster).blocked;
+            blocked.retain(|blocked| {
+                let shard = cluster.shards.get(blocked.shard);
+                shard.is_some_and(|shard| shard.voters.contains(&index))
+            });
+            blocked
+        };
+        let mut blocked = blocked_in(&model.cluster);
+        if !blocked.is_empty() {
+            planner::read_replicas::clear(&mut model.cluster);
+            blocked = blocked_in(&model.cluster);
+        }
         let named = blocked
             .iter()
             .take(MAX_NAMED)

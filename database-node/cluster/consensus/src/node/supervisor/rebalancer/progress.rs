@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::view::View;
 use crate::ids::NodeId;
-use crate::meta::{Mode, Move, MoveRates};
+use crate::meta::{Mode, Move, MoveRates, Plan};
 
 /// What only the meta leader knows about rebalancing. The rest is in [`crate::meta::Rebalancing`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -104,6 +104,10 @@ impl View<'_> {
                 "In one-leader mode, every node holds every database",
             ),
             _ if has_required => (PlannerState::Planned, "Running moves that need no permit"),
+            _ if !is_blocked && rebalancing.plan.as_ref().is_some_and(Plan::is_preparation) => (
+                PlannerState::Balanced,
+                "The cluster is balanced. A plan prepares later splits",
+            ),
             _ if rebalancing.plan.is_some() => (PlannerState::Planned, "A plan is pending or running"),
             Some(obstacle) => return (PlannerState::Waiting, obstacle),
             None if !rebalancer.is_balanced || !is_current => (PlannerState::Waiting, "Planning"),

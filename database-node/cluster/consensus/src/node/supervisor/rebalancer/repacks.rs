@@ -34,7 +34,7 @@ pub(in crate::node::supervisor) enum DonorState {
 }
 
 /// Whether a repack to these boundaries would change nothing.
-pub(super) fn fits(segments: &SegmentStatus, boundaries: &[Subslot]) -> bool {
+fn fits(segments: &SegmentStatus, boundaries: &[Subslot]) -> bool {
     !segments.has_originals && segments.boundaries == boundaries
 }
 
@@ -75,7 +75,12 @@ impl<'a> View<'a> {
         let is_packed = self
             .segments(group)
             .is_some_and(|segments| !segments.has_originals);
-        let load = self.supervisor.rebalancer.load.get(&group).filter(|_| is_packed);
+        let load = self
+            .supervisor
+            .rebalancer
+            .write_rates
+            .get(&group)
+            .filter(|_| is_packed);
         let outcomes = load.map_or(0.0, |(_, load)| load * OUTCOME_BYTES_PER_LOAD);
         let size = self.size(group).unwrap_or(0);
         let margin = (repack_space(size) - size).max(MIN_OUTCOME_SPACE);
@@ -87,17 +92,30 @@ impl<'a> View<'a> {
             |group| self.meta.transfer_of(group).is_none() || self.repacked_bytes(group).is_some();
         self.meta
             .repack_candidates()
-            .filter(|group| is_running(*group) && self.voters(*group).any(|voter| voter == node))
+            .filter(|group| is_running(*group) && self.meta.serving_nodes(*group).any(|other| other == node))
             .map(|group| self.remaining_space(group))
             .sum()
+    }
+
+    fn lacks_repack_space(self, group: GroupId, node: NodeId) -> bool {
+        self.free_bytes(node)
+            .is_some_and(|free| free < self.remaining_space(group).max(1))
+    }
+
+    /// The read replicas that lack the space for a repack.
+    pub(super) fn read_replicas_in_the_way(self, group: GroupId) -> impl Iterator<Item = NodeId> {
+        self.meta
+            .read_replicas(group)
+            .filter(move |node| self.lacks_repack_space(group, *node))
     }
 
     /// Names a replica that lacks the space for a repack. The text follows the shard's name.
     pub(super) fn repack_shortage(self, group: GroupId) -> Option<String> {
         let needed = self.remaining_space(group).max(1);
         let node = self
-            .voters(group)
-            .find(|node| self.free_bytes(*node).is_some_and(|free| free < needed))?;
+            .meta
+            .serving_nodes(group)
+            .find(|node| self.lacks_repack_space(group, *node))?;
         Some(format!(
             "needs {} of free space on node {} for a repack; enlarge its volume",
             display::bytes(needed),

@@ -41,7 +41,7 @@ impl<L: OrderedStore> Node<L> {
         };
         let is_measured = meta.is_planner_active();
         let usage = |group| {
-            let load = supervisor.rebalancer.load.get(&group);
+            let load = supervisor.rebalancer.write_rates.get(&group);
             // A manual split returns before the tick at which the rebalancer divides the sizes.
             let settling = meta
                 .transfer_of(group)

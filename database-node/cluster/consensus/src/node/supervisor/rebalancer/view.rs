@@ -105,20 +105,21 @@ impl<'a> View<'a> {
         }
     }
 
-    /// A node's free space, minus what the running moves and repacks still need there.
+    /// A node's free space, minus what is reserved.
     pub(super) fn free_bytes(self, node: NodeId) -> Option<u64> {
         let reported = self.supervisor.rebalancer.usage.get(&node)?.free_bytes?;
+        Some(reported.saturating_sub(self.reserved_bytes(node)))
+    }
+
+    /// What the running moves and repacks still need on a node.
+    pub(super) fn reserved_bytes(self, node: NodeId) -> u64 {
         let moves = self.meta.rebalancing().moves.values();
         let incoming = moves.filter(|running| running.is_copying() && running.change.to == Some(node));
         let reserved = incoming.map(|running| {
             pliantdb_planner::space_needed(self.remeasured(running.change).bytes)
                 .saturating_sub(self.copied(running))
         });
-        Some(
-            reported
-                .saturating_sub(reserved.sum())
-                .saturating_sub(self.reserved_for_repacks(node)),
-        )
+        reserved.fold(self.reserved_for_repacks(node), u64::saturating_add)
     }
 
     pub(super) fn has_space_for(self, change: &Move) -> bool {
@@ -126,6 +127,7 @@ impl<'a> View<'a> {
         let free = change
             .to
             .filter(|to| !self.meta.is_suspended_on(change.group, *to))
+            .filter(|to| !self.meta.is_read_replica(change.group, *to))
             .and_then(|to| self.free_bytes(to));
         free.is_none_or(|free| {
             free.saturating_add(self.transfer(change).unwrap_or(0)) >= space_needed(change)

@@ -1,6 +1,6 @@
 //! One check of a group: collects the digests of its replicas, and compares them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use pliantdb_core::GroupId;
@@ -21,6 +21,8 @@ pub(super) struct Check {
     unreachable: Vec<NodeId>,
     /// A replica that may have been copied since this scrub began has no vote, because its source may have been wrong.
     last_clean_scrub: u64,
+    /// They have no vote, because they can outnumber the voters and all be copies of one.
+    read_replicas: BTreeSet<NodeId>,
     /// Set once all have ended. The check then lasts until the replicas that differ know it.
     result: Option<ShardCheck>,
 }
@@ -48,7 +50,15 @@ impl Check {
             replicas: replicas.collect(),
             unreachable: unreachable.into_iter().map(|(node, _)| node).collect(),
             last_clean_scrub,
+            read_replicas: BTreeSet::new(),
             result: None,
+        }
+    }
+
+    pub(super) fn with_read_replicas(self, nodes: impl Iterator<Item = NodeId>) -> Self {
+        Self {
+            read_replicas: nodes.collect(),
+            ..self
         }
     }
 
@@ -105,7 +115,7 @@ impl Check {
     fn compare(&self) -> ShardCheck {
         // The number of replicas with each result, and their votes.
         let mut votes = BTreeMap::new();
-        for (state, _) in self.replicas.values() {
+        for (node, (state, _)) in &self.replicas {
             if let CheckState::Passed {
                 at,
                 digest,
@@ -114,11 +124,15 @@ impl Check {
             {
                 let (replicas, votes) = votes.entry((*at, *digest)).or_insert((0, 0));
                 *replicas += 1;
-                *votes += usize::from(*last_copy < self.last_clean_scrub);
+                *votes +=
+                    usize::from(*last_copy < self.last_clean_scrub && !self.read_replicas.contains(node));
             }
         }
-        let winner = votes.iter().max_by_key(|(_, counts)| **counts);
-        let all = self.replicas.len() + self.unreachable.len();
+        let nodes = self.replicas.keys().chain(&self.unreachable);
+        let all = nodes.filter(|node| !self.read_replicas.contains(node)).count();
+        let winner = votes
+            .iter()
+            .max_by_key(|(_, (replicas, votes))| (2 * votes > all, *replicas, *votes));
         let has_majority = winner.is_some_and(|(_, (_, votes))| 2 * votes > all);
         let (position, expected) = winner.map(|(winner, _)| *winner).unzip();
         let is_unanimous = votes.keys().filter(|(at, _)| Some(*at) == position).count() == 1;
@@ -180,6 +194,22 @@ mod tests {
             check.observe(NodeId::new(index as u32), 7, *state, now);
         }
         check.compare().replicas.into_values().collect()
+    }
+
+    #[test]
+    fn voters_outvote_any_number_of_read_replicas() {
+        let now = Instant::default();
+        let nodes = (0..7).map(|node| (NodeId::new(node), true));
+        let mut check =
+            Check::new(GroupId::new(1), 7, nodes, 1, now).with_read_replicas((3..7).map(NodeId::new));
+        for node in 0..7 {
+            check.observe(NodeId::new(node), 7, passed(5, if node < 2 { 1 } else { 2 }), now);
+        }
+        let verdicts = Vec::from_iter(check.compare().replicas.into_values());
+        assert_eq!(
+            verdicts,
+            [Intact, Intact, Differs, Differs, Differs, Differs, Differs]
+        );
     }
 
     #[test]

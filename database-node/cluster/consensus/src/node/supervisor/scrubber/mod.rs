@@ -162,7 +162,8 @@ impl<L: OrderedStore> Node<L> {
             let check_id = xxh3_64_with_seed(unique.as_flattened(), self.settings.seed);
             let nodes = nodes.into_iter().map(|node| (node, self.is_reachable(now, node)));
             let last_clean_scrub = meta.integrity().last_clean_scrub;
-            let check = Check::new(id, check_id, nodes, last_clean_scrub, now.monotonic);
+            let check = Check::new(id, check_id, nodes, last_clean_scrub, now.monotonic)
+                .with_read_replicas(meta.read_replicas(id));
             busy.extend(check.nodes());
             scrubber.running.insert(id, check);
         }
