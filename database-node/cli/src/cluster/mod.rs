@@ -1,5 +1,6 @@
 //! The `cluster` commands, which use the admin API of any node.
 
+mod capacity;
 pub(crate) mod connection;
 mod join;
 mod placement;
@@ -40,6 +41,11 @@ enum ClusterCommand {
     },
     /// Show which nodes hold each shard, with its size and load, or split a shard
     Shards(shards::ShardsArgs),
+    /// Show the disk use and the load of the nodes and databases, and their forecast
+    Capacity {
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
     /// Create a single-use join token and print the command to run on the new node
     Join(join::JoinArgs),
     /// Move all replicas off a node; the first step of removing it
@@ -217,6 +223,7 @@ pub(crate) enum Policy {
 pub fn run(args: &ClusterArgs, out: Output) -> Result<(), Failure> {
     match &args.command {
         ClusterCommand::Status { admin } => status::show(&admin.connect()?, out),
+        ClusterCommand::Capacity { admin } => capacity::run(admin, out),
         ClusterCommand::Shards(args) => shards::run(args, out),
         ClusterCommand::Scrub(args) => scrub::run(args, out),
         ClusterCommand::Join(args) => join::run(args, out),

@@ -10,11 +10,11 @@ use std::thread::{self, Thread};
 use std::time::Duration;
 
 use pliantdb_cluster::node::{
-    BootstrapError, FreeSpaceLevel, LogPosition, NodeRequest, NodeResponse, RebalanceProgress, ShardUsage,
-    SwitchHold, Usage,
+    BootstrapError, CapacityDraft, FreeSpaceLevel, LogPosition, NodeRequest, NodeResponse, RebalanceProgress,
+    ShardUsage, SwitchHold, Usage,
 };
-use pliantdb_cluster::wire::LoadReport;
 use pliantdb_cluster::wire::{Envelope, Peer};
+use pliantdb_cluster::wire::{LoadReport, ResourceReport};
 use pliantdb_cluster::{Meta, Node, NodeId};
 use pliantdb_core::GroupId;
 use pliantdb_storage::internal::store::OrderedStore;
@@ -231,6 +231,25 @@ impl<L: OrderedStore> Handle<L> {
     pub fn set_load(&self, load: LoadReport) -> Result<(), Stopped> {
         self.inbox
             .put(Incoming::Call(Box::new(move |node| node.set_load(load))))
+    }
+
+    /// Calls [`Node::set_resources`] on the node's thread.
+    ///
+    /// # Errors
+    /// [`Stopped`].
+    pub fn set_resources(&self, resources: ResourceReport) -> Result<(), Stopped> {
+        self.inbox.put(Incoming::Call(Box::new(move |node| {
+            node.set_resources(resources)
+        })))
+    }
+
+    /// Calls [`Node::capacity_draft`] on the node's thread, and waits for the result.
+    ///
+    /// # Errors
+    /// [`Stopped`].
+    pub fn capacity_draft(&self) -> Result<Option<CapacityDraft>, Stopped> {
+        let clock = self.clock;
+        self.inspect(move |node| node.capacity_draft(clock.now()))
     }
 
     /// Calls [`Node::rebalance_progress`] on the node's thread, and waits for the result.

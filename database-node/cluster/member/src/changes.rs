@@ -11,6 +11,7 @@ use pliantdb_cluster::{META, Meta, NodeId};
 use pliantdb_cluster_driver::{Handle, Stopped};
 use pliantdb_cluster_transport::{Network, Pool, RequestError};
 use pliantdb_core::GroupId;
+use pliantdb_core::admin::capacity::CapacityStatus;
 use pliantdb_storage::internal::StateStore;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -136,6 +137,13 @@ impl MetaClient {
         }
     }
 
+    pub(crate) async fn capacity(&self, removals: Vec<String>) -> Result<CapacityStatus, ChangeError> {
+        match self.request_leader(MemberRequest::Capacity { removals }).await? {
+            MemberResponse::Capacity(status) => Ok(*status),
+            other => Err(ChangeError::Rejected(other.error_message())),
+        }
+    }
+
     /// Whether another node reports that its disk is too full for writes.
     pub(crate) async fn is_disk_full(&self, node: NodeId) -> bool {
         let deadline = Instant::now() + READ_TIMEOUT;
@@ -159,7 +167,10 @@ impl MetaClient {
     ) -> Result<MemberResponse, ChangeError> {
         let is_read = matches!(
             request,
-            MemberRequest::Overview | MemberRequest::RebalanceProgress | MemberRequest::ShardUsage
+            MemberRequest::Overview
+                | MemberRequest::RebalanceProgress
+                | MemberRequest::ShardUsage
+                | MemberRequest::Capacity { .. }
         );
         let deadline = Instant::now() + if is_read { READ_TIMEOUT } else { REQUEST_TIMEOUT };
         let (mut hint, mut reason) = (None, "no meta leader is known".to_owned());
@@ -207,6 +218,7 @@ impl MetaClient {
                 | MemberResponse::DiskFull(_)
                 | MemberResponse::RebalanceProgress(_)
                 | MemberResponse::ShardUsage(_)
+                | MemberResponse::Capacity(_)
                 | MemberResponse::Authority { .. } => return Ok(response),
                 MemberResponse::Refused(rejection) => return Err(ChangeError::Refused(Box::new(rejection))),
                 MemberResponse::Rejected(reason) | MemberResponse::NotHere(reason) => {
@@ -249,7 +261,8 @@ impl MetaClient {
             MemberRequest::Overview
             | MemberRequest::DiskFull
             | MemberRequest::RebalanceProgress
-            | MemberRequest::ShardUsage => {
+            | MemberRequest::ShardUsage
+            | MemberRequest::Capacity { .. } => {
                 self.network
                     .request_in(Pool::Control, node, encode(request), timeout)
                     .await?
@@ -356,6 +369,17 @@ async fn handle_request(
         let usage = tokio::task::spawn_blocking(move || handle.shard_usage()).await;
         let usage = usage.unwrap_or(Err(Stopped::ByOwner))?;
         return Ok(usage.map_or(MemberResponse::NotLeader(None), MemberResponse::ShardUsage));
+    }
+    if let MemberRequest::Capacity { removals } = request {
+        let handle = handle.clone();
+        let compute = move || {
+            Ok(handle
+                .capacity_draft()?
+                .map(|draft| Box::new(draft.finish(&removals))))
+        };
+        let status = tokio::task::spawn_blocking(compute).await;
+        let status = status.unwrap_or(Err(Stopped::ByOwner))?;
+        return Ok(status.map_or(MemberResponse::NotLeader(None), MemberResponse::Capacity));
     }
     match request.into_core_request() {
         Some(core_request) => {

@@ -14,6 +14,7 @@ use pliantdb_cluster::wire::repair::DamageReport;
 use pliantdb_cluster::{Meta, NodeId};
 use pliantdb_cluster_driver::{Driver, Failure, Handle};
 use pliantdb_cluster_transport::{Credentials, JoinToken, Network, Pool, RequestError, TokenError};
+use pliantdb_core::admin::capacity::CapacityStatus;
 use pliantdb_core::sync::Mutex;
 use pliantdb_core::{Command, GroupId};
 use pliantdb_storage::StorageError;
@@ -330,6 +331,14 @@ impl Member {
     /// [`ChangeError::Unavailable`] if no meta leader that knows the request responds.
     pub async fn shard_usage(&self) -> Result<BTreeMap<GroupId, ShardUsage>, ChangeError> {
         self.client.shard_usage().await
+    }
+
+    /// The disk use and the load. `removals` names nodes in the order in which they would leave.
+    ///
+    /// # Errors
+    /// [`ChangeError::Unavailable`] if no meta leader that knows the request responds.
+    pub async fn capacity(&self, removals: Vec<String>) -> Result<CapacityStatus, ChangeError> {
+        self.client.capacity(removals).await
     }
 
     /// Sends a request to the [`crate::Services`] of another node, within the limit of `pool`, and waits up to

@@ -9,6 +9,7 @@ use pliantdb_cluster::meta::{Consent, MetaCommand, MetaOutcome, MetaRejection};
 use pliantdb_cluster::node::{NodeRequest, NodeResponse, RebalanceProgress, Refusal, ShardUsage};
 use pliantdb_cluster::wire::ReplicaReport;
 use pliantdb_core::GroupId;
+use pliantdb_core::admin::capacity::CapacityStatus;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroize;
@@ -45,6 +46,8 @@ pub(crate) enum MemberRequest {
     RebalanceProgress,
     /// Report the leader, size and load of every shard. An older node responds with [`MemberResponse::Busy`].
     ShardUsage,
+    /// Report the disk use and the load, with projections for which these nodes leave. From apply version 14.
+    Capacity { removals: Vec<String> },
 }
 
 /// A string that is redacted in `Debug` output and zeroized on drop.
@@ -115,6 +118,7 @@ pub(crate) enum MemberResponse {
     DiskFull(bool),
     RebalanceProgress(Box<RebalanceProgress>),
     ShardUsage(BTreeMap<GroupId, ShardUsage>),
+    Capacity(Box<CapacityStatus>),
 }
 
 impl MemberResponse {
@@ -139,7 +143,8 @@ impl MemberRequest {
             | Self::Authority
             | Self::DiskFull
             | Self::RebalanceProgress
-            | Self::ShardUsage => None,
+            | Self::ShardUsage
+            | Self::Capacity { .. } => None,
         }
     }
 }

@@ -118,6 +118,7 @@ fn target(
     let (_, to) = ranking.best_target(&slot, slot.cost(from), max_level, |to| {
         ranking.level_with(to, weight) <= limit
             && accept(to)
+            && !layout.cluster.shards[shard].former_voters.contains(&to)
             && (layout.utilisation.permits(shard, from, to) || layout.disks.is_nearly_full(from))
             && sequence::permits(layout, shard, from, to)
     })?;

@@ -40,7 +40,7 @@
 //! Planning again on the result gives no moves, except in these cases:
 //! - A move that lacked space can follow once its target reports more.
 //! - Free space that lags far behind the moves looks like a different disk size. This matters if the disks differ in
-//!   size or are more than about half full.
+//!   size or are more than about half full. [`Shard::former_voters`] keeps such plans from undoing each other.
 //! - If a narrow domain spans several wide ones, a placement fix can need a second plan.
 
 mod byte_balance;

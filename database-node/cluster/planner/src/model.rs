@@ -73,6 +73,8 @@ pub struct Shard {
     /// The nodes with a read replica. Balancing ignores their bytes, because they yield to voters.
     pub read_replicas: Vec<usize>,
     pub wanted_read_replicas: usize,
+    /// The nodes that balancing has lately moved it away from. Byte balance does not move it back.
+    pub former_voters: Vec<usize>,
     /// Whether the shard cannot move now. It still counts towards its nodes' usage.
     pub is_pinned: bool,
 }

@@ -37,6 +37,17 @@ pub fn seconds(seconds: u64) -> String {
     }
 }
 
+/// Formats an estimated duration in one unit, such as `3 days`.
+#[must_use]
+pub fn period(seconds: u64) -> String {
+    match seconds {
+        0..120 => "a minute".to_owned(),
+        120..7_200 => format!("{} minutes", seconds / 60),
+        7_200..172_800 => format!("{} hours", seconds / 3_600),
+        _ => format!("{} days", seconds / 86_400),
+    }
+}
+
 /// Describes a plan's [`Capacity`](super::rebalance::Capacity). `limited_by` is the name of its limit.
 #[must_use]
 pub fn capacity(expected_gain: &str, limited_by: &str) -> String {

@@ -14,9 +14,11 @@
 //! | `GET` | `…/lost-writes` (`?after=PLACE`) | | [`LostWrites`] |
 //! | `DELETE` | `…/lost-writes?until=PLACE` | | |
 //!
-//! [`rebalance`], [`placement`], [`shards`] and [`integrity`] describe further routes.
+//! [`rebalance`], [`placement`], [`shards`], [`capacity`] and [`integrity`] describe further routes.
 
 pub mod boundaries;
+pub mod capacity;
+pub mod capacity_tables;
 pub mod damage;
 pub mod display;
 pub mod health;

@@ -28,7 +28,8 @@ use crate::{
 /// Version 10 adds backups and restores by shard, and the archive of writes. Version 11 adds packed segments, repacks, and
 /// shard boundaries within a slot, and a request record names its subslot. Version 12 makes write endpoints serializable,
 /// checkpoints view builds, and accepts writes while a unique view is built. Version 13 adds read replicas and the planner's peaks.
-pub const APPLY_VERSION: u16 = 13;
+/// Version 14 adds the usage history.
+pub const APPLY_VERSION: u16 = 14;
 
 /// The lowest apply version at which a cluster serves clients. Below it, nodes only replicate and apply their logs, until
 /// all of them are upgraded.

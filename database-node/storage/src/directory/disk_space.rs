@@ -71,6 +71,14 @@ impl DiskSpace {
         Ok(stat.f_blocks.saturating_mul(stat.f_frsize))
     }
 
+    /// Returns the size of the file system in bytes.
+    ///
+    /// # Errors
+    /// [`StorageError::Io`].
+    pub fn size(&self) -> Result<u64, StorageError> {
+        Self::total(&self.path)
+    }
+
     /// Returns the free bytes and the reserve.
     ///
     /// # Errors

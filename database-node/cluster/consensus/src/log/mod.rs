@@ -90,7 +90,7 @@ pub(crate) fn read_checkpoint<T: serde::de::DeserializeOwned>(
 ) -> Result<Option<T>, StoreError> {
     store
         .get(&keys::CHECKPOINT, |bytes| {
-            records::decode_up_to(10, "the checkpoint of the meta group", bytes)
+            records::decode_up_to(11, "the checkpoint of the meta group", bytes)
         })?
         .transpose()
 }

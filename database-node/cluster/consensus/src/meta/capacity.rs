@@ -106,6 +106,7 @@ impl Meta {
 
     pub(super) fn forget_peaks(&mut self, database: &DatabaseName) {
         self.capacity.peaks.remove(database);
+        self.usage.hot_percents.remove(database);
     }
 
     /// `None` for a plan of an earlier apply version.

@@ -23,6 +23,7 @@ mod shards;
 #[cfg(test)]
 mod tests;
 mod upgrade_gate;
+mod usage;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -53,6 +54,7 @@ pub use resharding::{
 };
 pub use shards::{InvalidLayout, Layout, MAX_SHARDED_SLOTS, MAX_SHARDS, ShardMap};
 pub use upgrade_gate::UpgradePending;
+pub use usage::RecordedUsage;
 
 use crate::ids::{EntryId, Epoch, Incarnation, NodeId, ReplicaId};
 use crate::membership::Members;
@@ -97,6 +99,9 @@ pub struct Meta {
     read_replicas: ReadReplicas,
     #[serde(skip)]
     capacity: Capacity,
+    /// Likewise, from apply version 14.
+    #[serde(skip)]
+    usage: RecordedUsage,
 }
 
 /// The replication mode, which determines when a write is acknowledged.
@@ -246,6 +251,7 @@ impl Meta {
             integrity: Integrity::default(),
             read_replicas: ReadReplicas::default(),
             capacity: Capacity::default(),
+            usage: RecordedUsage::default(),
         };
         meta.add_group(META, None);
         meta

@@ -9,6 +9,7 @@ use pliantdb_core::{SEGMENTS_VERSION, SlotCount};
 use super::capacity::CAPACITY_VERSION;
 use super::integrity::INTEGRITY_VERSION;
 use super::shards::MAX_WHOLE_SHARDS;
+use super::usage::USAGE_VERSION;
 use super::{
     MAX_SHARDED_SLOTS, MAX_SHARDS, Meta, MetaCommand, MetaRejection, RebalanceCommand, ReshardCommand,
     RestoreCommand,
@@ -84,6 +85,7 @@ impl Meta {
                 | RebalanceCommand::SetReadReplicas { .. }
                 | RebalanceCommand::DropReadReplicas { .. },
             ) => CAPACITY_VERSION,
+            MetaCommand::Rebalance(RebalanceCommand::RecordUsage { .. }) => USAGE_VERSION,
             MetaCommand::Restore(RestoreCommand::BeginAt { .. }) => SEGMENTS_VERSION,
             MetaCommand::Restore(_) => RECOVERY_VERSION,
             MetaCommand::CreateShardedDatabase { .. } | MetaCommand::Reshard(_) => SHARDING_VERSION,

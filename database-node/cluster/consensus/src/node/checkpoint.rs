@@ -18,7 +18,8 @@ use crate::meta::{Meta, Resharding};
 /// Under apply version 1 it is encoded as its three fields. From version 2,
 /// the state of rebalancing follows, from version 3 that of resharding, from version 7 each `maxShards`, from
 /// version 8 the suspended moves, from version 10 the restores, from version 11 the groups that started packed,
-/// from version 12 whether the mode is the default and the scrubs and repairs, and from version 13 the read replicas and the peaks.
+/// from version 12 whether the mode is the default and the scrubs and repairs, from version 13 the read replicas and the peaks,
+/// and from version 14 the usage history.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Checkpoint {
     pub(crate) at: EntryId,
@@ -31,7 +32,8 @@ impl Checkpoint {
     /// The version of its log record, which follows the apply version. An older build refuses the record instead of
     /// dropping the placement rules (version 2), taking one shard for a whole database (version 3), or breaking the promises
     /// of other leaders (version 4, from apply version 6). Version 5 adds `maxShards`, version 6 suspended moves,
-    /// version 7 restores, version 8 segments, version 9 the default mode and the scrubs, and version 10 read replicas.
+    /// version 7 restores, version 8 segments, version 9 the default mode and the scrubs, version 10 read replicas,
+    /// and version 11 the usage history.
     pub(crate) fn record_version(&self) -> u8 {
         self.states() + u8::from(self.meta.has_promises())
     }
@@ -46,6 +48,7 @@ impl Checkpoint {
             + u8::from(self.meta.has_segments())
             + u8::from(self.meta.supports_default_mode())
             + u8::from(self.meta.supports_capacity())
+            + u8::from(self.meta.supports_usage())
     }
 }
 
@@ -87,13 +90,16 @@ impl Serialize for Checkpoint {
         if self.meta.supports_capacity() {
             fields.serialize_element(&(self.meta.read_replica_state(), self.meta.capacity()))?;
         }
+        if self.meta.supports_usage() {
+            fields.serialize_element(self.meta.usage())?;
+        }
         fields.end()
     }
 }
 
 impl<'de> Deserialize<'de> for Checkpoint {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_tuple(11, CheckpointVisitor)
+        deserializer.deserialize_tuple(12, CheckpointVisitor)
     }
 }
 
@@ -143,6 +149,9 @@ impl<'de> Visitor<'de> for CheckpointVisitor {
             let (read_replicas, capacity) = fields.next_element()?.ok_or_else(|| missing("capacity"))?;
             meta.restore_read_replicas(read_replicas);
             meta.restore_capacity(capacity);
+        }
+        if meta.supports_usage() {
+            meta.restore_usage(fields.next_element()?.ok_or_else(|| missing("usage"))?);
         }
         let meta = Arc::new(meta);
         Ok(Checkpoint { at, config, meta })

@@ -81,7 +81,7 @@ use replicas::Inventory;
 use reports::Reporting;
 use snapshots::Snapshots;
 use supervisor::Supervision;
-pub use supervisor::{RebalanceProgress, ShardUsage, SwitchHold};
+pub use supervisor::{CapacityDraft, RebalanceProgress, ShardUsage, SwitchHold};
 use throttle::Throttle;
 use usage::UsageReporter;
 pub use usage::{LOAD_INTERVAL, Usage};

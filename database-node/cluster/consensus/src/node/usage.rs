@@ -8,8 +8,9 @@ use pliantdb_storage::internal::group::ShardSize;
 use pliantdb_storage::internal::store::OrderedStore;
 
 use super::{FreeSpaceLevel, Node};
-use crate::meta::META;
-use crate::wire::{LoadReport, Message, Peer, UsageReport};
+use crate::meta::{META, Meta};
+use crate::timing::Now;
+use crate::wire::{LoadReport, Message, Peer, ResourceReport, UsageReport};
 
 /// How often a node should measure its load.
 pub const LOAD_INTERVAL: Duration = Duration::from_secs(10);
@@ -35,6 +36,8 @@ pub struct Usage {
 pub(super) struct UsageReporter {
     measured: Usage,
     load: Option<LoadReport>,
+    /// Until it is sent.
+    resources: Option<ResourceReport>,
     free_space_level: FreeSpaceLevel,
     /// The meta term in which the sizes were last sent.
     term: u64,
@@ -72,6 +75,23 @@ impl<L: OrderedStore> Node<L> {
     /// Records the load of the last [`LOAD_INTERVAL`] for the planner.
     pub fn set_load(&mut self, load: LoadReport) {
         (self.usage.load, self.usage.reports_until_sizes) = (Some(load), 0);
+    }
+
+    /// Records the resources at the end of a [`LOAD_INTERVAL`] for the usage history.
+    pub fn set_resources(&mut self, resources: ResourceReport) {
+        self.usage.resources = Some(resources);
+    }
+
+    pub(super) fn report_resources(&mut self, now: Now) {
+        let is_supported = self.meta().is_some_and(Meta::supports_usage);
+        let leader = self.leader(META).filter(|_| is_supported);
+        match leader.and_then(|leader| Some((leader, self.usage.resources.take()?))) {
+            Some((leader, report)) if self.id() == Some(leader) => {
+                self.handle_resource_report(now, leader, report)
+            }
+            Some((leader, report)) => self.send_to(Peer::Node(leader), Message::Resources(report)),
+            None => {}
+        }
     }
 
     /// The databases' groups that this node leads, each with a counter of the command bytes that it has applied.

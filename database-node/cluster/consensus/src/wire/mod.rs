@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use pliantdb_core::DatabaseName;
+use pliantdb_core::admin::capacity::Disk;
 use pliantdb_core::{GroupId, Timestamp};
 use pliantdb_planner::capacity::Demand;
 use pliantdb_storage::internal::recovery::shared_bytes;
@@ -129,6 +130,8 @@ pub enum Message {
     Repair(RepairMessage),
     /// The requests that the sender has received lately, for the meta leader.
     Load(LoadReport),
+    /// The sender's disk and processor time, for the meta leader.
+    Resources(ResourceReport),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -286,6 +289,26 @@ pub struct LoadReport {
     pub used_millicores: u64,
     /// Of the databases that had any.
     pub demand: Vec<(DatabaseName, Demand)>,
+}
+
+/// A node's resources at the end of its last [`crate::node::LOAD_INTERVAL`]. It is sent in both modes.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ResourceReport {
+    pub disk: Disk,
+    /// The processor time that the node may use.
+    pub millicores: u64,
+    pub used_millicores: u64,
+    /// Of the databases that had writes.
+    pub repeats: Vec<Repeats>,
+}
+
+/// How many of a database's writes were compared with an earlier one, and how many went to the same document. The ratio is at most the
+/// share of the hottest document.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Repeats {
+    pub database: DatabaseName,
+    pub compared: u64,
+    pub repeated: u64,
 }
 
 /// The status of a replica.

@@ -273,6 +273,20 @@ fn messages() -> Vec<Message> {
                 },
             )],
         }),
+        Message::Resources(ResourceReport {
+            disk: Disk {
+                size_bytes: 3,
+                usable_bytes: 2,
+                used_bytes: 1,
+            },
+            millicores: 500,
+            used_millicores: 200,
+            repeats: vec![Repeats {
+                database: "shop".parse().unwrap(),
+                compared: 5,
+                repeated: 4,
+            }],
+        }),
     ]);
     messages
 }

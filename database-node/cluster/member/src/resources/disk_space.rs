@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use pliantdb_cluster::node::FreeSpaceLevel;
 use pliantdb_cluster_driver::Handle;
+use pliantdb_core::admin::capacity::Disk;
 use pliantdb_storage::StorageError;
 use pliantdb_storage::internal::node::NodeDirectory;
 use pliantdb_storage::internal::store::{BatchNumber, OrderedStore, RocksStats};
@@ -72,6 +73,19 @@ impl DiskSpaceMonitor {
             free.saturating_add(self.0.releasing.load(Ordering::Relaxed)),
             reserve,
         ))
+    }
+
+    /// The size and the use of the file system.
+    ///
+    /// # Errors
+    /// [`StorageError::Io`] if the query fails.
+    pub fn disk(&self) -> Result<Disk, StorageError> {
+        let (size_bytes, (free, reserve)) = (self.0.disk.size()?, self.measure()?);
+        Ok(Disk {
+            size_bytes,
+            usable_bytes: size_bytes.saturating_sub(reserve),
+            used_bytes: size_bytes.saturating_sub(free),
+        })
     }
 
     /// The free bytes beyond the reserve.

@@ -80,6 +80,12 @@ impl Demand {
         }
     }
 
+    /// Divides it into a share of the writes, and the rest.
+    pub(crate) fn split_writes(self, share: f64) -> (Self, Self) {
+        let writes = self.zip(self.only_reads(), u64::saturating_sub).scaled(share);
+        (writes, self.zip(writes, u64::saturating_sub))
+    }
+
     /// What its reads cost on a single node.
     #[must_use]
     pub fn read_weight(self) -> f64 {

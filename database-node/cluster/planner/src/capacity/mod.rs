@@ -2,11 +2,15 @@
 //!
 //! - `demand`: the requests, and what they cost
 //! - `target`: the choice for one database
+//! - `projection`: the same cluster with more or fewer nodes
+//! - `history`: past usage, and the growth that it predicts
 //!
 //! A node's *utilisation* is its predicted time divided by its capacity. It is computed twice, with all databases at their
 //! read peak and with all at their write peak, and the higher one counts.
 
 mod demand;
+mod history;
+mod projection;
 mod target;
 
 use std::iter::zip;
@@ -15,6 +19,8 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use demand::Costs;
 pub use demand::{Demand, Peaks};
+pub use history::{History, Sample};
+pub use projection::{Projection, Scenario};
 pub use target::{Target, TargetChooser};
 
 use crate::{Cluster, Node, NodeState, Shard};
@@ -39,6 +45,19 @@ pub struct Forecast {
     /// The load that the cluster can serve afterwards, in percent of that before.
     pub gain_percent: u32,
     pub limited_by: Limit,
+}
+
+/// The used share of a node's capacity.
+#[must_use]
+pub fn cpu_percent(used_millicores: u64, millicores: u64) -> u32 {
+    (100 * used_millicores / millicores.clamp(1, MAX_MILLICORES)) as u32
+}
+
+/// What the costlier of two peaks takes on a single node.
+#[must_use]
+pub fn millicores(peaks: Peaks) -> u64 {
+    let [first, second] = peaks.map(|demand| demand.read_weight() + demand.write_weight());
+    (first.max(second) / 1_000.0).round() as u64
 }
 
 impl Node {

@@ -64,7 +64,33 @@ impl Estimate {
     }
 }
 
+/// The cost of one database at one peak.
+#[derive(Clone, Copy)]
+struct Load {
+    mean: Mean,
+    /// On the node that has most of it.
+    busiest: f64,
+}
+
+impl Load {
+    fn among(self, others: Mean, capacity: f64) -> Estimate {
+        // Balancing moves other databases away from this one's busiest node.
+        let own = self.mean.total.max(self.busiest - others.movable);
+        Estimate {
+            own: own / capacity,
+            total: (own + others.total) / capacity,
+        }
+    }
+}
+
 impl Mean {
+    fn plus(self, other: Self, factor: f64) -> Self {
+        Self {
+            total: self.total + factor * other.total,
+            movable: self.movable + factor * other.movable,
+        }
+    }
+
     fn add(&mut self, costs: Costs, replicas: usize, nodes: usize) {
         let movable =
             ((costs.replica - costs.other) * replicas as f64 + costs.leader - costs.replica) / nodes as f64;
@@ -163,6 +189,34 @@ impl<'a> TargetChooser<'a> {
         Some(best.map_or(current, |(option, _)| option))
     }
 
+    /// The utilisation of the busiest node once every database has its target, and the index of the one that causes most of it.
+    pub(crate) fn utilisation(&self, databases: &[Database], shard_size: u64) -> (f64, Option<usize>) {
+        let loads = databases.iter().enumerate().filter_map(|(index, database)| {
+            let model = self.model(database)?;
+            let target = self.choose(database, shard_size).unwrap_or(Target {
+                shards: database.shards.len(),
+                has_read_replicas: false,
+            });
+            Some((
+                index,
+                model.loads(&model.widths_of(target), target.has_read_replicas),
+                model.capacity,
+            ))
+        });
+        let loads = Vec::from_iter(loads);
+        let estimates = [0, 1].into_iter().flat_map(|peak| {
+            let means = loads.iter().map(|(_, loads, _)| loads[peak].mean);
+            let all = means.fold(Mean::default(), |sum, mean| sum.plus(mean, 1.0));
+            loads.iter().map(move |(index, loads, capacity)| {
+                let load = loads[peak];
+                (load.among(all.plus(load.mean, -1.0), *capacity), *index)
+            })
+        });
+        let total = estimates.clone().map(|(estimate, _)| estimate.total);
+        let busiest = estimates.max_by(|one, other| one.0.own.total_cmp(&other.0.own));
+        (total.fold(0.0, f64::max), busiest.map(|(_, index)| index))
+    }
+
     /// Whether cutting a database into shards of these widths would lower the cluster's capacity.
     pub(crate) fn is_loss(&self, database: &Database, widths: &[usize]) -> bool {
         let has_read_replicas = database.target.is_some_and(|target| target.has_read_replicas);
@@ -198,10 +252,8 @@ impl<'a> TargetChooser<'a> {
         Some(Model {
             peaks: first.peaks,
             widths: database.widths(),
-            others: [0, 1].map(|peak| Mean {
-                total: self.means[peak].total - own[peak].total,
-                movable: self.means[peak].movable - own[peak].movable,
-            }),
+            hot_share: f64::from(database.hot_percent) / 100.0,
+            others: [0, 1].map(|peak| self.means[peak].plus(own[peak], -1.0)),
             serving_nodes: cluster.serving_nodes(),
             nodes,
             capacity: eligible
@@ -220,6 +272,8 @@ impl<'a> TargetChooser<'a> {
 struct Model {
     peaks: Peaks,
     widths: Vec<usize>,
+    /// The part of its writes that no split divides.
+    hot_share: f64,
     others: [Mean; 2],
     serving_nodes: usize,
     /// The number of its eligible nodes, and their mean capacity.
@@ -233,17 +287,28 @@ struct Model {
 
 impl Model {
     fn estimate(&self, target: Target) -> Estimate {
-        let widths = if target.shards < self.widths.len() {
-            vec![1; target.shards]
-        } else {
-            let cut = self.widths.iter().zip(parts(&self.widths, target.shards));
-            cut.flat_map(|(width, parts)| vec![(width / parts).max(1); parts])
-                .collect()
-        };
-        self.estimate_widths(&widths, target.has_read_replicas)
+        self.estimate_widths(&self.widths_of(target), target.has_read_replicas)
+    }
+
+    fn widths_of(&self, target: Target) -> Vec<usize> {
+        if target.shards < self.widths.len() {
+            return vec![1; target.shards];
+        }
+        let cut = self.widths.iter().zip(parts(&self.widths, target.shards));
+        cut.flat_map(|(width, parts)| vec![(width / parts).max(1); parts])
+            .collect()
     }
 
     fn estimate_widths(&self, widths: &[usize], has_read_replicas: bool) -> Estimate {
+        let loads = self.loads(widths, has_read_replicas);
+        let [first, second] = [0, 1].map(|peak| loads[peak].among(self.others[peak], self.capacity));
+        Estimate {
+            own: first.own.max(second.own),
+            total: first.total.max(second.total),
+        }
+    }
+
+    fn loads(&self, widths: &[usize], has_read_replicas: bool) -> [Load; 2] {
         let replicas = if has_read_replicas {
             self.most_replicas
         } else {
@@ -251,26 +316,24 @@ impl Model {
         };
         let total = widths.iter().sum::<usize>() as f64;
         let led = busiest_width(widths, 1, self.nodes) as f64 / total;
-        let held = (busiest_width(widths, replicas, self.nodes) as f64 / total).min(1.0);
-        let [first, second] = [0, 1].map(|peak| {
-            let (mut mean, mut busiest) = (Mean::default(), 0.0);
+        let held = if replicas < self.nodes {
+            (busiest_width(widths, replicas, self.nodes) as f64 / total).min(1.0)
+        } else {
+            1.0
+        };
+        self.peaks.map(|demand| {
+            let (hot, spread) = demand.split_writes(self.hot_share);
+            let (mut mean, hot) = (Mean::default(), hot.costs(1.0, replicas, self.serving_nodes));
+            mean.add(hot, replicas, self.serving_nodes);
+            let mut busiest = hot.leader;
             for width in widths {
-                let costs = self.peaks[peak].costs(*width as f64 / total, replicas, self.serving_nodes);
+                let costs = spread.costs(*width as f64 / total, replicas, self.serving_nodes);
                 mean.add(costs, replicas, self.serving_nodes);
                 busiest +=
                     costs.other + (costs.replica - costs.other) * held + (costs.leader - costs.replica) * led;
             }
-            // Balancing moves other databases away from this one's busiest node.
-            let own = mean.total.max(busiest - self.others[peak].movable);
-            (
-                own / self.capacity,
-                (own + self.others[peak].total) / self.capacity,
-            )
-        });
-        Estimate {
-            own: first.0.max(second.0),
-            total: first.1.max(second.1),
-        }
+            Load { mean, busiest }
+        })
     }
 }
 

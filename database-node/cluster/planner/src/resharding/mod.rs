@@ -45,6 +45,8 @@ pub struct Database {
     pub max_shards: usize,
     /// The number per shard that the owner has chosen.
     pub read_replicas: Option<usize>,
+    /// The percentage of its writes that go to one document.
+    pub hot_percent: u8,
     /// From [`TargetChooser::choose`].
     pub target: Option<Target>,
 }

@@ -169,3 +169,33 @@ fn scale_out_is_even_and_moves_few_bytes() {
         assert_eq!(balancing_moves(&after), Plan::default());
     }
 }
+
+/// The number of moves back to an earlier node in ten plans, while free space shows only what has arrived.
+fn returns_on_nearly_full_disks(remembers: bool) -> usize {
+    let mut cluster = unreplicated(&[27, 20, 13]);
+    set_disks(&mut cluster, &[28 * GIB; 3]);
+    let (mut left, mut returns) = (vec![Vec::new(); cluster.shards.len()], 0);
+    for _ in 0..10 {
+        let before = scale_out::used_bytes(&cluster);
+        for planned in balancing_moves(&cluster).moves {
+            if let MoveReplica { from, to } = planned.action {
+                returns += usize::from(left[planned.shard].contains(&to));
+                left[planned.shard].push(from);
+                cluster.shards[planned.shard]
+                    .former_voters
+                    .extend(remembers.then_some(from));
+            }
+            cluster.apply(planned.shard, planned.action);
+        }
+        for (node, after) in scale_out::used_bytes(&cluster).into_iter().enumerate() {
+            cluster.nodes[node].free_bytes = Some((28 * GIB).saturating_sub(before[node].max(after)));
+        }
+    }
+    returns
+}
+
+#[test]
+fn nearly_full_disks_move_no_shard_back() {
+    assert!(returns_on_nearly_full_disks(false) > 0);
+    assert_eq!(returns_on_nearly_full_disks(true), 0);
+}

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use pliantdb_planner::capacity::{Demand, Limit, Target, TargetChooser, forecast};
+use pliantdb_planner::capacity::{Demand, Limit, Projection, Scenario, Target, TargetChooser, forecast};
 use pliantdb_planner::resharding::{Database, merges, splits};
 use pliantdb_planner::{Cluster, Plan, Reason, balancing_moves, read_replicas};
 
@@ -58,6 +58,20 @@ impl Scene {
 
     fn target(&self) -> Option<Target> {
         TargetChooser::new(&self.cluster).choose(&self.database, GIB)
+    }
+
+    fn project(&self, admits_new_nodes: bool, removals: &[usize]) -> Vec<Projection> {
+        let scenario = Scenario {
+            cluster: self.cluster.clone(),
+            databases: vec![self.database.clone()],
+            shard_size: GIB,
+            admits_new_nodes: vec![admits_new_nodes],
+        };
+        scenario.project(removals)
+    }
+
+    fn set_zones(&mut self, zones: &[u32]) {
+        self.cluster.rules = cluster(zones, 3).rules;
     }
 
     /// Runs a plan without merges, and returns its number of steps.
@@ -231,4 +245,55 @@ fn leadership_passes_along_a_chain_to_a_node_without_any() {
     }
     assert_eq!(leader_counts(&cluster), [2, 1, 1, 0]);
     assert_eq!(leader_counts(&balance(&cluster).1), [1; 4]);
+}
+
+#[test]
+fn projection_predicts_the_gain_of_the_plan_that_follows() {
+    for demand in [gets(100_000), scans(100_000), puts(20_000)] {
+        let projections = Scene::new(3, MIB, [demand; 2]).project(true, &[]);
+        assert_eq!(
+            Vec::from_iter(projections.iter().map(|it| it.nodes)),
+            [3, 4, 5, 6, 7, 8, 9]
+        );
+        let mut scene = Scene::new(9, MIB, [demand; 2]);
+        let before = scene.cluster.clone();
+        scene.settle();
+        let planned = f64::from(forecast(&before, &scene.cluster).unwrap().gain_percent) / 100.0;
+        let projected = projections[0].utilisation / projections[6].utilisation;
+        assert!(
+            (projected / planned - 1.0).abs() < 0.15,
+            "{projected} and {planned}"
+        );
+    }
+}
+
+#[test]
+fn only_nodes_in_every_zone_relieve_the_fullest_disk() {
+    let mut scene = Scene::new(3, 600 * MIB, Default::default());
+    scene.set_zones(&[0, 1, 2]);
+    let mib = |projections: Vec<Projection>| Vec::from_iter(projections.iter().map(|it| it.bytes / MIB));
+    assert_eq!(mib(scene.project(true, &[]))[..6], [600, 600, 600, 300, 300, 300]);
+    assert_eq!(mib(scene.project(false, &[])), [600; 7]);
+    scene.database.max_shards = 1;
+    let whole = scene.project(true, &[]);
+    assert_eq!((whole[6].bytes, whole[6].confined), (600 * MIB, Some(0)));
+}
+
+#[test]
+fn no_projection_removes_a_voter_or_a_zone() {
+    let mut scene = Scene::new(6, MIB, Default::default());
+    let smallest = |scene: &Scene| scene.project(true, &[5, 4, 3, 2])[0].nodes;
+    assert_eq!(smallest(&scene), 3);
+    scene.set_zones(&[0, 0, 1, 1, 2, 2]);
+    assert_eq!(smallest(&scene), 5);
+    scene.set_zones(&[0; 6]);
+    scene.cluster.rules[0].nodes[0].is_eligible = false;
+    assert_eq!(smallest(&scene), 4);
+}
+
+#[test]
+fn hot_document_causes_no_split() {
+    let mut scene = Scene::new(9, MIB, [puts(20_000); 2]);
+    scene.database.hot_percent = 95;
+    assert_eq!(scene.settle(), (1, 0));
 }

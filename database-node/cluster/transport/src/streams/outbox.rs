@@ -237,6 +237,7 @@ fn estimated_size(message: &Message) -> usize {
                 (report.sizes.len() + report.transfers.len()) * 2 * std::mem::size_of::<u64>()
             }
             Message::Load(report) => report.demand.len() * FIXED,
+            Message::Resources(report) => report.repeats.len() * FIXED,
             Message::Segments(reports) => reports
                 .iter()
                 .map(|report| FIXED + size_of_val(report.segments.boundaries.as_slice()))

@@ -1,6 +1,7 @@
 //! The node as a member of a cluster.
 
 mod bootstrap_guard;
+mod capacity;
 mod changes;
 mod default_mode;
 mod integrity;

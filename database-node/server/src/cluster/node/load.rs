@@ -1,4 +1,4 @@
-//! Reports this node's requests and processor time to the planner.
+//! Reports this node's requests, processor time and disk to the meta leader.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use pliantdb_cluster::capacity::Demand;
 use pliantdb_cluster::node::LOAD_INTERVAL;
-use pliantdb_cluster::wire::LoadReport;
+use pliantdb_cluster::wire::{LoadReport, Repeats, ResourceReport};
 use pliantdb_core::{Consistency, DatabaseName};
 use pliantdb_storage::internal::{processors, workers};
 use tokio::time::{sleep, timeout};
@@ -27,6 +27,7 @@ impl ClusterNode {
                 if node.router.handle.set_load(report.clone()).is_err() {
                     return;
                 }
+                node.report_resources(&report);
                 let _ = tokio::join!(
                     sleep(LOAD_INTERVAL),
                     timeout(LOAD_INTERVAL, node.fetch_schemas(&report.demand))
@@ -37,6 +38,29 @@ impl ClusterNode {
             }
         };
         tokio::spawn(self.stop.clone().run_until_cancelled_owned(reporting));
+    }
+
+    fn report_resources(&self, load: &LoadReport) {
+        let Ok(disk) = self.member().disk_space().disk() else {
+            return;
+        };
+        let catalog = self.catalog();
+        let databases = catalog.iter().flat_map(|catalog| &catalog.databases);
+        let repeats = databases.filter_map(|(name, map)| {
+            let (compared, repeated) = self.router.take_repeats(map.first);
+            (compared > 0).then(|| Repeats {
+                database: name.clone(),
+                compared,
+                repeated,
+            })
+        });
+        // A stopped node ends the reports with the next load.
+        let _ = self.router.handle.set_resources(ResourceReport {
+            disk,
+            millicores: load.millicores,
+            used_millicores: load.used_millicores,
+            repeats: repeats.collect(),
+        });
     }
 
     fn take_demand(&self, elapsed: Duration) -> Vec<(DatabaseName, Demand)> {

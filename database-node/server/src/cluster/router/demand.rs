@@ -5,10 +5,11 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
 use pliantdb_cluster::capacity::Demand;
-use pliantdb_core::{GroupId, Request};
+use pliantdb_core::{ChangeAction, GroupId, Request};
 use pliantdb_query::{Footprint, Schema};
 
 use super::Router;
+use super::repeats::{RepeatCounter, hash};
 use crate::execution::work::{DeclaredWork, Work};
 
 const LOOKUP: Footprint = Footprint {
@@ -38,6 +39,7 @@ pub(super) struct DemandCounters {
     changes: AtomicU64,
     spanning_changes: AtomicU64,
     computed_changes: AtomicU64,
+    repeats: RepeatCounter,
 }
 
 impl DemandCounters {
@@ -96,6 +98,20 @@ fn footprint(work: &Work, schema: impl Fn() -> Option<Arc<Schema>>) -> Option<Fo
     })
 }
 
+/// The hash of the first existing document or key that a write changes.
+fn written_document(work: &Work, schema: impl Fn() -> Option<Arc<Schema>>) -> Option<u32> {
+    match work {
+        Work::Request(Request::Transact(changes)) => changes.iter().find_map(|change| match &change.action {
+            ChangeAction::Put { id, .. } => Some(hash((&change.collection, id))),
+            _ => None,
+        }),
+        Work::Patch(patch) => Some(hash((&patch.collection, &patch.id))),
+        Work::Request(Request::ChangeKey { namespace, key, .. }) => Some(hash((namespace, key))),
+        Work::Declared(DeclaredWork::Call(call)) => schema()?.contention_key(call).map(hash),
+        _ => None,
+    }
+}
+
 impl Router {
     /// `first` is the database's first group.
     pub(crate) fn count_request(&self, first: GroupId, work: &Work) {
@@ -104,11 +120,22 @@ impl Router {
             group
                 .demand
                 .count(footprint, matches!(work, Work::Patch(_) | Work::Declared(_)));
+            if footprint.changes > 0 {
+                group
+                    .demand
+                    .repeats
+                    .count(|| written_document(work, || group.declared.schema()));
+            }
         }
     }
 
     pub(crate) fn count_lookup(&self, first: GroupId) {
         self.groups.get(first).demand.count(LOOKUP, false);
+    }
+
+    /// The compared and the repeated writes since the last call.
+    pub(crate) fn take_repeats(&self, first: GroupId) -> (u64, u64) {
+        self.groups.get(first).demand.repeats.take()
     }
 
     /// The requests since the last call.

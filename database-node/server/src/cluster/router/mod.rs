@@ -18,6 +18,7 @@ mod peer;
 mod peers;
 mod read_queue;
 mod remote_snapshot;
+mod repeats;
 mod replica;
 mod request;
 mod revocation;

@@ -90,6 +90,7 @@ pub(crate) fn admin(app: Arc<App>) -> Router {
     let cluster = cluster::router()
         .merge(rebalance::router())
         .merge(shards::router())
+        .merge(admin::capacity::router())
         .merge(backups::router())
         .merge(recovery::router())
         .merge(admin::repack::router())

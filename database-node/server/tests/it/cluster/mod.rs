@@ -6,6 +6,7 @@ mod administration;
 mod admission;
 mod backup;
 mod bootstrap;
+mod capacity;
 mod cli;
 mod consistency;
 mod constraints;

@@ -126,6 +126,10 @@ impl Meta {
             }
             RebalanceCommand::DropReadReplicas { node } => self.drop_read_replicas(*node),
             RebalanceCommand::RecordPeaks { now_ms, peaks } => self.record_peaks(*now_ms, peaks),
+            RebalanceCommand::RecordUsage {
+                samples,
+                hot_percents,
+            } => self.record_usage(samples, hot_percents),
         }
         Ok(())
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use pliantdb_core::admin::rebalance::Approval;
 use pliantdb_core::{DatabaseName, GroupId};
-use pliantdb_planner::capacity::Peaks;
+use pliantdb_planner::capacity::{Peaks, Sample};
 use serde::{Deserialize, Serialize};
 
 use super::{Move, Permit, PlannedNode};
@@ -95,6 +95,11 @@ pub enum RebalanceCommand {
         now_ms: u64,
         peaks: BTreeMap<DatabaseName, Peaks>,
     },
+    /// Extends the usage history, and sets the hot percentages of some databases. From apply version 14.
+    RecordUsage {
+        samples: Vec<Sample>,
+        hot_percents: BTreeMap<DatabaseName, u8>,
+    },
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -120,6 +125,7 @@ impl RebalanceCommand {
                 | Self::End { .. }
                 | Self::DropReadReplicas { .. }
                 | Self::RecordPeaks { .. }
+                | Self::RecordUsage { .. }
         )
     }
 }

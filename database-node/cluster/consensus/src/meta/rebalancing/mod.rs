@@ -342,16 +342,19 @@ impl Meta {
         self.has_rebalancing() && self.mode == Mode::Quorum && self.switch.is_none()
     }
 
+    /// Whether an operator runs the nodes.
+    #[must_use]
+    pub fn is_managed(&self) -> bool {
+        self.nodes
+            .values()
+            .any(|node| node.attributes.contains_key(MANAGED))
+    }
+
     /// Whether plans need a permit. A managed cluster must not balance before its operator has said when.
     #[must_use]
     pub fn approval(&self) -> Approval {
-        let is_managed = || {
-            self.nodes
-                .values()
-                .any(|node| node.attributes.contains_key(MANAGED))
-        };
         let default = || {
-            if is_managed() {
+            if self.is_managed() {
                 Approval::Manual
             } else {
                 Approval::Automatic

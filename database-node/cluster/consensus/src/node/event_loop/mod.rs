@@ -75,6 +75,7 @@ impl<L: OrderedStore> Node<L> {
         }
         if is_due {
             self.report_usage();
+            self.report_resources(now);
             self.report_segments(now);
             self.supervise(now);
         }

@@ -31,7 +31,7 @@ use crate::timing::{Instant, Now};
 use crate::wire::{Message, Peer, ReplicaReport, Report, ReportAck};
 use forced_failover::StoppedSince;
 use rebalancer::Rebalancer;
-pub use rebalancer::{RebalanceProgress, ShardUsage};
+pub use rebalancer::{CapacityDraft, RebalanceProgress, ShardUsage};
 use scrubber::Scrubber;
 pub use switch_hold::SwitchHold;
 use transfers::Transfers;
@@ -499,6 +499,7 @@ impl<L: OrderedStore> Node<L> {
         self.confirm_forced(now, &meta);
         self.advance_transfers(now, &meta);
         self.rebalance(now, &meta);
+        self.record_usage(now, &meta);
         self.schedule_scrub(now, &meta);
     }
 

@@ -156,7 +156,7 @@ fn seed_reserves_its_names_and_has_a_default_database_unless_that_is_one() {
         let host = Host::new(pliantdb_core::APPLY_VERSION);
         host.log.write(&bootstrap.log, Durability::Synced).unwrap();
         let stored: Checkpoint = crate::log::read_checkpoint(host.log.as_ref()).unwrap().unwrap();
-        assert_eq!(stored.record_version(), 10);
+        assert_eq!(stored.record_version(), 11);
         assert!(stored.meta.has_default_mode());
         assert_eq!(Vec::from_iter(stored.meta.restoring()), [&reserved]);
         assert_eq!(stored.meta.database(&default).is_some(), reserved != default);

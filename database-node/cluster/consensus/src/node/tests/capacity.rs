@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use pliantdb_core::admin::capacity::{CapacityStatus, Disk};
 use pliantdb_core::admin::rebalance::{Approval, MoveReason, PlannerState};
 use pliantdb_planner::capacity::{Demand, Limit};
 
 use super::rebalancing::SIZE;
 use super::*;
 use crate::meta::{PlanEnd, StepKind, width};
-use crate::wire::LoadReport;
+use crate::wire::{LoadReport, Repeats, ResourceReport};
 
 const FREE: u64 = 1 << 40;
 const DAY_MS: u64 = 24 * 3_600_000;
@@ -52,6 +53,35 @@ impl Cluster {
         self.add_nodes(3);
         self.measure(bytes, FREE);
         self.serve(Demand::default(), 10);
+    }
+
+    /// For some intervals, each node reports this disk use, and that this percentage of its writes repeat.
+    fn use_disks(&mut self, used_bytes: u64, repeated: u64, intervals: u32) {
+        let report = ResourceReport {
+            disk: Disk {
+                size_bytes: 110 << 30,
+                usable_bytes: 100 << 30,
+                used_bytes,
+            },
+            millicores: 1_000,
+            used_millicores: 500,
+            repeats: vec![Repeats {
+                database: self.database_of(GROUP),
+                compared: 100,
+                repeated,
+            }],
+        };
+        for _ in 0..intervals {
+            for host in self.up().collect::<Vec<_>>() {
+                self.node_mut(host).set_resources(report.clone());
+            }
+            self.advance((crate::node::LOAD_INTERVAL.as_millis() / TICK.as_millis()) as u32);
+        }
+    }
+
+    fn capacity(&self) -> CapacityStatus {
+        let leader = self.node(self.leader(META).unwrap());
+        leader.capacity_draft(self.now()).unwrap().finish(&[])
     }
 
     fn planned_kinds(&self) -> Vec<StepKind> {
@@ -159,4 +189,65 @@ fn spare_boundary_takes_the_repack_off_a_scale_out() {
     );
     cluster.run_plan(bytes / 2);
     assert!(is_preparing(&cluster));
+}
+
+#[test]
+fn usage_history_outlasts_a_restart_in_both_modes() {
+    for is_quorum in [false, true] {
+        let mut cluster = Cluster::quiescent(3, 1, is_quorum);
+        cluster.measure(SIZE, FREE);
+        for gib in 10..22 {
+            cluster.use_disks(gib << 30, 0, 1);
+        }
+        let full_in = cluster.capacity().full_in_seconds.unwrap();
+        assert!((700..900).contains(&full_in), "{full_in}");
+        let recorded = cluster.meta().usage().clone();
+        assert!(recorded.history.samples().len() >= 9, "{recorded:?}");
+        for host in 0..3 {
+            cluster.stop(host);
+            cluster.start(host);
+        }
+        cluster.until(200, |cluster| cluster.leader(META).is_some());
+        cluster.advance(10);
+        assert_eq!(cluster.meta().usage(), &recorded);
+    }
+}
+
+#[test]
+fn node_without_a_recent_report_has_no_disk() {
+    let mut cluster = Cluster::quiescent(3, 1, true);
+    cluster.use_disks(1 << 30, 0, 1);
+    let follower = (cluster.leader(META).unwrap() + 1) % 3;
+    cluster.stop(follower);
+    cluster.use_disks(1 << 30, 0, 4);
+    let nodes = cluster.capacity().nodes;
+    assert_eq!(nodes.iter().filter(|node| node.disk.is_none()).count(), 1);
+}
+
+#[test]
+fn hot_document_is_remembered_and_named_as_the_limit() {
+    let patches = Demand {
+        writes: 5_000,
+        changes: 5_000,
+        computed_changes: 5_000,
+        ..Demand::default()
+    };
+    let outlook = |repeated| {
+        let mut cluster = Cluster::quiescent(3, 1, true);
+        cluster.configure(Approval::Manual, 600);
+        cluster.measure(SIZE, FREE);
+        cluster.serve(patches, 1);
+        cluster.use_disks(1 << 30, repeated, 10);
+        cluster.serve(Demand::default(), 20);
+        cluster.use_disks(1 << 30, 0, 3);
+        let status = cluster.capacity();
+        let cpu = |nodes| f64::from(status.projection(nodes).unwrap().cpu_percent);
+        (cpu(3) / cpu(9), status.cpu_limit.clone().unwrap())
+    };
+    let ((even_gain, _), (hot_gain, limit)) = (outlook(0), outlook(100));
+    assert!(even_gain > 2.5 && hot_gain < 1.3, "{even_gain} and {hot_gain}");
+    assert!(
+        limit.starts_with("one document takes at least 100% of the writes"),
+        "{limit}"
+    );
 }

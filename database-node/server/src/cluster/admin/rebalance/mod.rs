@@ -23,6 +23,11 @@ impl Cluster {
         Ok(status::status(&*self.meta()?, &progress))
     }
 
+    /// Whether an operator sets the permits.
+    pub(crate) fn is_managed(&self) -> bool {
+        self.meta().is_ok_and(|meta| meta.is_managed())
+    }
+
     pub(crate) fn spreading_warnings(&self, status: &admin::RebalanceStatus) -> Vec<String> {
         self.meta()
             .map(|meta| spreading::warnings(&meta, status))

@@ -1,6 +1,7 @@
 //! The routes for cluster administration, health and metrics.
 
 pub(super) mod backups;
+pub(super) mod capacity;
 pub(super) mod cluster;
 pub(super) mod health;
 pub(super) mod rebalance;

@@ -9,8 +9,10 @@
 //! - `repacks`: the same for repacks
 //! - `cooldown`: pauses between splits and merges
 //! - `full_disks`: leadership transfers away from full disks
-//! - `progress`, `pace`, `shard_usage`: the status for users
+//! - `usage_history`: the disk use and load over time
+//! - `progress`, `pace`, `shard_usage`, `capacity_status`: the status for users
 
+mod capacity_status;
 mod cooldown;
 mod executor;
 mod full_disks;
@@ -22,6 +24,7 @@ mod progress;
 mod repacks;
 mod resharding;
 mod shard_usage;
+mod usage_history;
 mod view;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,6 +34,7 @@ use pliantdb_core::GroupId;
 use pliantdb_core::admin::rebalance::{Blocked, MoveReason};
 use pliantdb_storage::internal::store::OrderedStore;
 
+pub use capacity_status::CapacityDraft;
 use planning::Proposal;
 pub use progress::RebalanceProgress;
 pub(super) use repacks::DonorState;
@@ -71,6 +75,7 @@ pub(super) struct Rebalancer {
     /// Each group's last log index, and its average writes per second.
     write_rates: BTreeMap<GroupId, (u64, f64)>,
     peaks: peaks::PeakObserver,
+    usage_history: usage_history::UsageObserver,
     /// When each group was last seen with newly transferred slots.
     resized: BTreeMap<GroupId, Instant>,
     /// The groups whose size is only their part of a size from before a split or merge.

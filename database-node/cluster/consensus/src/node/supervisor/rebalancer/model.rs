@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use pliantdb_core::admin::rebalance::MoveReason;
+use pliantdb_core::admin::rebalance::{MoveReason, MoveState};
 use pliantdb_core::{DatabaseName, GroupId};
 use pliantdb_planner as planner;
 use pliantdb_planner::capacity::Peaks;
@@ -10,6 +10,9 @@ use pliantdb_planner::capacity::Peaks;
 use super::view::View;
 use crate::ids::NodeId;
 use crate::meta::{GroupRecord, Move, NodeState, Policy, StepKind, width};
+
+/// For how long byte balance does not undo a move. It covers the next nightly window.
+const RETURN_DELAY_MS: u64 = 25 * 3_600_000;
 
 /// The planner's input, with the ids behind its indexes.
 pub(super) struct Model {
@@ -81,6 +84,26 @@ impl View<'_> {
         }
     }
 
+    /// The nodes that recent plans for the same nodes have moved each group away from. Disk sizes are estimates, so on nearly
+    /// full disks each plan could otherwise find a reason to undo the last.
+    fn former_voters(self, nodes: &[NodeId]) -> BTreeMap<GroupId, Vec<usize>> {
+        let plans = self.meta.rebalancing().history.iter().map(|(plan, _)| plan);
+        let recent = plans.filter(|plan| {
+            let age = plan
+                .started_ms
+                .map(|started| self.now.wall_ms.saturating_sub(started));
+            age.is_some_and(|age| age < RETURN_DELAY_MS) && plan.nodes.keys().eq(nodes)
+        });
+        let mut former: BTreeMap<GroupId, Vec<usize>> = BTreeMap::new();
+        for step in recent.flat_map(|plan| &plan.steps) {
+            if step.state == MoveState::Done && step.change.reason == MoveReason::ByteBalance {
+                let from = step.change.from.and_then(|from| nodes.binary_search(&from).ok());
+                former.entry(step.change.group).or_default().extend(from);
+            }
+        }
+        former
+    }
+
     /// The cluster at the week's peak.
     pub(super) fn model(self, can_move: impl Fn(GroupId, &GroupRecord) -> bool) -> Model {
         self.model_with(can_move, |database| {
@@ -105,7 +128,7 @@ impl View<'_> {
             rules: vec![self.rule(&default)],
             shards: Vec::new(),
         };
-        let mut groups = Vec::new();
+        let (mut groups, mut former_voters) = (Vec::new(), self.former_voters(&nodes));
         for (group, record) in self.shards() {
             let running = self.meta.rebalancing().moves.get(&group);
             let copying = running
@@ -155,6 +178,7 @@ impl View<'_> {
                 leader,
                 wanted_read_replicas: read_replicas.len(),
                 read_replicas,
+                former_voters: former_voters.remove(&group).unwrap_or_default(),
                 is_pinned: running.is_some() || self.meta.is_transferring(group) || !can_move(group, record),
             });
         }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use pliantdb_core::DatabaseName;
-use pliantdb_planner::capacity::{Demand, Peaks};
+use pliantdb_planner::capacity::{Demand, Peaks, millicores};
 use pliantdb_storage::internal::store::OrderedStore;
 
 use super::view::View;
@@ -99,6 +99,23 @@ impl View<'_> {
         let is_busy = demand.is_some_and(|demand| demand.write_weight() >= MIN_WEIGHT);
         !self.meta.supports_capacity()
             || (is_busy && self.meta.weekly_peaks(database, self.now.wall_ms) == Peaks::default())
+    }
+
+    /// Whether a database's writes are at half of their week's peak, or more.
+    pub(super) fn is_near_write_peak(self, database: &DatabaseName) -> bool {
+        let [_, peak] = self.meta.weekly_peaks(database, self.now.wall_ms);
+        let sustained = self.supervisor.rebalancer.peaks.sustained(database);
+        sustained.is_some_and(|[_, now]| now.write_weight() > peak.write_weight() / 2.0)
+    }
+
+    /// What the lasting load of all databases would cost on a single node.
+    pub(super) fn sustained_millicores(self) -> u64 {
+        let observer = &self.supervisor.rebalancer.peaks;
+        let active = observer.samples.front().into_iter().flat_map(Sample::keys);
+        active
+            .filter_map(|database| observer.sustained(database))
+            .map(millicores)
+            .sum()
     }
 
     pub(super) fn millicores(self, node: NodeId) -> u64 {

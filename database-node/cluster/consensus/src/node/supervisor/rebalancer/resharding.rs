@@ -64,8 +64,8 @@ fn has_only(segments: &SegmentStatus, needed: &[Subslot], optional: &[Subslot]) 
 }
 
 /// Translates the planner's ranges of one database, which are in subslot indexes.
-struct Grid {
-    name: DatabaseName,
+pub(super) struct Grid {
+    pub(super) name: DatabaseName,
     slots: SlotCount,
 }
 
@@ -131,7 +131,7 @@ impl View<'_> {
         }
     }
 
-    fn databases(self, model: &Model) -> Vec<(Grid, Database)> {
+    pub(super) fn databases(self, model: &Model) -> Vec<(Grid, Database)> {
         let indexes: BTreeMap<GroupId, usize> = model.groups.iter().copied().zip(0..).collect();
         let chooser = TargetChooser::new(&model.cluster);
         let maps = self.meta.shard_maps().into_iter();
@@ -150,6 +150,7 @@ impl View<'_> {
                 min_shards: self.meta.minimum_shards(&name).into(),
                 max_shards: max_shards.into(),
                 read_replicas: Option::<u16>::from(self.meta.read_replica_count(&name)).map(usize::from),
+                hot_percent: self.meta.hot_percent(&name),
                 target: None,
             };
             database.target = chooser.choose(&database, self.meta.shard_size());
