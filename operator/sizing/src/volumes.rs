@@ -1,0 +1,118 @@
+//! When volumes grow, and to which size.
+
+use pliantdb_core::admin::capacity::Disk;
+use pliantdb_core::admin::display;
+
+use crate::{DAY, HOUR, Input, MAX_FORECAST_FACTOR, percent};
+
+/// Volumes grow this long before they reach their target.
+const LEAD: u64 = HOUR;
+/// An expansion must last this long, because a provider may allow only one in six hours.
+const MIN_LIFETIME: u64 = 8 * HOUR;
+const ANNOUNCEMENT: u64 = 7 * DAY;
+/// The bounds of one step, as a factor of the size and of the used space.
+const MIN_STEP: f64 = 1.5;
+const MAX_STEP: u64 = 4;
+/// What a file system and the node's reserve leave of added space.
+const USABLE_SHARE: f64 = 0.93;
+
+const MIB: u64 = 1 << 20;
+const GIB: u64 = 1 << 30;
+
+/// The volumes of one node group.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Volumes {
+    /// The size that they have reached.
+    pub size: u64,
+    /// Equal to `size` if they cannot grow.
+    pub max_size: u64,
+    /// Those that are measured.
+    pub disks: Vec<Disk>,
+}
+
+/// An expansion of a group's volumes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Growth {
+    pub size: u64,
+    /// When it is due.
+    pub in_seconds: u64,
+    /// Its cause and its expected effect.
+    pub reason: String,
+}
+
+impl Volumes {
+    /// The disks as they would be at the largest size.
+    pub fn largest_disks(&self) -> impl Iterator<Item = Disk> {
+        self.disks.iter().map(|disk| Disk {
+            usable_bytes: self.usable_at(*disk, self.max_size),
+            ..*disk
+        })
+    }
+
+    fn usable_at(&self, disk: Disk, size: u64) -> u64 {
+        disk.usable_bytes + (size.saturating_sub(self.size) as f64 * USABLE_SHARE) as u64
+    }
+
+    /// `needed_bytes` is what each disk must hold below its target before nodes can be removed.
+    pub(crate) fn growth(&self, input: &Input<'_>, needed_bytes: u64) -> Option<Growth> {
+        let headroom =
+            |disk: &Disk| i128::from(input.target_bytes(disk.usable_bytes)) - i128::from(disk.used_bytes);
+        let disk = self.disks.iter().copied().min_by_key(headroom)?;
+        // A report from before the last expansion would cause another.
+        let is_outdated = disk.size_bytes < self.size / 10 * 7;
+        if self.size >= self.max_size || is_outdated {
+            return None;
+        }
+        let (status, used, target) = (
+            input.status,
+            disk.used_bytes,
+            input.target_bytes(disk.usable_bytes),
+        );
+        let is_for_scale_in = needed_bytes > target.max(used);
+        let in_seconds = if is_for_scale_in {
+            0
+        } else {
+            let early = status.seconds_until(used, target)?.saturating_sub(LEAD);
+            early.max(status.seconds_until(used, target / MAX_FORECAST_FACTOR)?)
+        };
+        if in_seconds > ANNOUNCEMENT {
+            return None;
+        }
+        let used_then = status.used_after(used, in_seconds);
+        let expected = status.used_after(used, in_seconds + MIN_LIFETIME);
+        let missing = expected
+            .min(MAX_STEP * used_then)
+            .max(needed_bytes)
+            .saturating_sub(target);
+        let added = missing as f64 * 100.0 / f64::from(input.policy.disk_percent) / USABLE_SHARE;
+        let size = self.rounded((self.size as f64 * MIN_STEP).max(self.size as f64 + added) as u64);
+        let cause = match disk.percent() {
+            _ if is_for_scale_in => "fewer nodes could then hold the data".to_owned(),
+            now if now >= input.policy.disk_percent => format!("the fullest disk is at {now}%"),
+            now => format!(
+                "the fullest disk is at {now}%, and is growing to {}%",
+                input.policy.disk_percent
+            ),
+        };
+        Some(Growth {
+            size,
+            in_seconds,
+            reason: format!(
+                "grow the volumes from {} to {}, because {cause}; it is at {}% afterwards",
+                display::bytes(self.size),
+                display::bytes(size),
+                percent(used_then as f64, self.usable_at(disk, size))
+            ),
+        })
+    }
+
+    /// Leaves no small last step, which would waste one of the changes that a provider allows.
+    fn rounded(&self, size: u64) -> u64 {
+        let size = size.next_multiple_of(if size > GIB { GIB } else { 64 * MIB });
+        if size as f64 * 1.2 > self.max_size as f64 {
+            self.max_size
+        } else {
+            size
+        }
+    }
+}

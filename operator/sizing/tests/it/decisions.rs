@@ -1,0 +1,265 @@
+//! Examples of decisions.
+
+use pliant_sizing::{Decision, Input, Policy, Volumes, decide};
+use pliantdb_core::admin::capacity::{CapacityStatus, Disk, Growth, NodeCapacity, Projection, Sample};
+
+const GIB: u64 = 1 << 30;
+const HOUR: u64 = 3_600;
+const DAY: u64 = 24 * HOUR;
+
+/// Nodes in three zones with full-grown volumes of 100 GiB, unchanged for a month. The next window is in three days.
+struct Scene {
+    policy: Policy,
+    status: CapacityStatus,
+    max_size: u64,
+}
+
+impl Scene {
+    fn new(nodes: u32, disk_percent: u64, cpu_percent: u32) -> Self {
+        let disk = Disk {
+            size_bytes: 100 * GIB,
+            usable_bytes: 100 * GIB,
+            used_bytes: disk_percent * GIB,
+        };
+        let data_bytes = disk.used_bytes * u64::from(nodes) / 3;
+        let sample = |hour| Sample {
+            unix_seconds: hour * HOUR,
+            nodes,
+            data_bytes,
+            peak_data_bytes: data_bytes,
+            peak_load_millicores: Some(100),
+            ..Sample::default()
+        };
+        let projection = |count: u32| Projection {
+            nodes: count,
+            cpu_percent: cpu_percent * nodes / count,
+            disk_bytes: data_bytes / u64::from(count / 3),
+        };
+        let node = NodeCapacity {
+            disk: Some(disk),
+            ..NodeCapacity::default()
+        };
+        Self {
+            policy: Policy {
+                min_nodes: 3,
+                max_nodes: 12,
+                disk_percent: 70,
+                cpu_percent: 60,
+                scale_in_after: 7 * DAY,
+            },
+            status: CapacityStatus {
+                nodes: vec![node; nodes as usize],
+                history: (0..30 * 24).map(sample).collect(),
+                projections: (3..=3 * nodes).map(projection).collect(),
+                ..CapacityStatus::default()
+            },
+            max_size: 100 * GIB,
+        }
+    }
+
+    fn growing(mut self, gib: u64, within: u64) -> Self {
+        self.status.forecast = vec![Growth {
+            seconds: within,
+            bytes: gib * GIB,
+        }];
+        self
+    }
+
+    fn with(mut self, change: impl Fn(&mut Self)) -> Self {
+        change(&mut self);
+        self
+    }
+
+    fn decide(&self) -> Decision {
+        let volumes = Volumes {
+            size: 100 * GIB,
+            max_size: self.max_size,
+            disks: self.status.nodes.iter().filter_map(|node| node.disk).collect(),
+        };
+        decide(&Input {
+            policy: self.policy,
+            status: &self.status,
+            nodes: self.status.nodes.len() as u32,
+            zones: 3,
+            volumes: &[volumes],
+            windows: [Some(3 * DAY), Some(10 * DAY)],
+        })
+    }
+
+    fn nodes(&self) -> Option<u32> {
+        Some(self.decide().resize?.nodes)
+    }
+
+    /// The next size in GiB and the hours until then, with a limit of 1,000 GiB.
+    fn growth(mut self) -> Option<(u64, u64)> {
+        self.max_size = 1_000 * GIB;
+        let growth = self.decide().growths.remove(0)?;
+        Some((growth.size / GIB, growth.in_seconds / HOUR))
+    }
+}
+
+#[test]
+fn volumes_grow_ahead_of_the_target_and_instead_of_nodes() {
+    assert_eq!(Scene::new(3, 60, 10).growth(), None);
+    assert_eq!(Scene::new(3, 71, 10).growth(), Some((150, 0)));
+    assert_eq!(
+        Scene::new(3, 60, 10).growing(100, 200 * HOUR).growth(),
+        Some((150, 19))
+    );
+    assert_eq!(
+        Scene::new(3, 80, 10)
+            .with(|scene| scene.max_size = 200 * GIB)
+            .nodes(),
+        None
+    );
+    let last = Scene::new(3, 80, 10).with(|scene| scene.max_size = 170 * GIB);
+    assert_eq!(last.decide().growths[0].as_ref().unwrap().size, 170 * GIB);
+}
+
+#[test]
+fn expansion_outlasts_a_providers_limit_but_a_burst_buys_no_huge_volume() {
+    let (size, _) = Scene::new(3, 69, 10).growing(120, 12 * HOUR).growth().unwrap();
+    assert!((69 + 60) * 100 / size <= 70, "{size}");
+    assert_eq!(
+        Scene::new(3, 40, 10).growing(9_000, HOUR).growth(),
+        Some((239, 0))
+    );
+    let burst = Scene::new(3, 5, 10)
+        .growing(9_000, HOUR)
+        .with(|scene| scene.max_size = 1_000 * GIB);
+    assert!(burst.decide().growths[0].as_ref().unwrap().in_seconds > 0);
+}
+
+#[test]
+fn report_from_before_an_expansion_causes_no_other() {
+    let outdated = Scene::new(3, 80, 10).with(|scene| {
+        for node in &mut scene.status.nodes {
+            node.disk.as_mut().unwrap().size_bytes = 66 * GIB;
+        }
+    });
+    assert_eq!(outdated.growth(), None);
+}
+
+#[test]
+fn nodes_follow_the_peak_and_the_growth_in_whole_zones() {
+    assert_eq!(Scene::new(3, 60, 60).nodes(), None);
+    assert_eq!(Scene::new(3, 10, 61).nodes(), Some(6));
+    assert_eq!(Scene::new(3, 10, 130).nodes(), Some(9));
+    assert_eq!(Scene::new(3, 60, 10).growing(9, 10 * DAY).nodes(), None);
+    assert_eq!(
+        Scene::new(3, 60, 10)
+            .growing(20, 10 * DAY)
+            .decide()
+            .resize
+            .unwrap()
+            .reason,
+        "scale from 3 to 6 nodes, because the fullest disk, with its expected growth, is at 80%; it is at 40% afterwards"
+    );
+}
+
+#[test]
+fn limit_is_named_instead_of_adding_useless_nodes() {
+    let hot = Scene::new(3, 10, 90).with(|scene| {
+        scene.status.cpu_limit = Some("one document".into());
+        for projection in &mut scene.status.projections[1..] {
+            projection.cpu_percent = 80;
+        }
+    });
+    assert_eq!(hot.nodes(), None);
+    assert!(
+        hot.decide()
+            .limit
+            .unwrap()
+            .ends_with("stays at 90%, because more nodes would not help: one document")
+    );
+    let capped = Scene::new(3, 10, 150)
+        .with(|scene| scene.policy.max_nodes = 7)
+        .decide();
+    assert_eq!(capped.resize.unwrap().nodes, 6);
+    assert!(
+        capped
+            .limit
+            .unwrap()
+            .ends_with("stays at 75%, because autoscaling.maxNodes is 7")
+    );
+}
+
+#[test]
+fn only_a_disk_that_fills_before_the_window_is_urgent() {
+    let is_urgent = |scene: Scene| scene.decide().is_urgent;
+    assert!(!is_urgent(Scene::new(3, 80, 300)));
+    assert!(!is_urgent(Scene::new(3, 75, 10).growing(20, 10 * DAY)));
+    assert!(is_urgent(Scene::new(3, 75, 10).growing(20, 2 * DAY)));
+    assert!(!is_urgent(
+        Scene::new(3, 75, 10)
+            .growing(20, 2 * DAY)
+            .with(|scene| scene.max_size = 200 * GIB)
+    ));
+    assert!(!is_urgent(Scene::new(3, 50, 10).growing(100, DAY)));
+    assert!(is_urgent(Scene::new(3, 50, 10).growing(100, HOUR)));
+}
+
+#[test]
+fn scale_in_leaves_a_margin_and_the_minimum() {
+    assert_eq!(Scene::new(9, 10, 10).nodes(), Some(3));
+    assert_eq!(
+        Scene::new(9, 10, 10)
+            .with(|scene| scene.policy.min_nodes = 4)
+            .nodes(),
+        Some(4)
+    );
+    assert_eq!(Scene::new(9, 10, 20).nodes(), Some(6));
+    assert_eq!(Scene::new(6, 34, 10).nodes(), None);
+    assert_eq!(Scene::new(6, 25, 10).growing(20, 17 * DAY).nodes(), None);
+    assert_eq!(Scene::new(3, 1, 1).nodes(), None);
+}
+
+#[test]
+fn recent_peaks_and_missing_measurements_prevent_a_scale_in() {
+    let changes: [fn(&mut CapacityStatus); 7] = [
+        |status| status.nodes[0].disk = None,
+        |status| status.projections.clear(),
+        |status| drop(status.history.drain(..24 * 24)),
+        |status| drop(status.history.drain(25 * 24..26 * 24)),
+        |status| status.history[25 * 24].peak_load_millicores = None,
+        |status| status.history[25 * 24].nodes = 3,
+        |status| status.history[25 * 24].peak_data_bytes *= 4,
+    ];
+    assert_eq!(Scene::new(6, 10, 10).nodes(), Some(3));
+    for (index, change) in changes.into_iter().enumerate() {
+        assert_eq!(
+            Scene::new(6, 10, 10)
+                .with(|scene| change(&mut scene.status))
+                .nodes(),
+            None,
+            "{index}"
+        );
+    }
+    let monthly = |days: u64| {
+        let scene = Scene::new(6, 10, 10).with(|scene| {
+            scene.status.history[10 * 24].peak_load_millicores = Some(400);
+            scene.policy.scale_in_after = days * DAY;
+        });
+        scene.nodes()
+    };
+    assert_eq!([7, 25].map(monthly), [Some(3), None]);
+}
+
+#[test]
+fn volumes_grow_before_a_scale_in_that_needs_them() {
+    let decision = Scene::new(6, 40, 10)
+        .with(|scene| scene.max_size = 1_000 * GIB)
+        .decide();
+    assert_eq!(decision.resize, None);
+    assert_eq!(decision.growths[0].as_ref().unwrap().in_seconds, 0);
+}
+
+#[test]
+fn lowered_maximum_removes_nodes_only_if_the_data_fits() {
+    let nodes = |disk_percent| {
+        Scene::new(9, disk_percent, 55)
+            .with(|scene| scene.policy.max_nodes = 7)
+            .nodes()
+    };
+    assert_eq!([50, 65].map(nodes), [Some(6), None]);
+}
