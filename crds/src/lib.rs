@@ -29,6 +29,7 @@ pub use backup_schedule::{
     ArchiveGap, BackupRetention, Continuous, PliantBackupSchedule, PliantBackupScheduleSpec,
     PliantBackupScheduleStatus, RecoverableRange, SCHEDULE_LABEL,
 };
+pub use cluster::autoscaling::{Autoscaling, CapacitySummary, NextChange};
 pub use cluster::integrity::{RepairSummary, ScrubSummary};
 pub use cluster::maintenance::{
     Apply, ApplyPolicy, Decision, Exclusion, Maintenance, MaintenanceWindow, OperationKind,
@@ -47,7 +48,7 @@ pub use cluster::status::{
 };
 pub use cluster::storage::{GroupStorage, Retention, Storage};
 pub use cluster::tls::{Issuer, IssuerKind, IssuerRef, Tls};
-pub use cluster::{MAX_NAME_LENGTH, PliantCluster, PliantClusterSpec};
+pub use cluster::{MAX_NAME_LENGTH, PliantCluster, PliantClusterSpec, spread_nodes};
 pub use database::function::{Function, FunctionStatus};
 pub use database::schema::{IndexStatus, InvalidDocuments, SchemaStatus, SchemaVersion};
 pub use database::{

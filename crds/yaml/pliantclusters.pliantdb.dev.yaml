@@ -32,6 +32,10 @@ spec:
       jsonPath: .status.conditions[?(@.type=="Ready")].reason
       name: Status
       type: string
+    - description: The use of the fullest disk
+      jsonPath: .status.capacity.diskPercent
+      name: Disk%
+      type: integer
     - description: The leader, in OneLeader mode
       jsonPath: .status.leader
       name: Leader
@@ -59,6 +63,55 @@ spec:
           spec:
             description: The desired state of the cluster.
             properties:
+              autoscaling:
+                description: >-
+                  Adds nodes as the data and the week's peak load grow, and removes them again.
+                  The operator never changes the spec.
+                nullable: true
+                properties:
+                  maxNodes:
+                    description: >-
+                      The most nodes. The fewest are those of nodes or nodeGroups. Nodes are added in
+                      multiples of the number of zones.
+                    format: int32
+                    maximum: 100.0
+                    minimum: 3.0
+                    type: integer
+                  scaleInAfter:
+                    default: 7d
+                    description: >-
+                      For how long fewer nodes must have sufficed before any is removed, such as 12h
+                      or 7d. At most 30d.
+                    maxLength: 8
+                    type: string
+                    x-kubernetes-validations:
+                    - message: >-
+                        scaleInAfter must be a number of minutes, hours or days up to 30d, such as 12h
+                        or 7d
+                      rule: >-
+                        self.matches('^([1-9]|[12][0-9]|30)d$') ||
+                        (self.matches('^[1-9][0-9]{0,4}[mh]$') && duration(self) <= duration('720h'))
+                  targetCpuPercent:
+                    default: 60
+                    description: >-
+                      How much of its CPU limit the busiest node may use at the week's peak, from 30
+                      to 90. A limit counts up to four cores, which is also the default.
+                    format: int32
+                    maximum: 90.0
+                    minimum: 30.0
+                    type: integer
+                  targetDiskPercent:
+                    default: 70
+                    description: >-
+                      How full the fullest disk may get, from 30 to 85. Volumes grow at this
+                      percentage too.
+                    format: int32
+                    maximum: 85.0
+                    minimum: 30.0
+                    type: integer
+                required:
+                - maxNodes
+                type: object
               bootstrap:
                 description: >-
                   Creates the cluster from a backup. It is ignored once the restore has finished,
@@ -463,10 +516,16 @@ spec:
                             - Upgrade
                             - CertificateRotation
                             - Migration
+                            - GrowVolumes
+                            - AddNodes
+                            - RemoveNodes
                             type: string
                           maxItems: 8
                           minItems: 1
                           type: array
+                          x-kubernetes-validations:
+                          - message: "allow Rebalance instead: nodes are added and removed with its windows, and volumes need none"
+                            rule: self.all(kind, !(kind in ['GrowVolumes', 'AddNodes', 'RemoveNodes']))
                         duration:
                           description: How long the window stays open, in whole minutes, such as 3h.
                           maxLength: 18
@@ -534,9 +593,7 @@ spec:
                 nullable: true
                 type: string
               nodeGroups:
-                description: >-
-                  Groups of identically configured nodes, for example one per region. Mutually
-                  exclusive with nodes.
+                description: Groups of identically configured nodes, for example one per region.
                 items:
                   description: A group of identically configured nodes, run as one StatefulSet.
                   properties:
@@ -648,9 +705,11 @@ spec:
                 - name
                 x-kubernetes-list-type: map
               nodes:
+                default: 1
                 description: >-
-                  The number of database nodes. Defaults to 1. A new node becomes active once it
-                  has caught up. A node is removed only after its data is on other nodes.
+                  The number of database nodes, or with autoscaling the minimum. A new node
+                  becomes active once it has caught up. A node is removed only after its data is on
+                  other nodes. With nodeGroups, any nodes beyond their sum are spread over them.
                 format: int32
                 maximum: 100.0
                 minimum: 1.0
@@ -2274,6 +2333,14 @@ spec:
               storage:
                 description: The volume of each node.
                 properties:
+                  maxSize:
+                    description: >-
+                      The size up to which volumes grow by themselves, before they are 70 % full. The
+                      storage class must set allowVolumeExpansion. It also applies to node groups.
+                    maxLength: 24
+                    nullable: true
+                    pattern: ^[0-9]{1,15}(\.[0-9]{1,3})?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
+                    type: string
                   retention:
                     default: Retain
                     description: >-
@@ -2313,6 +2380,8 @@ spec:
                   rule: >-
                     has(self.storageClassName) == has(oldSelf.storageClassName) &&
                     (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)
+                - message: "maxSize cannot be less than size: raise maxSize, or remove it"
+                  rule: "!has(self.maxSize) || !quantity(self.maxSize).isLessThan(quantity(self.size))"
               tls:
                 description: >-
                   The TLS certificate for client connections. If unset, HTTP and WebSocket are
@@ -2495,14 +2564,18 @@ spec:
               rule: "!(has(self.version) && has(self.image))"
             - message: "encryption cannot be turned on or off in an existing cluster: create another PliantCluster and copy the documents over"
               rule: has(self.encryption) == has(oldSelf.encryption)
-            - message: "set nodes or nodeGroups, not both: each node group has its own node count"
-              rule: "!(has(self.nodes) && has(self.nodeGroups))"
+            - message: "nodes cannot be less than the sum of the node groups: lower the nodes of a group instead"
+              rule: "!has(self.nodeGroups) || self.nodes == 1 || self.nodes == oldSelf.nodes || self.nodes >= self.nodeGroups.map(group, group.nodes).sum()"
+            - message: "autoscaling needs Quorum mode, in which more nodes add capacity: set nodes to 3 or more, and remove mode"
+              rule: "!has(self.autoscaling) || (has(self.mode) ? self.mode == 'Quorum' : [self.nodes, has(self.nodeGroups) ? self.nodeGroups.map(group, group.nodes).sum() : 1].max() >= 3)"
+            - message: "autoscaling.maxNodes cannot be less than the number of nodes, which is the minimum: raise maxNodes"
+              rule: "!has(self.autoscaling) || self.autoscaling.maxNodes >= [self.nodes, has(self.nodeGroups) ? self.nodeGroups.map(group, group.nodes).sum() : 1].max()"
             - message: "Quorum mode needs at least 3 nodes: a smaller cluster cannot tolerate a node failure"
-              rule: "!has(self.mode) || self.mode != 'Quorum' || (has(self.nodeGroups) ? self.nodeGroups.map(group, group.nodes).sum() : (has(self.nodes) ? self.nodes : 1)) >= 3"
+              rule: "!has(self.mode) || self.mode != 'Quorum' || [self.nodes, has(self.nodeGroups) ? self.nodeGroups.map(group, group.nodes).sum() : 1].max() >= 3"
             - message: replicationFactor cannot be greater than the number of nodes
-              rule: "!(has(self.mode) ? self.mode == 'Quorum' : (has(self.nodeGroups) ? self.nodeGroups.map(group, group.nodes).sum() : (has(self.nodes) ? self.nodes : 1)) >= 3) || (has(self.nodeGroups) ? self.nodeGroups.map(group, group.nodes).sum() : (has(self.nodes) ? self.nodes : 1)) >= self.replicationFactor"
+              rule: "!(has(self.mode) ? self.mode == 'Quorum' : [self.nodes, has(self.nodeGroups) ? self.nodeGroups.map(group, group.nodes).sum() : 1].max() >= 3) || [self.nodes, has(self.nodeGroups) ? self.nodeGroups.map(group, group.nodes).sum() : 1].max() >= self.replicationFactor"
             - message: "fewer than 3 nodes would end Quorum mode: set mode to OneLeader to accept that a failover can lose acknowledged writes"
-              rule: "has(self.mode) || (has(self.nodeGroups) ? self.nodeGroups.map(group, group.nodes).sum() : (has(self.nodes) ? self.nodes : 1)) >= 3 || !(has(oldSelf.mode) ? oldSelf.mode == 'Quorum' : (has(oldSelf.nodeGroups) ? oldSelf.nodeGroups.map(group, group.nodes).sum() : (has(oldSelf.nodes) ? oldSelf.nodes : 1)) >= 3)"
+              rule: "has(self.mode) || [self.nodes, has(self.nodeGroups) ? self.nodeGroups.map(group, group.nodes).sum() : 1].max() >= 3 || !(has(oldSelf.mode) ? oldSelf.mode == 'Quorum' : [oldSelf.nodes, has(oldSelf.nodeGroups) ? oldSelf.nodeGroups.map(group, group.nodes).sum() : 1].max() >= 3)"
             - message: "services.any would expose tokens and data in plain text: set tls, such as {issuer: SelfManaged}, or set services.any.allowPlaintext to true if a load balancer terminates TLS"
               optionalOldSelf: true
               rule: "!(!has(self.tls) && has(self.services) && has(self.services.any) && self.services.any.type != 'ClusterIP' && (!has(self.services.any.protocols) || self.services.any.protocols != ['QUIC']) && !(has(self.services.any.allowPlaintext) && self.services.any.allowPlaintext)) || (oldSelf.hasValue() && (!has(oldSelf.value().tls) && has(oldSelf.value().services) && has(oldSelf.value().services.any) && oldSelf.value().services.any.type != 'ClusterIP' && (!has(oldSelf.value().services.any.protocols) || oldSelf.value().services.any.protocols != ['QUIC']) && !(has(oldSelf.value().services.any.allowPlaintext) && oldSelf.value().services.any.allowPlaintext)))"
@@ -2513,7 +2586,7 @@ spec:
               optionalOldSelf: true
               rule: "!(!has(self.tls) && has(self.services) && has(self.services.replicas) && self.services.replicas.type != 'ClusterIP' && (!has(self.services.replicas.protocols) || self.services.replicas.protocols != ['QUIC']) && !(has(self.services.replicas.allowPlaintext) && self.services.replicas.allowPlaintext)) || (oldSelf.hasValue() && (!has(oldSelf.value().tls) && has(oldSelf.value().services) && has(oldSelf.value().services.replicas) && oldSelf.value().services.replicas.type != 'ClusterIP' && (!has(oldSelf.value().services.replicas.protocols) || oldSelf.value().services.replicas.protocols != ['QUIC']) && !(has(oldSelf.value().services.replicas.allowPlaintext) && oldSelf.value().services.replicas.allowPlaintext)))"
             - message: "failover.policy Automatic needs at least 3 nodes: two nodes cannot tell a failed peer from a network partition"
-              rule: "!has(self.failover) || !has(self.failover.policy) || self.failover.policy != 'Automatic' || (has(self.nodeGroups) ? self.nodeGroups.map(group, group.nodes).sum() : (has(self.nodes) ? self.nodes : 1)) >= 3"
+              rule: "!has(self.failover) || !has(self.failover.policy) || self.failover.policy != 'Automatic' || [self.nodes, has(self.nodeGroups) ? self.nodeGroups.map(group, group.nodes).sum() : 1].max() >= 3"
           status:
             description: The observed state of the cluster.
             nullable: true
@@ -2525,6 +2598,86 @@ spec:
                 format: int32
                 nullable: true
                 type: integer
+              capacity:
+                description: The cluster's size, its use, and what changes next.
+                nullable: true
+                properties:
+                  diskPercent:
+                    description: >-
+                      The use of the fullest disk. At 100, the node rejects writes. It follows
+                      changes of two points or more.
+                    format: int32
+                    nullable: true
+                    type: integer
+                  fullAt:
+                    description: >-
+                      When the first disk is expected to be full at its present size, if that is
+                      within 90 days.
+                    format: date-time
+                    nullable: true
+                    type: string
+                  limit:
+                    description: Why a target is missed, or why a change has failed.
+                    nullable: true
+                    type: string
+                  next:
+                    description: The next change of the size. It is also in status.pendingOperations.
+                    nullable: true
+                    properties:
+                      action:
+                        description: GrowVolumes, AddNodes or RemoveNodes.
+                        enum:
+                        - Rebalance
+                        - Split
+                        - Merge
+                        - LeaderTransfer
+                        - ModeSwitch
+                        - Upgrade
+                        - CertificateRotation
+                        - Migration
+                        - GrowVolumes
+                        - AddNodes
+                        - RemoveNodes
+                        type: string
+                      at:
+                        description: When it starts. Absent if it has started, or waits for a person.
+                        format: date-time
+                        nullable: true
+                        type: string
+                      reason:
+                        description: Its cause and its expected effect.
+                        type: string
+                    required:
+                    - action
+                    - reason
+                    type: object
+                  nodes:
+                    description: The number of nodes that the cluster should have now.
+                    format: int32
+                    type: integer
+                  peakCpuPercent:
+                    description: >-
+                      The CPU use of the busiest node at the week's peak, once the cluster is
+                      balanced. Only in Quorum mode.
+                    format: int32
+                    nullable: true
+                    type: integer
+                  recommendations:
+                    description: >-
+                      The changes that the operator would make if storage.maxSize and autoscaling
+                      were set.
+                    items:
+                      type: string
+                    type: array
+                  volumeSize:
+                    description: The size that the largest volumes should have now.
+                    maxLength: 24
+                    nullable: true
+                    pattern: ^[0-9]{1,15}(\.[0-9]{1,3})?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
+                    type: string
+                required:
+                - nodes
+                type: object
               cluster:
                 description: The cluster ID. Once it is set, no node bootstraps a new cluster.
                 nullable: true
@@ -2835,9 +2988,14 @@ spec:
                       - Upgrade
                       - CertificateRotation
                       - Migration
+                      - GrowVolumes
+                      - AddNodes
+                      - RemoveNodes
                       type: string
                     message:
-                      description: The state of a rebalancing plan, if nextWindow does not explain it.
+                      description: >-
+                        The state of a rebalancing plan or a change of size, if nextWindow does not
+                        explain it.
                       nullable: true
                       type: string
                     name:

@@ -76,6 +76,10 @@ pub struct MaintenanceWindow {
     /// The kinds of operation that may run in this window. Defaults to all.
     #[serde(default = "default_allow")]
     #[schemars(length(min = 1, max = 8))]
+    #[x_kube(
+        validation = Rule::new("self.all(kind, !(kind in ['GrowVolumes', 'AddNodes', 'RemoveNodes']))")
+            .message("allow Rebalance instead: nodes are added and removed with its windows, and volumes need none")
+    )]
     pub allow: Vec<OperationKind>,
 }
 
@@ -176,10 +180,16 @@ pub enum OperationKind {
     CertificateRotation,
     /// Stored documents are converted after a schema migration that sets maintenanceWindow.
     Migration,
+    /// Volumes grow towards storage.maxSize. This needs no window.
+    GrowVolumes,
+    /// Autoscaling adds nodes, shortly before a window that allows Rebalance.
+    AddNodes,
+    /// Autoscaling removes nodes, in a window that allows Rebalance.
+    RemoveNodes,
 }
 
 impl OperationKind {
-    /// All kinds.
+    /// All kinds that a window can allow.
     pub const ALL: [Self; 8] = [
         Self::Rebalance,
         Self::Split,
@@ -190,6 +200,11 @@ impl OperationKind {
         Self::CertificateRotation,
         Self::Migration,
     ];
+
+    /// Whether it changes the cluster's size.
+    pub fn is_sizing(self) -> bool {
+        matches!(self, Self::GrowVolumes | Self::AddNodes | Self::RemoveNodes)
+    }
 }
 
 impl fmt::Display for OperationKind {

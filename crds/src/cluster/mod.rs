@@ -1,5 +1,6 @@
 //! `PliantCluster`: a database cluster that the operator runs.
 
+pub(crate) mod autoscaling;
 pub(crate) mod integrity;
 pub(crate) mod maintenance;
 pub(crate) mod mode;
@@ -18,9 +19,9 @@ use kube::{CustomResource, KubeSchema};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Bootstrap, ComputeResources, Encryption, Failover, Jwt, Maintenance, MetricsPort, Mode, NodeGroup,
-    PliantClusterStatus, PodTemplate, Promotion, Rebalance, Roles, Servers, ServiceAccountTemplate, Services,
-    Storage, Tls, Workers,
+    Autoscaling, Bootstrap, ComputeResources, Encryption, Failover, Jwt, Maintenance, MetricsPort, Mode,
+    NodeGroup, PliantClusterStatus, PodTemplate, Promotion, Rebalance, Roles, Servers,
+    ServiceAccountTemplate, Services, Storage, Tls, Workers,
 };
 
 /// The maximum length of a cluster name. Object names and pod labels add up to 23 characters, and Kubernetes allows 63.
@@ -49,6 +50,7 @@ pub const MAX_NAME_LENGTH: usize = 40;
     printcolumn(name = "Nodes", type_ = "integer", json_path = ".status.nodes", description = "The number of database nodes"),
     printcolumn(name = "Ready", type_ = "string", json_path = ".status.conditions[?(@.type==\"Ready\")].status", description = "Whether every node serves requests"),
     printcolumn(name = "Status", type_ = "string", json_path = ".status.conditions[?(@.type==\"Ready\")].reason", description = "The reason of the Ready condition"),
+    printcolumn(name = "Disk%", type_ = "integer", json_path = ".status.capacity.diskPercent", description = "The use of the fullest disk"),
     printcolumn(name = "Leader", type_ = "string", json_path = ".status.leader", description = "The leader, in OneLeader mode"),
     printcolumn(name = "Image", type_ = "string", json_path = ".status.image", description = "The image of the nodes", priority = 1),
     printcolumn(name = "Endpoint", type_ = "string", json_path = ".status.endpoint", description = "The client URL inside the Kubernetes cluster", priority = 1),
@@ -67,7 +69,12 @@ pub const MAX_NAME_LENGTH: usize = 40;
     validation = Rule::new("!(has(self.version) && has(self.image))").message("set version or image, not both: the image determines the version"),
     validation = Rule::new("has(self.encryption) == has(oldSelf.encryption)")
         .message("encryption cannot be turned on or off in an existing cluster: create another PliantCluster and copy the documents over"),
-    validation = Rule::new("!(has(self.nodes) && has(self.nodeGroups))").message("set nodes or nodeGroups, not both: each node group has its own node count"),
+    validation = Rule::new("!has(self.nodeGroups) || self.nodes == 1 || self.nodes == oldSelf.nodes || self.nodes >= self.nodeGroups.map(group, group.nodes).sum()")
+        .message("nodes cannot be less than the sum of the node groups: lower the nodes of a group instead"),
+    validation = Rule::new(format!("!has(self.autoscaling) || {}", is_quorum("self")))
+        .message("autoscaling needs Quorum mode, in which more nodes add capacity: set nodes to 3 or more, and remove mode"),
+    validation = Rule::new(format!("!has(self.autoscaling) || self.autoscaling.maxNodes >= {}", nodes_in("self")))
+        .message("autoscaling.maxNodes cannot be less than the number of nodes, which is the minimum: raise maxNodes"),
     validation = Rule::new(format!("!has(self.mode) || self.mode != 'Quorum' || {} >= 3", nodes_in("self")))
         .message("Quorum mode needs at least 3 nodes: a smaller cluster cannot tolerate a node failure"),
     validation = Rule::new(format!("!{} || {} >= self.replicationFactor", is_quorum("self"), nodes_in("self")))
@@ -78,7 +85,7 @@ pub const MAX_NAME_LENGTH: usize = 40;
     validation = services::plaintext_rule("any"),
     validation = services::plaintext_rule("leader"),
     validation = services::plaintext_rule("replicas"),
-    validation = Rule::new("!has(self.failover) || !has(self.failover.policy) || self.failover.policy != 'Automatic' || (has(self.nodeGroups) ? self.nodeGroups.map(group, group.nodes).sum() : (has(self.nodes) ? self.nodes : 1)) >= 3")
+    validation = Rule::new(format!("!has(self.failover) || !has(self.failover.policy) || self.failover.policy != 'Automatic' || {} >= 3", nodes_in("self")))
         .message("failover.policy Automatic needs at least 3 nodes: two nodes cannot tell a failed peer from a \
              network partition")
 )]
@@ -88,13 +95,18 @@ pub struct PliantClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mode: Option<Mode>,
 
-    /// The number of database nodes. Defaults to 1. A new node becomes active once it has caught up. A node is removed
-    /// only after its data is on other nodes.
+    /// The number of database nodes, or with autoscaling the minimum. A new node becomes active once it has caught up. A node
+    /// is removed only after its data is on other nodes. With nodeGroups, any nodes beyond their sum are spread over them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(range(min = 1, max = 100))]
+    // The scale subresource fails without a value.
+    #[schemars(range(min = 1, max = 100), extend("default" = 1))]
     pub nodes: Option<i32>,
 
-    /// Groups of identically configured nodes, for example one per region. Mutually exclusive with nodes.
+    /// Adds nodes as the data and the week's peak load grow, and removes them again. The operator never changes the spec.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub autoscaling: Option<Autoscaling>,
+
+    /// Groups of identically configured nodes, for example one per region.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(
         length(min = 1, max = 16),
@@ -225,21 +237,52 @@ impl PliantClusterSpec {
         }
     }
 
-    /// The desired number of nodes across all groups.
+    /// The desired number of nodes across all groups, or with `autoscaling` the minimum.
     pub fn total_nodes(&self) -> i32 {
-        match self.node_groups.as_slice() {
-            [] => self.nodes.unwrap_or(1),
-            groups => groups
-                .iter()
-                .fold(0, |sum, group| sum.saturating_add(group.nodes)),
+        let sum = self
+            .node_groups
+            .iter()
+            .fold(0, |sum: i32, group| sum.saturating_add(group.nodes));
+        self.nodes.unwrap_or(1).max(sum)
+    }
+
+    /// How [`Self::total_nodes`] is divided among `node_groups`.
+    pub fn group_nodes(&self) -> Vec<i32> {
+        let own = Vec::from_iter(self.node_groups.iter().map(|group| group.nodes));
+        spread_nodes(&own, own.clone(), self.total_nodes())
+    }
+}
+
+/// Adds or removes nodes until `counts` has `total`, keeping them in proportion to `minimums`, and none below.
+pub fn spread_nodes(minimums: &[i32], mut counts: Vec<i32>, total: i32) -> Vec<i32> {
+    let sum = counts
+        .iter()
+        .fold(0, |sum: i32, count| sum.saturating_add(*count));
+    for _ in 0..total.abs_diff(sum) {
+        let groups = counts.iter_mut().zip(minimums);
+        let ratio = |(count, minimum): &(&mut i32, &i32)| f64::from(**count) / f64::from(**minimum);
+        let by_ratio = |one: &_, other: &_| ratio(one).total_cmp(&ratio(other));
+        let (chosen, change) = if total > sum {
+            (groups.min_by(by_ratio), 1)
+        } else {
+            (
+                groups
+                    .filter(|(count, minimum)| **count > **minimum)
+                    .max_by(by_ratio),
+                -1,
+            )
+        };
+        if let Some((count, _)) = chosen {
+            *count += change;
         }
     }
+    counts
 }
 
 /// [`PliantClusterSpec::total_nodes`] as a CEL expression.
 fn nodes_in(spec: &str) -> String {
     format!(
-        "(has({spec}.nodeGroups) ? {spec}.nodeGroups.map(group, group.nodes).sum() : (has({spec}.nodes) ? {spec}.nodes : 1))"
+        "[{spec}.nodes, has({spec}.nodeGroups) ? {spec}.nodeGroups.map(group, group.nodes).sum() : 1].max()"
     )
 }
 

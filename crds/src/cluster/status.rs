@@ -8,7 +8,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Mode, OperationKind, Quantity, RebalanceSummary, RepairSummary, RestoreStatus, RolesStatus, ScrubSummary,
+    CapacitySummary, Mode, OperationKind, Quantity, RebalanceSummary, RepairSummary, RestoreStatus,
+    RolesStatus, ScrubSummary,
 };
 
 /// The observed state of the cluster.
@@ -69,6 +70,10 @@ pub struct PliantClusterStatus {
     /// The state of rebalancing, in Quorum mode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rebalance: Option<RebalanceSummary>,
+
+    /// The cluster's size, its use, and what changes next.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub capacity: Option<CapacitySummary>,
 
     /// The last scrub, which verifies the checksums of all replicas and compares their contents.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -237,7 +242,7 @@ pub struct PendingOperation {
     /// The bytes that a rebalancing plan copies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bytes: Option<i64>,
-    /// The state of a rebalancing plan, if nextWindow does not explain it.
+    /// The state of a rebalancing plan or a change of size, if nextWindow does not explain it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
     /// When the operation may start. Absent if it is cancelled, if no window is long enough, or for the reason in
@@ -299,7 +304,7 @@ pub enum ConditionType {
     WindowTooShort,
     /// A shard cannot be split further, cannot be repacked, or fits no node. Present only while it is true.
     ShardsBlocked,
-    /// A disk is expected to fill before the next window that allows rebalancing. Present only while it is true.
+    /// A disk is expected to fill before anything may relieve it. Present only while it is true.
     DiskFillsBeforeWindow,
 }
 

@@ -13,7 +13,9 @@ use crate::Quantity;
     validation = Rule::new("has(self.storageClassName) == has(oldSelf.storageClassName) && (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)")
         .message("storageClassName cannot be changed, because a volume's storage class is immutable. Create a \
              PliantCluster with the new class and copy the documents over")
-        .reason(Reason::FieldValueForbidden)
+        .reason(Reason::FieldValueForbidden),
+    validation = Rule::new("!has(self.maxSize) || !quantity(self.maxSize).isLessThan(quantity(self.size))")
+        .message("maxSize cannot be less than size: raise maxSize, or remove it")
 )]
 pub struct Storage {
     /// The size of each node's volume, such as 10Gi. It can be increased if the storage class sets
@@ -22,6 +24,11 @@ pub struct Storage {
         validation = Rule::new("!quantity(self).isLessThan(quantity('256Mi'))").message("size must be at least 256Mi: the node reserves at least 64Mi of free space")
     )]
     pub size: Quantity,
+
+    /// The size up to which volumes grow by themselves, before they are 70 % full. The storage class must set
+    /// allowVolumeExpansion. It also applies to node groups.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_size: Option<Quantity>,
 
     /// The storage class of the volumes. Defaults to the Kubernetes cluster's default class. Immutable.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -2,6 +2,7 @@
 
 use hyper::{Method, StatusCode};
 use pliantdb_core::DatabaseName;
+use pliantdb_core::admin::capacity::CapacityStatus;
 use pliantdb_core::admin::placement::{Explanation, Placement, Topology};
 use pliantdb_core::admin::rebalance::{Permit, RebalanceStatus, SettingsPatch};
 use pliantdb_core::admin::shards::ShardLimits;
@@ -25,6 +26,15 @@ impl NodeClient {
     /// [`NodeError`].
     pub async fn rebalance_status(&self, node: &Address) -> Result<RebalanceStatus, NodeError> {
         self.get(node, "/rebalance").await
+    }
+
+    /// The disk use and the load. `removals` names pods in the order in which they would leave.
+    ///
+    /// # Errors
+    /// [`NodeError`].
+    pub async fn capacity(&self, node: &Address, removals: &[String]) -> Result<CapacityStatus, NodeError> {
+        self.get(node, &format!("/capacity?remove={}", removals.join(",")))
+            .await
     }
 
     /// Changes the rebalancing settings.

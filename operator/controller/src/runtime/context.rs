@@ -1,11 +1,9 @@
 //! State shared by all reconciliations.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
 use k8s_openapi::NamespaceResourceScope;
 use kube::{Api, Client, Resource};
-use pliantdb_core::sync::Mutex;
 use tokio::sync::{OnceCell, Semaphore};
 
 use super::apply_cache::ApplyCache;
@@ -14,7 +12,6 @@ use super::event_recorder::EventRecorder;
 use super::intervals;
 use crate::controllers::cluster::execute::zones::ZoneCache;
 use crate::controllers::cluster::observe::poller::StatusPoller;
-use crate::controllers::cluster::rebalance::DiskHistory;
 use crate::metrics::Metrics;
 use crate::settings::Settings;
 
@@ -36,8 +33,6 @@ pub struct Context {
     pub poller: StatusPoller,
     /// The zones and regions of Kubernetes nodes.
     pub zones: ZoneCache,
-    /// By namespace and name of the cluster.
-    pub disk_histories: Mutex<HashMap<(String, String), DiskHistory>>,
     /// Whether this is an OpenShift cluster, once that is known.
     pub is_openshift: OnceCell<bool>,
     /// Limits concurrent reconciliations in FIFO order. The controller's own limit is unordered, and could starve a
@@ -57,7 +52,6 @@ impl Context {
             auxiliary_failures: Failures::new(intervals::MAX_AUXILIARY_BACKOFF),
             poller,
             zones: ZoneCache::default(),
-            disk_histories: Mutex::default(),
             is_openshift: OnceCell::new(),
             reconcile_slots: Semaphore::new(MAX_CONCURRENT_RECONCILES),
         })
@@ -88,9 +82,6 @@ impl Context {
         self.failures.forget(namespace, name);
         self.auxiliary_failures.forget(namespace, name);
         self.poller.forget(namespace, name);
-        self.disk_histories
-            .lock()
-            .remove(&(namespace.into(), name.into()));
         self.metrics.forget_cluster(namespace, name);
     }
 }

@@ -16,6 +16,9 @@ pub const REQUEUE_STUCK: Duration = Duration::from_secs(15);
 pub const REQUEUE_CERTIFICATE_FAILED: Duration = Duration::from_secs(60);
 /// The cluster has a master key, whose Secret is not watched.
 pub const REQUEUE_ENCRYPTED: Duration = Duration::from_secs(30);
+/// The cluster sizes itself. The interval follows the free space of its disks.
+pub const REQUEUE_SIZING_MIN: Duration = Duration::from_secs(10);
+pub const REQUEUE_SIZING_MAX: Duration = Duration::from_secs(120);
 /// The cluster is idle. This catches unwatched changes such as a deleted Secret.
 pub const REQUEUE_IDLE: Duration = Duration::from_secs(600);
 

@@ -31,6 +31,9 @@ pub const SKIP_DRY_RUN_ANNOTATION: &str = "pliantdb.dev/skip-dry-run";
 pub const RESTART_ALL_ANNOTATION: &str = "pliantdb.dev/restart-all-nodes";
 /// On a PVC: its node has served as a member of a cluster that had no unfinished restore.
 pub const MEMBER_ANNOTATION: &str = "pliantdb.dev/member";
+/// The annotation on the PVC of a node that is being removed. Its value is the cluster ID and node ID, which are never
+/// reused.
+pub const REMOVED_ANNOTATION: &str = "pliantdb.dev/removed-node";
 
 /// The ConfigMap with the names of the API keys that the operator has revoked in a namespace.
 pub const REVOKED_KEYS: &str = "pliantdb-revoked-api-keys";

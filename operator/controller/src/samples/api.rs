@@ -189,7 +189,7 @@ fn is_collection(path: &str) -> bool {
 }
 
 /// RFC 7386.
-fn merge(object: &mut Value, patch: Value) {
+pub fn merge(object: &mut Value, patch: Value) {
     let Value::Object(patch) = patch else {
         *object = patch;
         return;

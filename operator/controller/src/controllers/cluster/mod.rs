@@ -6,7 +6,7 @@
 //! 4. `execute`: runs the sub-reconcilers, which apply the objects from `build`, then restart a pod or send the request
 //! 5. `status`: reports the `reconcile_result`; `requeue` then decides when to reconcile again
 //!
-//! `certificates`, `exposure`, `hibernation`, `rebalance` and `roles` each keep the decisions and writes of one feature together.
+//! `certificates`, `exposure`, `hibernation`, `rebalance`, `roles` and `sizing` each keep the decisions and writes of one feature together.
 
 pub mod build;
 pub mod certificates;
@@ -19,6 +19,7 @@ pub mod rebalance;
 pub mod reconcile_result;
 mod requeue;
 mod roles;
+pub mod sizing;
 pub mod status;
 #[cfg(test)]
 mod tests;
@@ -41,6 +42,7 @@ use self::plan::PlannerInput;
 use self::plan::rollout::full_restart::FullRestart;
 use self::reconcile_result::ReconcileResult;
 use self::roles::RolePlan;
+use self::sizing::Sizing;
 use self::status::StatusParts;
 use self::validate::{FieldError, ValidCluster, validate};
 use crate::metrics::Outcome;
@@ -59,6 +61,7 @@ struct Reconciliation<'a> {
     context: &'a Context,
     cluster: &'a PliantCluster,
     observed: Observed,
+    sizing: Sizing,
     credentials: AdminCredentials,
     /// `None` until the credentials exist.
     nodes: Option<Nodes>,
@@ -117,6 +120,7 @@ async fn reconcile_once(context: &Context, namespace: &str, name: &str) -> Resul
     let parts = StatusParts {
         restore: outputs.restore.as_ref(),
         rebalance: rebalance.as_ref(),
+        sizing: Some(&run.sizing),
     };
     let has_changed = run.update_status(&result, parts).await?;
     let requeue_after = run.requeue_after(
@@ -184,6 +188,7 @@ impl Reconciliation<'_> {
         let mut valid = validate(self.cluster, &self.context.settings).map_err(EarlyExit::InvalidSpec)?;
         valid.is_openshift = platform::is_openshift(self.context).await?;
         valid.full_restart = FullRestart::of(self.cluster, &self.observed.nodes);
+        sizing::apply_to(&mut valid, &self.observed);
         RolePlan::choose(&mut valid, &self.observed);
         exposure::restrict(&mut valid, &self.observed);
         for live in self

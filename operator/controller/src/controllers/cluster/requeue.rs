@@ -91,6 +91,7 @@ impl Reconciliation<'_> {
         // No watch reports when a disk has free space again, or when a Secret changes.
         let has_full_disk = self.observed.nodes.values().any(NodeReport::has_full_disk);
         let interval = shorter(interval, has_full_disk.then_some(intervals::REQUEUE_STUCK));
+        let interval = shorter(interval, self.sizing.requeue);
         let is_encrypted = self.cluster.spec.encryption.is_some();
         let interval = shorter(interval, is_encrypted.then_some(intervals::REQUEUE_ENCRYPTED));
         shorter(

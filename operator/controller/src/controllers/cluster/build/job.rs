@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentSpec, DeploymentStrategy, RollingUpdateDeployment};
-use k8s_openapi::api::batch::v1::{Job, JobSpec};
+use k8s_openapi::api::batch::v1::{
+    Job, JobSpec, PodFailurePolicy, PodFailurePolicyOnPodConditionsPattern, PodFailurePolicyRule,
+};
 use k8s_openapi::api::core::v1::{
     Container, EnvFromSource, PersistentVolumeClaimVolumeSource, PodAffinityTerm, PodSpec, PodTemplateSpec,
     ResourceRequirements, SecretEnvSource, Volume,
@@ -43,6 +45,12 @@ const NO_INJECTION_ANNOTATIONS: [(&str, &str); 2] = [
     ("consul.hashicorp.com/connect-inject", "false"),
 ];
 
+/// These keep Karpenter and the cluster autoscaler from evicting a Job to free its machine.
+const NO_EVICTION_ANNOTATIONS: [(&str, &str); 2] = [
+    ("karpenter.sh/do-not-disrupt", "true"),
+    ("cluster-autoscaler.kubernetes.io/safe-to-evict", "false"),
+];
+
 /// What a Job derives from.
 pub struct JobBase {
     /// The name of the PliantCluster.
@@ -73,11 +81,18 @@ pub fn job(
     let labels = names::job_labels(&base.cluster);
     let mut template = pod_template(base, &labels, location, task)?;
     template.spec.as_mut()?.restart_policy = Some("Never".into());
+    let annotations = template
+        .metadata
+        .get_or_insert_default()
+        .annotations
+        .get_or_insert_default();
+    annotations.extend(NO_EVICTION_ANNOTATIONS.map(|(key, value)| (key.to_owned(), value.to_owned())));
     let is_backup = matches!(task, Task::Backup { .. });
     Some(Job {
         metadata: metadata(base, name, labels, owner),
         spec: Some(JobSpec {
             backoff_limit: Some(RETRIES),
+            pod_failure_policy: Some(ignore_evictions()),
             active_deadline_seconds: matches!(task, Task::Prune { .. }).then_some(PRUNE_DEADLINE),
             ttl_seconds_after_finished: Some(if is_backup { BACKUP_TTL } else { RETRY_TTL }),
             template,
@@ -85,6 +100,20 @@ pub fn job(
         }),
         status: None,
     })
+}
+
+/// The retries are for errors.
+fn ignore_evictions() -> PodFailurePolicy {
+    PodFailurePolicy {
+        rules: vec![PodFailurePolicyRule {
+            action: "Ignore".into(),
+            on_pod_conditions: Some(vec![PodFailurePolicyOnPodConditionsPattern {
+                type_: "DisruptionTarget".into(),
+                status: Some("True".into()),
+            }]),
+            on_exit_codes: None,
+        }],
+    }
 }
 
 /// `None` only if the template has no container.

@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use pliant_crds::{Quantity, Retention};
 
+use super::super::sizing::SIZE_ANNOTATION;
 use super::super::validate::Group;
 use super::{ValidCluster, metadata, names, selector};
 
@@ -30,8 +31,11 @@ pub struct StatefulSetParams<'a> {
 
 pub fn stateful_set(cluster: &ValidCluster, params: StatefulSetParams<'_>) -> StatefulSet {
     let labels = names::group_labels(&cluster.name, params.group);
+    let group = cluster.groups.iter().find(|group| group.set == params.set);
+    let size = group.and_then(|group| serde_json::to_string(group.size_record.as_ref()?).ok());
     StatefulSet {
         metadata: ObjectMeta {
+            annotations: size.map(|size| [(SIZE_ANNOTATION.to_owned(), size)].into()),
             labels: Some(labels.clone()),
             ..metadata(cluster, params.set.to_string())
         },

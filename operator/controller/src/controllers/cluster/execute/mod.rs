@@ -28,7 +28,7 @@ use super::observe::fetch::{NodeSet, Observed};
 use super::plan::{self, ModeState, Plan};
 use super::reconcile_result::{Activity, ReconcileResult};
 use super::validate::ValidCluster;
-use super::{Reconciliation, certificates, hibernation};
+use super::{Reconciliation, certificates, hibernation, sizing};
 use crate::controllers::restore::{databases, seed};
 use crate::runtime::error::Error;
 
@@ -81,7 +81,13 @@ impl Reconciliation<'_> {
         if let Some(starting) = hibernation::leave(context, valid, observed, sets, now).await? {
             return Ok(starting);
         }
-        let stateful_sets = stateful_sets::reconcile(context, cluster, valid, observed, sets, now).await?;
+        let mut stateful_sets =
+            stateful_sets::reconcile(context, cluster, valid, observed, sets, now).await?;
+        sizing::finish(context, cluster, &self.sizing).await?;
+        stateful_sets
+            .operations
+            .started
+            .extend_from_slice(&self.sizing.started);
 
         // The observed revision of a StatefulSet that has just changed is stale, and would select the wrong pod.
         let applied = observed.with_sets(sets.clone());
@@ -121,7 +127,7 @@ impl Reconciliation<'_> {
         });
         let is_formed = action.activity == Activity::Idle
             && action.mode == ModeState::Reached
-            && i32::try_from(members) == Ok(self.cluster.spec.total_nodes());
+            && i32::try_from(members) == Ok(self.observed.desired_nodes(self.cluster));
         let restoring = databases::reconcile(self.context, self.cluster, is_formed, restore).await?;
         Ok(Some(restoring))
     }

@@ -19,7 +19,8 @@ impl Reconciliation<'_> {
         } else {
             zones::reconcile(context, cluster, &self.observed, nodes).await
         };
-        let mut report = rebalance::reconcile(context, cluster, &self.observed, nodes, result).await?;
+        let mut report =
+            rebalance::reconcile(context, cluster, (&self.observed, &self.sizing), nodes, result).await?;
         if let Err(error) = topology {
             tracing::warn!(cluster = cluster.name_any(), %error, "Cannot set the topology; retrying");
             report.digest = None;

@@ -21,6 +21,7 @@ use crate::controllers::cluster::observe::pods;
 use crate::controllers::cluster::plan::release::{self, Held, Record};
 use crate::controllers::cluster::plan::{self, rollout, volumes};
 use crate::controllers::cluster::reconcile_result::Problem;
+use crate::controllers::cluster::sizing::SizeRecord;
 use crate::controllers::cluster::validate::{Group, ValidCluster};
 use crate::maintenance::window_permits::Operations;
 use crate::metrics::Verb;
@@ -32,9 +33,6 @@ use crate::runtime::{events, names};
 
 /// How long to wait for an orphaning delete of a StatefulSet.
 const DELETE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The annotation on the PVC of a node that is being removed. Its value is the cluster ID and node ID, which are never
-/// reused.
-const REMOVED_ANNOTATION: &str = "pliantdb.dev/removed-node";
 
 #[derive(Default)]
 pub struct StatefulSetReport {
@@ -110,7 +108,8 @@ async fn reconcile_group(
         return Ok((Held::No, None));
     }
     let cluster_status = plan::cluster_status(&observed.nodes);
-    let replicas = plan::replicas(&group.set, group.nodes, set.replicas(), cluster_status);
+    let pods = group.size_record.as_ref().map_or(group.nodes, SizeRecord::pods);
+    let replicas = plan::replicas(&group.set, pods, set.replicas(), cluster_status);
     check_volumes(context, valid, &group.set, set.replicas()..replicas).await?;
     let is_broken = set.pods.iter().any(pods::is_failing) || observed.diagnosis.pods.contains_key(&group.set);
     let (record, held, refusal) = choose_release(context, valid, group, set, is_broken, now).await?;
@@ -351,7 +350,7 @@ pub async fn mark_pvc_removed(context: &Context, observed: &Observed, node: &str
     let (name, namespace) = (pvc.name_any(), pvc.namespace().unwrap_or_default());
     context.metrics.record_write(Verb::Patch, "PersistentVolumeClaim");
     let patch = Patch::Merge(
-        json!({"metadata": {"uid": pvc.uid(), "annotations": {REMOVED_ANNOTATION: format!("{}/{}", status.cluster, member.id)}}}),
+        json!({"metadata": {"uid": pvc.uid(), "annotations": {names::REMOVED_ANNOTATION: format!("{}/{}", status.cluster, member.id)}}}),
     );
     let api = context.api::<PersistentVolumeClaim>(&namespace);
     let marked = api.patch(&name, &PatchParams::default(), &patch).await;
@@ -369,7 +368,7 @@ pub async fn release_volumes(context: &Context, observed: &Observed) -> Result<(
     let has_left = |pvc: &&PersistentVolumeClaim| {
         let removed = pvc
             .annotations()
-            .get(REMOVED_ANNOTATION)
+            .get(names::REMOVED_ANNOTATION)
             .and_then(|removed| removed.split_once('/'));
         let mut nodes = status.nodes.iter();
         let has_left =

@@ -15,6 +15,7 @@ use super::fetch::{NodeSet, Observed};
 use super::pods;
 use crate::controllers::cluster::build;
 use crate::controllers::cluster::plan::volumes;
+use crate::controllers::cluster::sizing::SizeRecord;
 use crate::runtime::context::Context;
 use crate::runtime::error::api_message;
 use crate::runtime::names;
@@ -142,7 +143,10 @@ fn suspects(observed: &Observed) -> Vec<Suspect<'_>> {
 
 /// The StatefulSet controller creates pods in order, and stops after a failure.
 fn first_missing_pod(name: &str, set: &NodeSet) -> Option<String> {
-    let mut expected = (0..set.replicas()).map(|ordinal| names::pod(name, ordinal));
+    // Sizing hides the pods that are not meant to join yet.
+    let hidden = set.size_record.as_ref().and_then(SizeRecord::first_new_ordinal);
+    let mut expected =
+        (0..set.replicas().min(hidden.unwrap_or(i32::MAX))).map(|ordinal| names::pod(name, ordinal));
     expected.find(|name| set.pods.iter().all(|pod| pod.name_any() != *name))
 }
 

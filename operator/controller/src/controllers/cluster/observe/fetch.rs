@@ -21,6 +21,7 @@ use crate::controllers::cluster::build::{RECORD_KEY, max_unavailable};
 use crate::controllers::cluster::plan::release::Record;
 use crate::controllers::cluster::plan::volumes;
 use crate::controllers::cluster::roles::ObservedRoles;
+use crate::controllers::cluster::sizing::SizeRecord;
 use crate::nodes::NodeReport;
 use crate::runtime::context::Context;
 use crate::runtime::error::Error;
@@ -68,6 +69,10 @@ pub struct NodeSet {
     pub record: Option<Record>,
     /// The desired volume size; `None` if the group was removed.
     pub volume_size: Option<Quantity>,
+    /// How many more nodes than in the spec it should have.
+    pub added_nodes: i32,
+    /// Set if the cluster sizes itself.
+    pub size_record: Option<SizeRecord>,
 }
 
 impl NodeSet {
@@ -96,6 +101,19 @@ impl Observed {
     /// A copy with the StatefulSets as this reconciliation has written them.
     pub fn with_sets(&self, sets: BTreeMap<String, NodeSet>) -> Self {
         Self { sets, ..self.clone() }
+    }
+
+    /// The number of nodes that each StatefulSet of the spec should have, by name.
+    pub fn desired_sets(&self, cluster: &PliantCluster) -> BTreeMap<String, i32> {
+        let sets = spec_sets(cluster).into_iter().map(|(name, nodes)| {
+            let added = self.sets.get(&name).map_or(0, |set| set.added_nodes);
+            (name, nodes + added)
+        });
+        sets.collect()
+    }
+
+    pub fn desired_nodes(&self, cluster: &PliantCluster) -> i32 {
+        self.desired_sets(cluster).values().sum()
     }
 
     pub fn pods(&self) -> impl Iterator<Item = &Pod> {
@@ -145,9 +163,9 @@ pub async fn fetch(context: &Context, cluster: &PliantCluster) -> Result<Observe
         pvcs = list_pvcs(context, &namespace, &name, &candidates).await?;
     }
 
-    let mut sets: BTreeMap<String, NodeSet> = desired_sets(cluster)
-        .into_keys()
-        .map(|name| {
+    let mut sets: BTreeMap<String, NodeSet> = spec_sets(cluster)
+        .into_iter()
+        .map(|(name, _)| {
             let size = own_volume_size(cluster, &name).unwrap_or(&cluster.spec.storage.size);
             (
                 name,
@@ -262,16 +280,17 @@ fn has_pvc(pod: &Pod, pvcs: &[PersistentVolumeClaim]) -> bool {
     pvcs.iter().any(|pvc| pvc.name_any() == name)
 }
 
-/// The node count of each StatefulSet in the spec, by name. The spec need not be valid.
-pub fn desired_sets(cluster: &PliantCluster) -> BTreeMap<String, i32> {
-    let name = cluster.name_any();
-    match cluster.spec.node_groups.as_slice() {
-        [] => [(names::main(&name), cluster.spec.total_nodes())].into(),
-        groups => groups
-            .iter()
-            .map(|group| (names::group(&name, &group.name), group.nodes))
-            .collect(),
+/// The name and the node count of each StatefulSet in the spec, in its order. The spec need not be valid.
+pub fn spec_sets(cluster: &PliantCluster) -> Vec<(String, i32)> {
+    let (name, spec) = (cluster.name_any(), &cluster.spec);
+    if spec.node_groups.is_empty() {
+        return vec![(names::main(&name), spec.total_nodes())];
     }
+    let sets = spec
+        .node_groups
+        .iter()
+        .map(|group| names::group(&name, &group.name));
+    sets.zip(spec.group_nodes()).collect()
 }
 
 /// The volume size of the node group that has the StatefulSet `set`, if the group sets one.

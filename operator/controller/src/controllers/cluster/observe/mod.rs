@@ -21,7 +21,7 @@ use self::poller::PollTarget;
 use super::execute::steps::Nodes;
 use super::status::integrity::IntegrityDigest;
 use super::status::members::MembershipStatus;
-use super::{Reconciliation, plan, rebalance, roles};
+use super::{Reconciliation, plan, rebalance, roles, sizing};
 use crate::runtime::backoff::FailureKey;
 use crate::runtime::context::Context;
 use crate::runtime::credentials::AdminCredentials;
@@ -43,7 +43,6 @@ impl<'a> Reconciliation<'a> {
         let (mut observed, credentials) =
             tokio::try_join!(fetch(context, cluster), AdminCredentials::read(context, cluster))?;
         let namespace = cluster.namespace().unwrap_or_default();
-        observed.diagnosis = diagnosis::diagnose(context, &namespace, &observed, Timestamp::now()).await;
         observed.master_key = master_key::observe(context, cluster, &observed).await?;
         let nodes = Nodes::find(context, cluster, observed.pods(), &credentials);
         if let Some(nodes) = &nodes {
@@ -53,11 +52,15 @@ impl<'a> Reconciliation<'a> {
                 .and_then(|status| status.cluster.as_deref());
             observed.nodes = nodes.reports(cluster_id).await;
         }
+        let capacity = sizing::observe(cluster, &observed, nodes.as_ref()).await;
+        let sizing = sizing::reconcile(cluster, &mut observed, capacity.as_ref(), Timestamp::now());
+        observed.diagnosis = diagnosis::diagnose(context, &namespace, &observed, Timestamp::now()).await;
         observed.roles = roles::observe(context, cluster, &observed, nodes.as_ref()).await?;
         Ok(Self {
             context,
             cluster,
             observed,
+            sizing,
             credentials,
             nodes,
             auxiliary_backoff: context

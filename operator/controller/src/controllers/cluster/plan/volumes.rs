@@ -96,7 +96,17 @@ fn claim_template(stateful_set: &StatefulSet) -> Option<&PersistentVolumeClaim> 
 
 /// The size in the StatefulSet's claim template.
 pub fn template_size(stateful_set: &StatefulSet) -> Option<Quantity> {
-    requested(claim_template(stateful_set)?).map(|size| Quantity(size.0.clone()))
+    requested_size(claim_template(stateful_set)?)
+}
+
+/// The size that a PVC requests.
+pub fn requested_size(pvc: &PersistentVolumeClaim) -> Option<Quantity> {
+    requested(pvc).map(|size| Quantity(size.0.clone()))
+}
+
+/// The size that a PVC's volume has.
+pub fn capacity_size(pvc: &PersistentVolumeClaim) -> Option<Quantity> {
+    capacity(pvc).map(|size| Quantity(size.0.clone()))
 }
 
 /// The storage class in the StatefulSet's claim template.

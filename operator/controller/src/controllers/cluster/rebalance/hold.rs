@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use pliant_crds::{Mode, OperationKind, PendingOperation, PliantCluster};
 use pliantdb_core::admin::{self, ClusterStatus, NodeState};
 
-use crate::controllers::cluster::observe::fetch::{Observed, desired_sets};
+use crate::controllers::cluster::observe::fetch::Observed;
 use crate::controllers::cluster::plan::{release, rollout};
 use crate::controllers::cluster::reconcile_result::{Problem, ReconcileResult};
 use crate::runtime::names;
@@ -38,7 +38,7 @@ pub(super) fn reason(
         Some("waiting: spec.paused is true")
     } else if result.cluster.is_none() && matches!(result.problem, Some(Problem::InvalidSpec(_))) {
         Some("waiting for a valid spec; see the Degraded condition")
-    } else if is_scaling(cluster, members) {
+    } else if is_scaling(cluster, observed, members) {
         Some("waiting for scaling to finish")
     } else if members.switch.is_some() || (mode_differs && !switch_waits) {
         Some("waiting for the mode switch to finish")
@@ -49,8 +49,8 @@ pub(super) fn reason(
     }
 }
 
-fn is_scaling(cluster: &PliantCluster, members: &ClusterStatus) -> bool {
-    let sets = desired_sets(cluster);
+fn is_scaling(cluster: &PliantCluster, observed: &Observed, members: &ClusterStatus) -> bool {
+    let sets = observed.desired_sets(cluster);
     let desired = sets
         .iter()
         .flat_map(|(set, nodes)| (0..*nodes).map(|ordinal| names::pod(set, ordinal)));

@@ -32,11 +32,12 @@ use super::execute::steps::Nodes;
 use super::observe::fetch::Observed;
 use super::plan;
 use super::reconcile_result::ReconcileResult;
+use super::sizing::Sizing;
 use crate::nodes::{Address, NodeClient, NodeError};
 use crate::runtime::context::Context;
 use crate::runtime::intervals;
 pub use blocked::describe as describe_blocked;
-pub use disk_forecast::{DiskForecast, DiskHistory};
+pub use disk_forecast::DiskForecast;
 use permit::Action;
 
 /// Why rebalancing and placement are unavailable.
@@ -124,7 +125,7 @@ pub fn is_supported(cluster: &ClusterStatus) -> bool {
 pub async fn reconcile(
     context: &Context,
     cluster: &PliantCluster,
-    observed: &Observed,
+    (observed, sizing): (&Observed, &Sizing),
     nodes: &Nodes,
     result: &ReconcileResult,
 ) -> Option<Report> {
@@ -162,7 +163,17 @@ pub async fn reconcile(
         .filter(|plan| !report::phase(plan).is_final());
     let scheduled = plan.map(|plan| {
         let hold = hold::reason(cluster, observed, members, result);
-        (plan, permit::schedule(cluster, plan, hold, now))
+        let is_urgent =
+            (sizing.urgent_node.as_ref()).is_some_and(|node| disk_forecast::frees_space(plan, node));
+        let scheduling = permit::schedule(cluster, plan, hold, now);
+        (
+            plan,
+            if is_urgent {
+                permit::hasten(cluster, plan, scheduling, hold, now)
+            } else {
+                scheduling
+            },
+        )
     });
     let scheduling = scheduled.as_ref().map(|(_, scheduling)| scheduling);
     // Recorded first, so that a plan is visible before it can start.
@@ -180,15 +191,10 @@ pub async fn reconcile(
         .as_ref()
         .and_then(|(plan, scheduling)| Some((plan.id, scheduling.action(plan)?)));
     let is_moving = plan.is_some_and(is_active) || status.required_moves.iter().any(is_in_flight);
-    if members.mode == Mode::Quorum {
-        let mut histories = context.disk_histories.lock();
-        let history = histories
-            .entry((cluster.namespace().unwrap_or_default(), cluster.name_any()))
-            .or_default();
-        history.record(&status.nodes, is_moving, now);
-        report.disk_forecast = permit::next_opening(cluster, scheduling, now)
-            .and_then(|opens| history.forecast(cluster, plan, opens));
-    }
+    let opens = permit::next_opening(cluster, scheduling, now).filter(|_| members.mode == Mode::Quorum);
+    let is_withheld = scheduling.is_some_and(|scheduling| scheduling.period().is_none());
+    report.disk_forecast = (sizing.filling.as_ref())
+        .and_then(|filling| disk_forecast::forecast(cluster, filling, (plan, is_withheld), opens, now));
     if is_moving || action.is_some() {
         report.requeue = Some(intervals::REQUEUE_IN_PROGRESS);
     }

@@ -170,6 +170,32 @@ pub(super) fn schedule(
     scheduling
 }
 
+/// Lets a plan that keeps a disk from filling run without a window. Exclusions, holds and the owner's decisions still apply.
+pub(super) fn hasten(
+    cluster: &PliantCluster,
+    plan: &Plan,
+    scheduling: Scheduling,
+    hold: Option<&str>,
+    now: Timestamp,
+) -> Scheduling {
+    let mut without_windows = cluster.clone();
+    without_windows
+        .spec
+        .maintenance
+        .get_or_insert_default()
+        .windows
+        .clear();
+    let has_decision = Decisions::of(cluster)
+        .find(&report::identity(cluster, plan).operation())
+        .is_some();
+    let hastened = schedule(&without_windows, plan, hold, now);
+    if has_decision || hastened.period().is_none() {
+        scheduling
+    } else {
+        hastened
+    }
+}
+
 /// When data may move next; `None` if it may move now, or never.
 pub(super) fn next_opening(
     cluster: &PliantCluster,

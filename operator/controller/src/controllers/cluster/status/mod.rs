@@ -26,11 +26,12 @@ use self::degraded::degraded;
 use self::mode::mode_reached;
 use self::progressing::progressing;
 use self::ready::{ready, ready_nodes};
-use self::windows::{add_rebalance, disk_fills_before_window, window_too_short};
+use self::windows::{add_rebalance, add_sizing, disk_fills_before_window, window_too_short};
 use super::observe::fetch::{Observed, own_volume_size};
 use super::plan::{self, volumes};
 use super::rebalance::{Report, describe_blocked};
 use super::reconcile_result::ReconcileResult;
+use super::sizing::Sizing;
 use super::{build, roles};
 use crate::maintenance::window_status;
 use crate::runtime::names;
@@ -41,6 +42,7 @@ pub struct StatusParts<'a> {
     pub restore: Option<&'a RestoreStatus>,
     /// `None` if the nodes did not report the state of rebalancing.
     pub rebalance: Option<&'a Report>,
+    pub sizing: Option<&'a Sizing>,
 }
 
 /// A condition without its transition time and generation.
@@ -127,6 +129,7 @@ pub fn status(
         ),
     };
     add_rebalance(&mut windows, parts.rebalance, &before);
+    add_sizing(&mut windows, parts.sizing, &before);
     // Needed even when the planner did not run, as when paused. Once the cluster ID is set, the request would look new.
     let is_newly_bootstrapped = before.cluster.is_none() && members.cluster.is_some();
     let requested = cluster.spec.promotion.as_ref().filter(|_| is_newly_bootstrapped);
@@ -156,6 +159,10 @@ pub fn status(
         promotion,
         restore: parts.restore.cloned(),
         rebalance,
+        capacity: parts
+            .sizing
+            .and_then(|sizing| sizing.summary.clone())
+            .or(before.capacity),
         last_scrub,
         repairs,
         pending_operations: windows.pending,
@@ -171,11 +178,15 @@ pub fn status(
     }
 }
 
-/// The status without the fields that report the progress of rebalancing and restores.
+/// The status without the fields that report the progress of rebalancing and restores, or the use of the disks.
 pub fn without_progress(status: &PliantClusterStatus) -> PliantClusterStatus {
     let mut status = status.clone();
     status.rebalance = None;
     status.restore = None;
+    status.capacity = None;
+    status
+        .pending_operations
+        .retain(|operation| !operation.kind.is_sizing());
     for operation in &mut status.pending_operations {
         (operation.bytes, operation.message) = (None, None);
     }

@@ -87,7 +87,7 @@ pub(super) fn progressing(
             "a rolling restart is applying the updated pod template".into(),
         );
     }
-    if ready_desired_nodes(cluster, observed) < cluster.spec.total_nodes() {
+    if ready_desired_nodes(cluster, observed) < observed.desired_nodes(cluster) {
         return active("WaitingForNodes", "waiting for the nodes to become ready".into());
     }
     if observed.roles.failure().is_some() {

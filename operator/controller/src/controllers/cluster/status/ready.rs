@@ -7,7 +7,7 @@ use pliant_crds::{ConditionType, Mode, ModeStatus, PliantCluster, RestoreStatus}
 
 use super::degraded::{node_failures, unavailable_shards};
 use super::{ConditionUpdate, health};
-use crate::controllers::cluster::observe::fetch::{Observed, desired_sets};
+use crate::controllers::cluster::observe::fetch::Observed;
 use crate::controllers::cluster::observe::pods;
 use crate::controllers::cluster::reconcile_result::{Activity, ReconcileResult};
 use crate::runtime::names;
@@ -20,7 +20,10 @@ pub(super) fn ready(
     restore: Option<&RestoreStatus>,
     now: Timestamp,
 ) -> ConditionUpdate {
-    let (desired, ready) = (cluster.spec.total_nodes(), ready_desired_nodes(cluster, observed));
+    let (desired, ready) = (
+        observed.desired_nodes(cluster),
+        ready_desired_nodes(cluster, observed),
+    );
     let type_ = ConditionType::Ready;
     if let Activity::Hibernation { is_stopping } = result.activity {
         let (reason, message) = hibernation(is_stopping);
@@ -117,7 +120,7 @@ pub(super) fn ready_nodes(observed: &Observed) -> i32 {
 
 /// Excludes nodes that are being scaled in.
 pub(super) fn ready_desired_nodes(cluster: &PliantCluster, observed: &Observed) -> i32 {
-    let desired = desired_sets(cluster);
+    let desired = observed.desired_sets(cluster);
     let ready = observed.sets.iter().flat_map(|(set, found)| {
         let desired = desired.get(set).copied().unwrap_or(0);
         let is_desired =

@@ -68,6 +68,7 @@ fn report_parts(
 
 fn rebalancing(rebalance: Option<&Report>) -> StatusParts<'_> {
     StatusParts {
+        sizing: None,
         restore: None,
         rebalance,
     }
@@ -551,6 +552,7 @@ fn disk_forecast_is_a_condition_until_the_nodes_report_otherwise() {
 fn cluster_with_ready_nodes_is_not_ready_during_its_restore() {
     let restore = RestoreStatus::default();
     let parts = StatusParts {
+        sizing: None,
         restore: Some(&restore),
         rebalance: None,
     };

@@ -5,6 +5,7 @@ use pliant_crds::{ConditionType, OperationKind, PendingOperation, PliantClusterS
 use super::ConditionUpdate;
 use crate::controllers::cluster::rebalance::Report;
 use crate::controllers::cluster::reconcile_result::ClusterReport;
+use crate::controllers::cluster::sizing::Sizing;
 use crate::maintenance::window_status;
 
 /// `None` if no windows are defined.
@@ -87,4 +88,23 @@ pub(super) fn add_rebalance(
         window.begun.push(plan.name.clone());
     }
     windows.pending.extend(report.pending.clone());
+}
+
+/// Lists the changes of the size among the pending operations. While the nodes' capacity is unknown, the announced ones stay.
+pub(super) fn add_sizing(
+    windows: &mut window_status::WindowStatus,
+    sizing: Option<&Sizing>,
+    before: &PliantClusterStatus,
+) {
+    windows.pending.retain(|operation| !operation.kind.is_sizing());
+    match sizing.filter(|sizing| sizing.summary.is_some() || !sizing.pending.is_empty()) {
+        Some(sizing) => windows.pending.extend_from_slice(&sizing.pending),
+        None => windows.pending.extend(
+            before
+                .pending_operations
+                .iter()
+                .filter(|it| it.kind.is_sizing())
+                .cloned(),
+        ),
+    }
 }

@@ -23,6 +23,7 @@ use super::certificates::Names;
 use super::plan::rollout::full_restart::FullRestart;
 use super::rebalance;
 use super::roles::RolePlan;
+use super::sizing::SizeRecord;
 use crate::maintenance::window_permits::Schedule;
 use crate::runtime::fingerprint::fingerprint;
 use crate::runtime::names;
@@ -120,6 +121,8 @@ pub struct Group {
     pub volume_size: Quantity,
     /// The path of the field that sets that size.
     pub size_field: String,
+    /// Set if the cluster sizes itself. It depends on the observed state, so the caller of [`validate`] sets it.
+    pub size_record: Option<SizeRecord>,
     /// The storage class of the volumes; `None` for the default class.
     pub storage_class_name: Option<String>,
     /// A fingerprint of the spec fields whose change restarts the nodes.
@@ -383,14 +386,15 @@ fn groups(
             resources: shared.clone(),
             volume_size: spec.storage.size.clone(),
             size_field: SIZE_FIELD.into(),
+            size_record: None,
             storage_class_name: spec.storage.storage_class_name.clone(),
             spec_fingerprint: spec_fingerprint(uid, spec, None, is_multi_node),
             resized_fingerprint: spec_fingerprint(uid, spec, None, !is_multi_node),
         }];
     }
-    let groups = spec.node_groups.iter().enumerate();
+    let groups = spec.node_groups.iter().zip(spec.group_nodes()).enumerate();
     groups
-        .map(|(index, group)| {
+        .map(|(index, (group, nodes))| {
             let storage = group.storage.clone().unwrap_or_default();
             let size_field = match &storage.size {
                 Some(size) => {
@@ -403,7 +407,7 @@ fn groups(
             Group {
                 name: Some(group.name.clone()),
                 set: names::group(cluster, &group.name),
-                nodes: group.nodes,
+                nodes,
                 labels: group.labels.clone(),
                 node_selector: group.node_selector.clone(),
                 resources: match &group.resources {
@@ -416,6 +420,7 @@ fn groups(
                 },
                 volume_size: storage.size.unwrap_or_else(|| spec.storage.size.clone()),
                 size_field,
+                size_record: None,
                 storage_class_name: storage
                     .storage_class_name
                     .or_else(|| spec.storage.storage_class_name.clone()),
