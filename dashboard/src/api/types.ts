@@ -65,7 +65,12 @@ export interface Shard {
 export interface Rebalance {
   state: "Unavailable" | "Inactive" | "Waiting" | "Planned" | "Balanced" | "Blocked";
   message: string;
-  settings: { approval: "Automatic" | "Manual"; bandwidth: number; maxConcurrentMoves: number };
+  settings: {
+    approval: "Automatic" | "Manual";
+    bandwidth: number;
+    maxConcurrentMoves: number;
+    repairDelaySeconds: number;
+  };
   plan: Plan | null;
   warnings?: string[];
   history: Plan[];
@@ -132,15 +137,36 @@ export interface Maintenance {
   openings: { opens: string | null; closes: string | null; windows: string[] }[];
   /** Whether the requested period has more openings than are listed. */
   truncated: boolean;
-  operations: {
-    name: string;
-    reason: string;
-    expectedSeconds: number;
-    nextWindow?: string;
-    message?: string;
-    cancelled?: boolean;
-  }[];
+  operations: Operation[];
+  capacity: { limit?: string; recommendations?: string[] } | null;
   errors: string[];
+}
+
+export interface Operation {
+  name: string;
+  kind: string;
+  reason: string;
+  expectedSeconds: number;
+  nextWindow?: string;
+  message?: string;
+  cancelled?: boolean;
+}
+
+/** `GET /ui/api/capacity` */
+export interface Capacity {
+  nodes: { name: string; disk: Disk | null; cpuPercent: number | null }[];
+  databases: { name: string; bytes: number; shards: number; peakMillicores: number }[];
+  /** The last sample is the present. */
+  history: { unixSeconds: number; nodes: number; dataBytes: number; diskPercent: number; peakCpuPercent: number }[];
+  /** How much `dataBytes` grows within some seconds. */
+  forecast: { seconds: number; bytes: number }[];
+  fullInSeconds: number | null;
+  projections: { nodes: number; cpuPercent: number }[];
+}
+
+export interface Disk {
+  usableBytes: number;
+  usedBytes: number;
 }
 
 export interface Task {

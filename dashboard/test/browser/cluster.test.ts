@@ -106,6 +106,37 @@ test("without access to the Secret, the plugin leaves signing in to the user", a
   assert.match(program.output, /Sign in with your own credentials/);
 });
 
+test("through the plugin, only an administrator decides about a change of the size", async (context) => {
+  const operation = "add-nodes-3-3-0a1b2c";
+  const pendingOperations = [
+    { name: operation, kind: "AddNodes", reason: "scale from 3 to 6 nodes", expectedSeconds: 0 },
+  ];
+  const { program, link, patches } = await startPlugin(node, { spec: {}, status: { pendingOperations } });
+  context.after(() => program.stop("SIGTERM"));
+  const anonymous = await fetch(new URL("api/decision", link), {
+    method: "POST",
+    headers: { "Content-Type": "application/json" },
+    body: JSON.stringify({ operation, action: "approve" }),
+  });
+  assert.deepEqual([anonymous.status, patches], [401, []]);
+  await visit(browser, link, async (page) => {
+    await openPage(page, "Capacity");
+    await seeText(card(page, "Databases"), "orders");
+    await seeText(card(page, "Data"), "Forecast");
+    await page.getByLabel("Defer until").fill("2099-01-01T12:00");
+    for (const [button, outcome] of Object.entries({
+      Defer: "Deferred.",
+      Cancel: "Cancelled.",
+      "Start now": "Approved.",
+    })) {
+      await press(page, button);
+      await seeText(page, outcome);
+    }
+  });
+  const fields = patches.map(({ spec }) => Object.keys(spec.maintenance.decisions[0] ?? {}).sort());
+  assert.deepEqual(fields, [["notBefore", "operation"], ["cancelled", "operation"], ["operation"]]);
+});
+
 test("a node shows the permit of its plan on the calendar", async () => {
   const [notBefore, closes] = [1, 2].map((hours) => new Date(Date.now() + hours * 3_600_000).toISOString());
   const { plan } = await node.rebalance();
@@ -123,7 +154,9 @@ test("a plan shows its progress, and ends with the placement that it predicted",
     await node.admin("PATCH", "/rebalance/settings", { bandwidth: 2 ** 40 });
     await seeText(page, "Limit automatic");
     await node.admin("PATCH", "/rebalance/settings", { bandwidth: 128 << 10 });
-    await node.admin("PUT", `/rebalance/plans/${(await node.rebalance()).plan?.id}/permit`, {});
+    await press(page, "Cancel");
+    await seeText(page, "It moves nothing until it is approved again");
+    await press(page, "Start now");
     await seeText(card(page, "Steps"), "Copying");
     await seeText(card(page, /^Plan \d+$/), /^[1-9]\d%$/);
     await page.getByRole("img", { name: "shop-3 before: 0 replicas" }).waitFor();
@@ -138,6 +171,7 @@ test("the overview reports an unreachable node, and then the loss of the majorit
     await nodes[3]?.program.stop();
     await seeText(page, "1 node unreachable");
     await seeText(card(page, "Shards"), "Degraded");
+    await seeText(page, /Reads and writes work\. Its data has at least 2 other copies\. Repair starts in/);
     await Promise.all(nodes.slice(1).map(({ program }) => program.stop()));
     await seeText(page, "No meta leader responds");
     await page.reload();

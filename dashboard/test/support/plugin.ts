@@ -3,6 +3,7 @@ import { mkdtempSync, readFileSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import { join } from "node:path";
+import { json } from "node:stream/consumers";
 import { type TestNode, TOKEN } from "./node";
 import { Program, SCRATCH, until } from "./processes";
 
@@ -29,7 +30,9 @@ export async function startPlugin(
     },
     [`${CORE}/secrets/shop-admin`]: mayReadSecret && { metadata: {}, data: { token: btoa(TOKEN) } },
   };
-  const api = createServer((request, response) => {
+  const patches: { spec: { maintenance: { decisions: object[] } } }[] = [];
+  const api = createServer(async (request, response) => {
+    if (request.method === "PATCH") patches.push((await json(request)) as (typeof patches)[number]);
     const object = objects[request.url?.split("?")[0] ?? ""];
     response.writeHead(object ? 200 : 403, { "Content-Type": "application/json" });
     response.end(JSON.stringify(object || { kind: "Status", status: "Failure", code: 403, message: "forbidden" }));
@@ -58,5 +61,5 @@ export async function startPlugin(
   const link = await until("the browser to open", () => read("link")).catch((cause) => {
     throw new Error(program.output, { cause });
   });
-  return { program, link, kubectlPid: () => Number(read("pid")) };
+  return { program, link, patches, kubectlPid: () => Number(read("pid")) };
 }

@@ -8,8 +8,8 @@ use clap::{Parser, Subcommand};
 
 use crate::access::AccessArgs;
 use crate::commands::{
-    backup, cancel, dashboard, decision, logs, placement, promote, rebalance, report, restart, shards, shell,
-    status, switch, windows,
+    backup, cancel, capacity, dashboard, decision, logs, placement, promote, rebalance, report, restart,
+    shards, shell, status, switch, windows,
 };
 use crate::failure::{EXIT_CODES, Failure};
 use crate::output::{Format, Output};
@@ -62,6 +62,8 @@ enum Command {
     Placement(placement::Command),
     /// Show which nodes hold each shard, with its size and load, or split a shard
     Shards(shards::ShardsArgs),
+    /// Show the disk use and the load, their forecast, and the next or recommended change of the size
+    Capacity(capacity::CapacityArgs),
     /// Approve a pending operation, to start at once or in the next window
     Approve(decision::ApproveArgs),
     /// Postpone a pending operation
@@ -116,6 +118,7 @@ async fn run(command: Command, access: AccessArgs, format: Format) -> Result<(),
         Command::Rebalance(command) => rebalance::run(&command, &access, out).await,
         Command::Placement(command) => placement::run(&command, &access, out).await,
         Command::Shards(args) => shards::run(&args, &access, out).await,
+        Command::Capacity(args) => capacity::run(&args, &access, out).await,
         Command::Approve(args) => decision::approve(&args, &access, out).await,
         Command::Defer(args) => decision::defer(&args, &access, out).await,
         Command::Cancel(args) => cancel::run(&args, &access, out).await,

@@ -10,6 +10,7 @@ mod backups;
 mod cli;
 mod commands;
 mod failure;
+mod node_command;
 mod objects;
 mod output;
 #[cfg(test)]

@@ -1,19 +1,16 @@
 import { useState } from "preact/hooks";
-import { getJson } from "../../api/client";
 import type { Cluster, Maintenance } from "../../api/types";
 import { Card } from "../../components/card";
 import { Monitored, NeedsCluster } from "../../components/monitored";
 import { LoadState, Notice } from "../../components/notice";
 import { dateTime, monthAndYear } from "../../lib/format";
-import { useResource } from "../../lib/resource";
+import { useMaintenance } from "../../lib/maintenance";
 import type { PageProps } from "..";
 import { Agenda } from "./agenda";
 import { Calendar } from "./calendar";
 import { addDays, addMonths, eventsOn, monthGrid, toEvents } from "./events";
 import { NextWindows } from "./next-windows";
 import { Schedule } from "./schedule";
-
-const REFRESH_MS = 15_000;
 
 export function MaintenancePage({ monitor }: PageProps) {
   return (
@@ -30,8 +27,7 @@ export function MaintenancePage({ monitor }: PageProps) {
 function Windows({ cluster }: { cluster: Cluster }) {
   const today = addDays(new Date(), 0);
   const [day, setDay] = useState(today);
-  const path = `ui/api/maintenance?from=${monthGrid(day)[0]?.toISOString()}`;
-  const resource = useResource(path, (signal) => getJson<Maintenance | null>(path, signal), REFRESH_MS);
+  const resource = useMaintenance(monthGrid(day)[0]);
   const maintenance = resource.data;
   const events = toEvents(maintenance, cluster.rebalance?.plan, Date.now());
   const controls = (

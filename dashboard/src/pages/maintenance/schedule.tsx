@@ -1,28 +1,14 @@
 import type { Maintenance } from "../../api/types";
 import { Card } from "../../components/card";
+import { Operations } from "../../components/operations";
 import { Table } from "../../components/table";
-import { dateTime, duration, words } from "../../lib/format";
+import { words } from "../../lib/format";
 
 /** The pending operations and the windows, as the PliantCluster has them. */
 export function Schedule({ maintenance: { cluster, namespace, operations, windows } }: { maintenance: Maintenance }) {
   return (
     <>
-      {operations.length > 0 && (
-        <Card title="Pending operations">
-          <Table
-            headings={["Operation", "Reason", "Expected duration", "Start"]}
-            items={operations}
-            row={(operation) => (
-              <tr key={operation.name}>
-                <td>{operation.name}</td>
-                <td>{operation.reason}</td>
-                <td>{duration(operation.expectedSeconds)}</td>
-                <td>{startOf(operation)}</td>
-              </tr>
-            )}
-          />
-        </Card>
-      )}
+      <Operations operations={operations} />
       {windows.length > 0 && (
         <Card title={`Windows of ${namespace}/${cluster}`}>
           <Table
@@ -44,9 +30,4 @@ export function Schedule({ maintenance: { cluster, namespace, operations, window
       )}
     </>
   );
-}
-
-function startOf({ cancelled, message, nextWindow }: Maintenance["operations"][number]): string {
-  if (cancelled) return "Cancelled; needs approval";
-  return message ?? (nextWindow ? dateTime(nextWindow) : "Never: no window is long enough");
 }

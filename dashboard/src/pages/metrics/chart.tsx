@@ -12,12 +12,18 @@ interface Props {
   format: (value: number) => string;
   /** The least value at the top of the axis. */
   floor: number;
+  /** The index of the time that the legend shows by default. It is the last, unless a forecast follows. */
+  present?: number;
+  formatTime?: (time: number) => string;
+  maxGapMs?: number;
 }
 
 const MIN_SPAN_MS = 60_000;
 
 /** A line chart. An invisible slider covers it, so that the keyboard can select a point like the pointer does. */
-export function Chart({ title, caption, times, series, format, floor }: Props) {
+export function Chart(props: Props) {
+  const { title, caption, times, series, format, floor, maxGapMs } = props;
+  const { present = times.length - 1, formatTime = clockWithSeconds } = props;
   const [cursorTime, setCursorTime] = useState<number>();
   const end = times.at(-1) ?? Date.now();
   const start = Math.min(times[0] ?? end, end - MIN_SPAN_MS);
@@ -26,7 +32,7 @@ export function Chart({ title, caption, times, series, format, floor }: Props) {
   );
   const x = (time: number) => (100 * (time - start)) / (end - start);
   const y = (value: number) => 100 - (100 * value) / top;
-  const index = cursorTime === undefined ? times.length - 1 : times.findIndex((time) => time >= cursorTime);
+  const index = cursorTime === undefined ? present : times.findIndex((time) => time >= cursorTime);
   const shownTime = times[index];
   const reading = (values: (number | undefined)[]) => (values[index] === undefined ? UNKNOWN : format(values[index]));
   const readings = series.map(({ name, values }) => `${name} ${reading(values)}`).join(", ");
@@ -48,7 +54,7 @@ export function Chart({ title, caption, times, series, format, floor }: Props) {
             <path class="grid" d="M0 0H100M0 25H100M0 50H100M0 75H100M0 100H100" />
             {series.map(({ name, color, values }) => (
               <g key={name} style={{ color }}>
-                {runs(times, values).map((run, key) => {
+                {runs(times, values, maxGapMs).map((run, key) => {
                   const line = `M${run.map(([time, value]) => `${x(time)} ${y(value)}`).join("L")}h0`;
                   return (
                     <g key={key}>
@@ -65,7 +71,7 @@ export function Chart({ title, caption, times, series, format, floor }: Props) {
           <input
             type="range"
             aria-label={`${title} over time`}
-            aria-valuetext={shownTime ? `${clockWithSeconds(shownTime)}: ${readings}` : "No samples"}
+            aria-valuetext={shownTime ? `${formatTime(shownTime)}: ${readings}` : "No samples"}
             max={Math.max(times.length - 1, 0)}
             value={Math.max(index, 0)}
             onFocus={() => setCursorTime(end)}
@@ -75,7 +81,7 @@ export function Chart({ title, caption, times, series, format, floor }: Props) {
         </div>
         <div class="x-axis" aria-hidden="true">
           {[start, (start + end) / 2, end].map((time, key) => (
-            <span key={key}>{clockWithSeconds(time)}</span>
+            <span key={key}>{formatTime(time)}</span>
           ))}
         </div>
       </div>
@@ -86,7 +92,7 @@ export function Chart({ title, caption, times, series, format, floor }: Props) {
             {name} <strong>{reading(values)}</strong>
           </span>
         ))}
-        {cursorTime !== undefined && shownTime && <span class="muted">at {clockWithSeconds(shownTime)}</span>}
+        {cursorTime !== undefined && shownTime && <span class="muted">at {formatTime(shownTime)}</span>}
       </div>
     </Card>
   );

@@ -8,12 +8,12 @@ export function axisMaximum(value: number): number {
 const MAX_GAP_MS = 20_000;
 
 /** The runs of consecutive known values, as pairs of time and value. */
-export function runs(times: number[], values: (number | undefined)[]): [number, number][][] {
+export function runs(times: number[], values: (number | undefined)[], maxGapMs = MAX_GAP_MS): [number, number][][] {
   const result: [number, number][][] = [];
   times.forEach((time, index) => {
     const value = values[index];
     if (value === undefined) return;
-    const continues = values[index - 1] !== undefined && time - (times[index - 1] ?? 0) <= MAX_GAP_MS;
+    const continues = values[index - 1] !== undefined && time - (times[index - 1] ?? 0) <= maxGapMs;
     if (continues) result.at(-1)?.push([time, value]);
     else result.push([[time, value]]);
   });

@@ -4,6 +4,7 @@ import { Stats } from "../../components/card";
 import { Notice } from "../../components/notice";
 import { bytes, count, UNKNOWN, words } from "../../lib/format";
 import { isUnreachable } from "../../lib/health";
+import { describeOutage } from "../../lib/outage";
 import { href } from "../../lib/route";
 import { databaseColors, sum } from "../../lib/shards";
 import { DataMap } from "./data-map";
@@ -41,7 +42,8 @@ export function ClusterOverview({ cluster }: { cluster: Cluster }) {
   );
 }
 
-function Problems({ cluster: { status, rebalance } }: { cluster: Cluster }) {
+function Problems({ cluster }: { cluster: Cluster }) {
+  const { status, rebalance } = cluster;
   const halted = status.nodes.flatMap((node) => node.halted.map((replica) => ({ node: node.name, ...replica })));
   return (
     <>
@@ -52,6 +54,11 @@ function Problems({ cluster: { status, rebalance } }: { cluster: Cluster }) {
         </Notice>
       )}
       {status.diskFull && <Notice tone="bad">The disk of {status.node} is nearly full, so it refuses writes.</Notice>}
+      {status.nodes.filter(isUnreachable).map((node) => (
+        <Notice key={node.name} tone="warning">
+          <strong>{node.name} is down.</strong> {describeOutage(node, cluster)}
+        </Notice>
+      ))}
       {halted.map(({ node, database, reason }, index) => (
         <Notice key={index} tone="bad">
           The replica of {database ?? "the meta group"} on {node} has halted: {reason}

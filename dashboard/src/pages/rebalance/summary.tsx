@@ -1,8 +1,10 @@
 import type { Plan, Rebalance } from "../../api/types";
 import { Badge } from "../../components/badge";
 import { Card, Stats } from "../../components/card";
+import { DecisionButtons } from "../../components/decision";
 import { Notice } from "../../components/notice";
 import { bytes, dateTime, duration } from "../../lib/format";
+import { useMaintenance } from "../../lib/maintenance";
 import { badgeOf } from "./tones";
 
 const AUTOMATIC_BANDWIDTH = 2 ** 40;
@@ -11,6 +13,9 @@ export function Summary({ plan, rebalance }: { plan: Plan; rebalance: Rebalance 
   const done = plan.moves.filter((move) => move.state === "Done").length;
   // Splits, merges and leader transfers copy nothing.
   const progress = plan.bytesTotal ? plan.bytesMoved / plan.bytesTotal : done / Math.max(plan.moves.length, 1);
+  const { data: maintenance } = useMaintenance();
+  const operation =
+    maintenance === null ? `${plan.id}` : maintenance?.operations.find((it) => it.kind === "Rebalance")?.name;
   const { bandwidth } = rebalance.settings;
   const limit = bandwidth >= AUTOMATIC_BANDWIDTH ? "automatic" : `${bytes(bandwidth)}/s`;
   return (
@@ -38,6 +43,7 @@ export function Summary({ plan, rebalance }: { plan: Plan; rebalance: Rebalance 
             {warning}
           </Notice>
         ))}
+      {operation && <DecisionButtons key={operation} operation={operation} />}
       <div class="row">
         <progress aria-label="Progress of the plan" value={progress} />
         <strong class="numeric">{Math.floor(100 * progress)}%</strong>

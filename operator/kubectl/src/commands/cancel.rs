@@ -10,7 +10,7 @@ use crate::failure::Failure;
 use crate::output::Output;
 
 #[derive(Clone, Debug, PartialEq)]
-enum Cancelled {
+pub(crate) enum Cancelled {
     /// A mode switch, which is reverted to this mode.
     Mode(Mode),
     /// Another pending operation, by name. The change that caused it stays in the spec.
@@ -20,7 +20,7 @@ enum Cancelled {
 }
 
 /// Reverts `spec.mode`, or blocks another operation until it is approved.
-pub(crate) async fn run(args: &OperationArgs, access: &Access, out: Output) -> Result<(), Failure> {
+pub(crate) async fn cancel(args: &OperationArgs, access: &Access) -> Result<Cancelled, Failure> {
     let change = |cluster: &PliantCluster| {
         let cancelled = resolve_target(cluster, args.operation.as_deref())?;
         let spec = match &cancelled {
@@ -37,7 +37,11 @@ pub(crate) async fn run(args: &OperationArgs, access: &Access, out: Output) -> R
         };
         Ok((spec, cancelled))
     };
-    match access.edit(&args.name, change).await?.1 {
+    Ok(access.edit(&args.name, change).await?.1)
+}
+
+pub(crate) async fn run(args: &OperationArgs, access: &Access, out: Output) -> Result<(), Failure> {
+    match cancel(args, access).await? {
         Cancelled::Mode(mode) => {
             let text = format!("cancelled the switch; spec.mode is {mode:?} again");
             out.result(&text, &json!({"done": "cancelled", "mode": mode}))

@@ -60,12 +60,6 @@ pub(crate) async fn approve(args: &ApproveArgs, access: &Access, out: Output) ->
 
 pub(crate) async fn defer(args: &DeferArgs, access: &Access, out: Output) -> Result<(), Failure> {
     let until = args.until;
-    if until <= Timestamp::now() {
-        return Err(Failure::usage(format!(
-            "--until is {}, which is in the past",
-            times::format_local(until)
-        )));
-    }
     let (cluster, pending) = decide(&args.target, Some(until), false, access).await?;
     let operation = pending.name;
     let mut text = format!("{operation} will not start before {}", times::format_local(until));
@@ -73,7 +67,12 @@ pub(crate) async fn defer(args: &DeferArgs, access: &Access, out: Output) -> Res
         .spec
         .rebalance
         .is_some_and(|spec| spec.approval == Approval::Manual);
-    if pending.kind == OperationKind::Rebalance && is_manual {
+    if is_manual
+        && matches!(
+            pending.kind,
+            OperationKind::Rebalance | OperationKind::AddNodes | OperationKind::RemoveNodes
+        )
+    {
         text += ", and still needs approval";
     }
     out.result(
@@ -83,12 +82,18 @@ pub(crate) async fn defer(args: &DeferArgs, access: &Access, out: Output) -> Res
 }
 
 /// Writes a decision, and returns the cluster and the operation that it is about.
-async fn decide(
+pub(crate) async fn decide(
     args: &OperationArgs,
     not_before: Option<Timestamp>,
     in_window: bool,
     access: &Access,
 ) -> Result<(PliantCluster, PendingOperation), Failure> {
+    if let Some(past) = not_before.filter(|until| *until <= Timestamp::now()) {
+        return Err(Failure::usage(format!(
+            "--until is {}, which is in the past",
+            times::format_local(past)
+        )));
+    }
     let change = |cluster: &PliantCluster| {
         let operation = select_operation(cluster, args.operation.as_deref())?.clone();
         let decision = Decision {

@@ -4,12 +4,14 @@
 //! - `promote`, `switch`: leader and mode changes
 //! - `decision`, `cancel`: approving, deferring and cancelling pending operations
 //! - `rebalance`, `placement`, `shards`: replica placement and movement
+//! - `capacity`: disk use, load and the next change of the size
 //! - `backup`: taking a backup
 //! - `restart`, `shell`, `logs`, `report`: node operations and diagnostics
 //! - `dashboard`: a loopback proxy for a node's dashboard
 
 pub(crate) mod backup;
 pub(crate) mod cancel;
+pub(crate) mod capacity;
 pub(crate) mod dashboard;
 pub(crate) mod decision;
 pub(crate) mod logs;

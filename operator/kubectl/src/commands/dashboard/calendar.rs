@@ -2,7 +2,7 @@
 
 use jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt;
-use pliant_crds::{Exclusion, MaintenanceWindow, PendingOperation, PliantCluster};
+use pliant_crds::{CapacitySummary, Exclusion, MaintenanceWindow, PendingOperation, PliantCluster};
 use pliant_maintenance::Maintenance;
 use serde::Serialize;
 
@@ -24,6 +24,7 @@ pub(super) struct Calendar {
     /// Whether the page has more openings than are listed.
     truncated: bool,
     operations: Vec<PendingOperation>,
+    capacity: Option<CapacitySummary>,
     /// Why the windows are invalid.
     errors: Vec<String>,
 }
@@ -63,6 +64,7 @@ impl Calendar {
             openings: openings.by_ref().take(MAX_OPENINGS).collect(),
             truncated: openings.next().is_some(),
             operations: decision::pending_operations(cluster).to_vec(),
+            capacity: cluster.status.as_ref().and_then(|status| status.capacity.clone()),
             errors,
         }
     }

@@ -1,4 +1,4 @@
-//! `kubectl pliant dashboard`: serves a node's dashboard on loopback, and adds the maintenance windows.
+//! `kubectl pliant dashboard`: serves a node's dashboard on loopback, and adds the maintenance windows and decisions.
 
 mod calendar;
 mod launch;

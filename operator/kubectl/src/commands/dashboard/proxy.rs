@@ -7,7 +7,7 @@ use axum::body::{Body, Bytes};
 use axum::extract::{DefaultBodyLimit, Query, Request, State};
 use axum::http::header::{CONNECTION, CONTENT_TYPE, HOST, ORIGIN, TRANSFER_ENCODING};
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::{HeaderMap, Method, StatusCode};
 use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
@@ -20,6 +20,8 @@ use super::calendar::Calendar;
 use super::launch::Launch;
 use super::tunnel::Tunnel;
 use crate::access::Access;
+use crate::commands::cancel::cancel;
+use crate::commands::decision::{self, OperationArgs};
 use crate::failure::Failure;
 
 /// The request headers that the dashboard uses. Others are dropped, such as the cookies of other local servers.
@@ -46,6 +48,7 @@ impl Proxy {
         Router::new()
             .route("/ui/api/launch", post(redeem))
             .route("/ui/api/maintenance", get(maintenance))
+            .route("/ui/api/decision", post(decide))
             .fallback(forward)
             .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
             .layer(from_fn(require_same_origin))
@@ -109,6 +112,44 @@ async fn maintenance(
     }
     let cluster = proxy.access.cluster(&proxy.cluster).await?;
     Ok(Json(Calendar::new(&cluster, from, Timestamp::now())).into_response())
+}
+
+#[derive(Deserialize)]
+struct Decision {
+    operation: String,
+    #[serde(flatten)]
+    action: Action,
+}
+
+#[derive(Deserialize)]
+#[serde(tag = "action", rename_all = "lowercase")]
+enum Action {
+    Approve,
+    Defer { until: Timestamp },
+    Cancel,
+}
+
+/// Writes with the user's Kubernetes credentials, so the node must first confirm that the browser has an administrator's.
+async fn decide(
+    State(proxy): State<Arc<Proxy>>,
+    mut parts: Parts,
+    Json(given): Json<Decision>,
+) -> Result<Response, Failure> {
+    parts.method = Method::GET;
+    let authorized = forward(State(Arc::clone(&proxy)), parts, Bytes::new()).await?;
+    if authorized.status() != StatusCode::NO_CONTENT {
+        return Ok(authorized);
+    }
+    let target = OperationArgs {
+        name: proxy.cluster.clone(),
+        operation: Some(given.operation),
+    };
+    match given.action {
+        Action::Approve => drop(decision::decide(&target, None, false, &proxy.access).await?),
+        Action::Defer { until } => drop(decision::decide(&target, Some(until), false, &proxy.access).await?),
+        Action::Cancel => drop(cancel(&target, &proxy.access).await?),
+    }
+    Ok(StatusCode::NO_CONTENT.into_response())
 }
 
 #[derive(Deserialize)]

@@ -1,4 +1,4 @@
-//! The dashboard's read-only routes. They serve the bundle of the same release, and are not a public API.
+//! The dashboard's routes. They serve the bundle of the same release, and are not a public API.
 
 use std::sync::{Arc, LazyLock};
 
@@ -8,12 +8,13 @@ use axum::routing::get;
 use axum::{Json, Router};
 use serde_json::{Value, json};
 
+use super::decision;
 use crate::VERSION;
 use crate::backend::Databases;
 use crate::protocol::app::App;
 use crate::protocol::http::Problem;
-use crate::protocol::http::admin::health;
 use crate::protocol::http::admin::split_warnings::with_warnings;
+use crate::protocol::http::admin::{capacity, health};
 
 /// Lets the dashboard tell the counters of two processes apart, after a restart or behind a load balancer.
 static PROCESS_ID: LazyLock<u64> = LazyLock::new(rand::random);
@@ -23,6 +24,11 @@ pub(super) fn router() -> Router<Arc<App>> {
     Router::new()
         .route("/ui/api/topology", get(topology))
         .route("/ui/api/metrics", get(metrics))
+        .route("/ui/api/capacity", get(capacity::status))
+        .route(
+            "/ui/api/decision",
+            get(decision::authorize).post(decision::decide),
+        )
         // A node does not know the maintenance windows. `kubectl pliant dashboard` replaces a successful response.
         .route("/ui/api/maintenance", get(|| async { Json(Value::Null) }))
 }

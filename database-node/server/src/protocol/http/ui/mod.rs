@@ -3,6 +3,7 @@
 
 mod api;
 mod assets;
+mod decision;
 
 use std::sync::Arc;
 
