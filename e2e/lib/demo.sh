@@ -122,3 +122,40 @@ verify_orders() {
     done <"$WORK/acknowledged"
     log "read back all $(count_writes acknowledged) acknowledged orders; $(count_writes failed) writes failed"
 }
+
+# Needs the testbed's class `sized`, whose volumes have real sizes.
+run_sizing_demo() {
+    local deadline=$((SECONDS + 900)) batch status
+    log "creating the cluster 'growing' on three volumes of 320Mi, with limits of 640Mi and six nodes"
+    kubectl_ apply -f - >/dev/null <<END
+apiVersion: pliantdb.dev/v1alpha1
+kind: PliantCluster
+metadata: {name: growing}
+spec:
+  nodes: 3
+  storage: {size: 320Mi, maxSize: 640Mi, storageClassName: sized, retention: Delete}
+  autoscaling: {maxNodes: 6}
+  rebalance: {shardSize: 128Mi}
+  maintenance: {windows: [{name: demo, start: "*/2 * * * *", duration: 1m}]}
+END
+    wait_ready growing 300
+    log "importing more than these volumes hold"
+    for batch in {1..30}; do
+        head -c 9M /dev/urandom | base64 --wrap 65536 | awk -v batch="$batch" 'BEGIN { print "id,text" } { print batch "-" NR "," $0 }' |
+            kubectl_ exec -i growing-0 -- pliant-node import blobs --format csv --id-column id --on-conflict overwrite --from - >/dev/null
+        log_size
+        sleep 3
+    done
+    until status=$(kubectl_ get pliantcluster growing -o 'jsonpath={.status.readyNodes} {.status.rebalance.state}') &&
+        [[ $status == '6 Balanced' ]] && kubectl_ exec growing-0 -- pliant-node cluster shards | grep '^default' | grep -q growing-5; do
+        ((SECONDS < deadline)) || fail "the cluster did not grow in 15 minutes: run $KUBECTL_HINT pliant capacity growing"
+        log_size
+        sleep 5
+    done
+    kubectl_ pliant capacity growing
+    kubectl_ delete pliantcluster growing >/dev/null
+}
+
+log_size() {
+    log "$(kubectl_ get pliantcluster growing -o 'jsonpath={.status.capacity.nodes} nodes; volumes of {.status.capacity.volumeSize}; the fullest is at {.status.capacity.diskPercent}%')"
+}

@@ -100,6 +100,8 @@ testbed_down() {
     while read -r mount; do
         umount -l "$mount" || fail "cannot unmount $mount"
     done < <(awk -v state="$STATE/" 'index($5, state) == 1 { print $5 }' /proc/self/mountinfo | sort -r)
+    losetup --noheadings --raw --output NAME,BACK-FILE | awk -v state="$STATE/" 'index($2, state) == 1 { print $1 }' |
+        xargs --no-run-if-empty losetup --detach
     rm -rf --one-file-system "$STATE"
     log "deleted testbed $NAME"
 }

@@ -5,7 +5,7 @@
 TESTBED_TOOLS=(
     containerd:containerd runc:runc /usr/lib/cni/bridge:containernetworking-plugins
     conntrack:conntrack iptables:iptables ip:iproute2 openssl:openssl jq:jq
-    unshare:util-linux sysctl:procps modprobe:kmod
+    unshare:util-linux sysctl:procps modprobe:kmod mkfs.xfs:xfsprogs
     buildah:buildah mmdebstrap:mmdebstrap
 )
 
@@ -29,7 +29,7 @@ need_host() {
 
 need_kernel() {
     # Ignore modprobe failures, because modules may be built in. The checks below are authoritative.
-    modprobe -qa br_netfilter overlay veth bridge nf_conntrack nf_tables ip_tables xt_conntrack 2>/dev/null || true
+    modprobe -qa br_netfilter overlay veth bridge nf_conntrack nf_tables ip_tables xt_conntrack loop xfs 2>/dev/null || true
     [[ -e /proc/sys/net/bridge/bridge-nf-call-iptables ]] ||
         fail "the kernel module br_netfilter is missing: Services need it, so use a kernel that has it"
     grep -qw overlay /proc/filesystems || fail "the kernel lacks overlayfs: containers need it, so use a kernel that has it"

@@ -89,3 +89,22 @@ fn node_groups_work_with_services_and_the_plugin() {
         "the report must be complete and must not contain the token"
     );
 }
+
+#[test]
+fn kubectl_scale_adds_nodes_to_node_groups() {
+    let _shared = TESTBED_LOCK.read();
+    let namespace = Namespace::new("scaled-groups");
+    let groups = json!([{"name": "a", "nodes": 2}, {"name": "b", "nodes": 1}]);
+    let database = Database::create(&namespace, "db", &json!({ "nodeGroups": groups }));
+    namespace
+        .kubectl(&["get", "pliantcluster/db", "--subresource=scale"])
+        .ok();
+    let scale = |replicas| namespace.kubectl(&["scale", "pliantcluster/db", "--replicas", replicas]);
+    assert!(scale("2").refused().contains("lower the nodes of a group"));
+    scale("4").ok();
+    database.await_members(4, Duration::from_secs(180));
+    assert_eq!(
+        database.members("Active"),
+        ["db-a-0", "db-a-1", "db-a-2", "db-b-0"]
+    );
+}

@@ -9,7 +9,7 @@ use crate::rebalancing::apply;
 fn every_rule_rejects_with_its_message() {
     let _shared = TESTBED_LOCK.read();
     let namespace = Namespace::new("refusals");
-    let cases: [(&str, Value, &str); 35] = [
+    let cases: [(&str, Value, &str); 39] = [
         ("no nodes", json!({"nodes": 0}), "spec.nodes"),
         (
             "JWTs without keys",
@@ -52,9 +52,29 @@ fn every_rule_rejects_with_its_message() {
             "delay must be from 3s to 24h",
         ),
         (
-            "nodes and groups",
-            json!({"nodes": 1, "nodeGroups": [{"name": "east", "nodes": 1}]}),
-            "set nodes or nodeGroups, not both",
+            "a maximum size below the size",
+            json!({"storage": {"size": "2Gi", "maxSize": "1Gi"}}),
+            "maxSize cannot be less than size",
+        ),
+        (
+            "autoscaling with one leader",
+            json!({"nodes": 3, "autoscaling": {"maxNodes": 6}}),
+            "autoscaling needs Quorum mode",
+        ),
+        (
+            "a maximum below the minimum",
+            json!({"mode": "Quorum", "nodes": 6, "autoscaling": {"maxNodes": 3}}),
+            "raise maxNodes",
+        ),
+        (
+            "a scale-in delay beyond the history",
+            json!({"mode": "Quorum", "nodes": 3, "autoscaling": {"maxNodes": 6, "scaleInAfter": "31d"}}),
+            "up to 30d",
+        ),
+        (
+            "a window for added nodes",
+            json!({"maintenance": {"windows": [{"name": "a", "start": "0 2 * * *", "duration": "1h", "allow": ["AddNodes"]}]}}),
+            "allow Rebalance instead",
         ),
         (
             "two sources of a certificate",

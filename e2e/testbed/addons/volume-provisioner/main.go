@@ -12,6 +12,7 @@ import (
 	"time"
 
 	core "k8s.io/api/core/v1"
+	storage "k8s.io/api/storage/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	meta "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
@@ -26,7 +27,7 @@ import (
 
 // The provisioner creates `local` volumes: directories on the disk of the node that the scheduler selected. Unlike
 // hostPath volumes, these honour fsGroup, so pods need not run as root. The nodes' disks are directories on the host,
-// so one process in the control plane serves all nodes.
+// so one process in the control plane serves all nodes. A class with the parameter `sized` gets devices instead.
 
 const (
 	provisionerName = "testbed.pliantdb.dev/local"
@@ -134,7 +135,7 @@ func (p *provisioner) reconcileClaim(ctx context.Context, claim *core.Persistent
 	}
 	switch {
 	case claim.Spec.VolumeName == "" && claim.Annotations[selectedNode] != "":
-		return p.create(ctx, claim, *class.ReclaimPolicy, class.Name)
+		return p.create(ctx, claim, class)
 	case claim.Status.Phase == core.ClaimBound:
 		return p.expand(ctx, claim)
 	}
@@ -142,7 +143,7 @@ func (p *provisioner) reconcileClaim(ctx context.Context, claim *core.Persistent
 }
 
 // create provisions the directory and the PV. The controller manager binds the PV.
-func (p *provisioner) create(ctx context.Context, claim *core.PersistentVolumeClaim, reclaim core.PersistentVolumeReclaimPolicy, class string) error {
+func (p *provisioner) create(ctx context.Context, claim *core.PersistentVolumeClaim, class *storage.StorageClass) error {
 	node, name := claim.Annotations[selectedNode], "pvc-"+string(claim.UID)
 	if _, err := p.volumes.Get(name); err == nil {
 		return nil
@@ -151,21 +152,27 @@ func (p *provisioner) create(ctx context.Context, claim *core.PersistentVolumeCl
 	if err := os.MkdirAll(directory, 0o755); err != nil {
 		return err
 	}
+	source := &core.LocalVolumeSource{Path: filepath.Join(p.nodeDirectory, name)}
+	if class.Parameters["sized"] == "true" {
+		device, err := createDevice(p.imagePath(node, name), claim.Spec.Resources.Requests.Storage().Value())
+		if err != nil {
+			return err
+		}
+		source = &core.LocalVolumeSource{Path: device, FSType: new("xfs")}
+	}
 	volume := &core.PersistentVolume{
 		ObjectMeta: meta.ObjectMeta{Name: name, Annotations: map[string]string{provisionedBy: provisionerName}},
 		Spec: core.PersistentVolumeSpec{
 			Capacity:                      core.ResourceList{core.ResourceStorage: claim.Spec.Resources.Requests[core.ResourceStorage]},
 			AccessModes:                   claim.Spec.AccessModes,
-			PersistentVolumeReclaimPolicy: reclaim,
-			StorageClassName:              class,
+			PersistentVolumeReclaimPolicy: *class.ReclaimPolicy,
+			StorageClassName:              class.Name,
 			VolumeMode:                    claim.Spec.VolumeMode,
 			ClaimRef: &core.ObjectReference{
 				Kind: "PersistentVolumeClaim", APIVersion: "v1",
 				Namespace: claim.Namespace, Name: claim.Name, UID: claim.UID,
 			},
-			PersistentVolumeSource: core.PersistentVolumeSource{
-				Local: &core.LocalVolumeSource{Path: filepath.Join(p.nodeDirectory, name)},
-			},
+			PersistentVolumeSource: core.PersistentVolumeSource{Local: source},
 			NodeAffinity: &core.VolumeNodeAffinity{Required: &core.NodeSelector{
 				NodeSelectorTerms: []core.NodeSelectorTerm{{MatchExpressions: []core.NodeSelectorRequirement{
 					{Key: hostnameLabel, Operator: core.NodeSelectorOpIn, Values: []string{node}},
@@ -194,6 +201,11 @@ func (p *provisioner) expand(ctx context.Context, claim *core.PersistentVolumeCl
 		return err
 	}
 	if current := volume.Spec.Capacity[core.ResourceStorage]; current.Cmp(requested) < 0 {
+		if volume.Spec.Local.FSType != nil {
+			if err := growDevice(p.imagePath(nodeOf(volume), volume.Name), volume.Spec.Local.Path, requested.Value()); err != nil {
+				return err
+			}
+		}
 		volume = volume.DeepCopy()
 		volume.Spec.Capacity[core.ResourceStorage] = requested
 		if _, err := p.client.CoreV1().PersistentVolumes().Update(ctx, volume, meta.UpdateOptions{}); err != nil {
@@ -219,7 +231,12 @@ func (p *provisioner) reconcileVolume(ctx context.Context, volume *core.Persiste
 		volume.Spec.PersistentVolumeReclaimPolicy != core.PersistentVolumeReclaimDelete {
 		return nil
 	}
-	node := volume.Spec.NodeAffinity.Required.NodeSelectorTerms[0].MatchExpressions[0].Values[0]
+	node := nodeOf(volume)
+	if volume.Spec.Local.FSType != nil {
+		if err := detachDevice(p.imagePath(node, volume.Name)); err != nil {
+			return err
+		}
+	}
 	directory := p.hostPath(node, volume.Name)
 	if err := os.RemoveAll(directory); err != nil {
 		return err
@@ -234,4 +251,12 @@ func (p *provisioner) reconcileVolume(ctx context.Context, volume *core.Persiste
 
 func (p *provisioner) hostPath(node, volume string) string {
 	return filepath.Join(strings.ReplaceAll(p.hostDirectory, "{node}", node), volume)
+}
+
+func (p *provisioner) imagePath(node, volume string) string {
+	return filepath.Join(p.hostPath(node, volume), "image")
+}
+
+func nodeOf(volume *core.PersistentVolume) string {
+	return volume.Spec.NodeAffinity.Required.NodeSelectorTerms[0].MatchExpressions[0].Values[0]
 }

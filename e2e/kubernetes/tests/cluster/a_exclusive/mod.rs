@@ -4,6 +4,7 @@
 //! each would wait for all running tests and block all pending ones. Tests that start together create their databases
 //! before they take the exclusive lock.
 
+mod autoscaling;
 mod drain;
 mod latency;
 mod leadership;
