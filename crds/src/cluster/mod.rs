@@ -71,6 +71,8 @@ pub const MAX_NAME_LENGTH: usize = 40;
         .message("encryption cannot be turned on or off in an existing cluster: create another PliantCluster and copy the documents over"),
     validation = Rule::new("!has(self.nodeGroups) || self.nodes == 1 || self.nodes == oldSelf.nodes || self.nodes >= self.nodeGroups.map(group, group.nodes).sum()")
         .message("nodes cannot be less than the sum of the node groups: lower the nodes of a group instead"),
+    validation = Rule::new("!has(self.storage.maxSize) || !has(self.nodeGroups) || self.nodeGroups.all(group, !has(group.storage) || !has(group.storage.size) || !quantity(self.storage.maxSize).isLessThan(quantity(group.storage.size)))")
+        .message("storage.maxSize cannot be less than the storage.size of a node group: raise maxSize, or remove it"),
     validation = Rule::new(format!("!has(self.autoscaling) || {}", is_quorum("self")))
         .message("autoscaling needs Quorum mode, in which more nodes add capacity: set nodes to 3 or more, and remove mode"),
     validation = Rule::new(format!("!has(self.autoscaling) || self.autoscaling.maxNodes >= {}", nodes_in("self")))

@@ -66,33 +66,24 @@ pub struct Resize {
     pub nodes: u32,
     /// Its cause and its expected effect.
     pub reason: String,
+    /// For each entry of [`Input::volumes`], the expansion that a removal needs first.
+    pub growths: Vec<Option<Growth>>,
 }
 
 /// Decides the next changes.
 #[must_use]
 pub fn decide(input: &Input<'_>) -> Decision {
-    let (mut resize, limit) = scale_out::decide(input);
-    let mut needed_bytes = 0;
-    if resize.is_none()
-        && let Some((smaller, bytes)) = scale_in::decide(input)
-    {
-        // The remaining nodes get their space first.
-        needed_bytes = bytes;
-        let has_space = |disk: &Disk| input.target_bytes(disk.usable_bytes) >= bytes;
-        let mut disks = input.volumes.iter().flat_map(|volumes| &volumes.disks);
-        let can_grow = input
-            .volumes
-            .iter()
-            .any(|volumes| volumes.size < volumes.max_size);
-        resize = (!can_grow || disks.all(has_space)).then_some(smaller);
-    }
+    let (addition, limit) = scale_out::decide(input);
+    let resize = addition.or_else(|| scale_in::decide(input));
+    let max_nodes = input.policy.max_nodes;
+    let is_stuck_above_max = input.nodes > max_nodes && resize.is_none();
     Decision {
-        growths: (input.volumes.iter())
-            .map(|volumes| volumes.growth(input, needed_bytes))
-            .collect(),
+        growths: input.growths(0),
         resize,
-        limit,
-        is_urgent: input.largest_disks().any(|disk| input.cannot_wait(disk)),
+        limit: limit.or_else(|| {
+            is_stuck_above_max.then(|| format!("the cluster stays above autoscaling.maxNodes, because the data or its placement needs more than {max_nodes} nodes"))
+        }),
+        is_urgent: input.has_own_disks() && input.largest_disks().any(|disk| input.cannot_wait(disk)),
     }
 }
 
@@ -102,11 +93,24 @@ impl Input<'_> {
         self.volumes.iter().flat_map(Volumes::largest_disks)
     }
 
-    /// The mean usable space of those disks. The planner fills disks of different sizes evenly.
+    /// The usable space of the smallest of those disks, because its zone may have to hold a whole copy.
     fn usable_bytes(&self) -> Option<u64> {
-        let sum: u64 = self.largest_disks().map(|disk| disk.usable_bytes).sum();
-        sum.checked_div(self.largest_disks().count() as u64)
-            .filter(|mean| *mean > 0)
+        let smallest = self.largest_disks().map(|disk| disk.usable_bytes).min();
+        smallest.filter(|bytes| *bytes > 0)
+    }
+
+    /// More nodes would not empty a disk that other data fills.
+    fn has_own_disks(&self) -> bool {
+        self.volumes.iter().all(|volumes| !volumes.is_shared)
+    }
+
+    /// `needed_bytes` is what each disk must hold below its target before nodes can be removed, or else zero.
+    fn growths(&self, needed_bytes: u64) -> Vec<Option<Growth>> {
+        let growths = self
+            .volumes
+            .iter()
+            .map(|volumes| volumes.growth(self, needed_bytes));
+        growths.collect()
     }
 
     fn target_bytes(&self, usable_bytes: u64) -> u64 {

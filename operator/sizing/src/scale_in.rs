@@ -13,8 +13,7 @@ const MAX_GAP: u64 = 13 * HOUR;
 /// The projections cover the load of this period.
 const WEEK: u64 = 7 * DAY;
 
-/// Returns the removal, and the bytes that each remaining disk must be able to hold below its target.
-pub(crate) fn decide(input: &Input<'_>) -> Option<(Resize, u64)> {
+pub(crate) fn decide(input: &Input<'_>) -> Option<Resize> {
     let (policy, status, usable) = (input.policy, input.status, input.usable_bytes()?);
     if status.nodes.iter().any(|node| node.disk.is_none()) {
         return None;
@@ -24,8 +23,9 @@ pub(crate) fn decide(input: &Input<'_>) -> Option<(Resize, u64)> {
             projection.nodes.is_multiple_of(input.zones.max(1)) || projection.nodes == policy.min_nodes;
         is_even && (policy.min_nodes..input.nodes).contains(&projection.nodes)
     });
-    let resize = |projection: &Projection, cause: String| Resize {
+    let resize = |projection: &Projection, cause: String, needed_bytes: u64| Resize {
         nodes: projection.nodes,
+        growths: input.growths(needed_bytes.max(1)),
         reason: format!(
             "scale from {} to {} nodes, because {cause}; afterwards the fullest disk is at {}%, and the CPU at {}% at the week's peak",
             input.nodes,
@@ -39,7 +39,7 @@ pub(crate) fn decide(input: &Input<'_>) -> Option<(Resize, u64)> {
         let bytes = allowed.disk_bytes as f64 * input.growth_factor(input.horizon());
         let cause = format!("autoscaling.maxNodes is {}", policy.max_nodes);
         return (u64::from(percent(bytes, usable)) < CRITICAL_PERCENT)
-            .then(|| (resize(allowed, cause), bytes as u64));
+            .then(|| resize(allowed, cause, bytes as u64));
     }
     let (data_factor, load_factor) = peak_factors(input)?;
     let growth = input.growth_factor(input.horizon() + policy.scale_in_after);
@@ -51,7 +51,7 @@ pub(crate) fn decide(input: &Input<'_>) -> Option<(Resize, u64)> {
             && f64::from(projection.cpu_percent) * load_factor <= f64::from(policy.cpu_percent) * CPU_MARGIN
     })?;
     let cause = "the data and the load have stayed low".to_owned();
-    Some((resize(smallest, cause), needed(smallest)))
+    Some(resize(smallest, cause, needed(smallest)))
 }
 
 /// The highest data size and load within `scale_in_after`, relative to those of the projections. `None` unless that whole

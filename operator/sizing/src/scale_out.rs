@@ -24,7 +24,17 @@ pub(crate) fn decide(input: &Input<'_>) -> (Option<Resize>, Option<String>) {
     let Some((current, usable)) = input.status.projection(input.nodes).zip(input.usable_bytes()) else {
         return (None, None);
     };
-    let factor = input.growth_factor(input.horizon());
+    // The projection assumes disks of one size. The planner gives small ones less, so their actual use bounds it.
+    let fullest = input
+        .largest_disks()
+        .map(|disk| disk.used_bytes as f64 / disk.usable_bytes as f64);
+    let fullest = if input.has_own_disks() {
+        fullest.fold(0.0, f64::max)
+    } else {
+        0.0
+    };
+    let correction = (fullest * usable as f64 / current.disk_bytes.max(1) as f64).min(1.0);
+    let factor = input.growth_factor(input.horizon()) * correction;
     let resources = [
         Resource {
             subject: "the fullest disk, with its expected growth,",
@@ -45,6 +55,7 @@ pub(crate) fn decide(input: &Input<'_>) -> (Option<Resize>, Option<String>) {
     let choice = choices.max_by_key(|(_, projection)| projection.nodes);
     let resize = choice.map(|(resource, projection)| Resize {
         nodes: projection.nodes,
+        growths: Vec::new(),
         reason: format!(
             "scale from {} to {} nodes, because {} is at {}%; it is at {}% afterwards",
             input.nodes,

@@ -26,6 +26,8 @@ pub struct Volumes {
     pub size: u64,
     /// Equal to `size` if they cannot grow.
     pub max_size: u64,
+    /// Whether their file systems also hold other data.
+    pub is_shared: bool,
     /// Those that are measured.
     pub disks: Vec<Disk>,
 }
@@ -53,14 +55,11 @@ impl Volumes {
         disk.usable_bytes + (size.saturating_sub(self.size) as f64 * USABLE_SHARE) as u64
     }
 
-    /// `needed_bytes` is what each disk must hold below its target before nodes can be removed.
     pub(crate) fn growth(&self, input: &Input<'_>, needed_bytes: u64) -> Option<Growth> {
         let headroom =
             |disk: &Disk| i128::from(input.target_bytes(disk.usable_bytes)) - i128::from(disk.used_bytes);
         let disk = self.disks.iter().copied().min_by_key(headroom)?;
-        // A report from before the last expansion would cause another.
-        let is_outdated = disk.size_bytes < self.size / 10 * 7;
-        if self.size >= self.max_size || is_outdated {
+        if self.size >= self.max_size {
             return None;
         }
         let (status, used, target) = (
@@ -68,9 +67,9 @@ impl Volumes {
             disk.used_bytes,
             input.target_bytes(disk.usable_bytes),
         );
-        let is_for_scale_in = needed_bytes > target.max(used);
+        let is_for_scale_in = needed_bytes > 0;
         let in_seconds = if is_for_scale_in {
-            0
+            (needed_bytes > target).then_some(0)?
         } else {
             let early = status.seconds_until(used, target)?.saturating_sub(LEAD);
             early.max(status.seconds_until(used, target / MAX_FORECAST_FACTOR)?)

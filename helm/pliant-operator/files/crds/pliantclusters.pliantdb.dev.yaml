@@ -2566,6 +2566,8 @@ spec:
               rule: has(self.encryption) == has(oldSelf.encryption)
             - message: "nodes cannot be less than the sum of the node groups: lower the nodes of a group instead"
               rule: "!has(self.nodeGroups) || self.nodes == 1 || self.nodes == oldSelf.nodes || self.nodes >= self.nodeGroups.map(group, group.nodes).sum()"
+            - message: "storage.maxSize cannot be less than the storage.size of a node group: raise maxSize, or remove it"
+              rule: "!has(self.storage.maxSize) || !has(self.nodeGroups) || self.nodeGroups.all(group, !has(group.storage) || !has(group.storage.size) || !quantity(self.storage.maxSize).isLessThan(quantity(group.storage.size)))"
             - message: "autoscaling needs Quorum mode, in which more nodes add capacity: set nodes to 3 or more, and remove mode"
               rule: "!has(self.autoscaling) || (has(self.mode) ? self.mode == 'Quorum' : [self.nodes, has(self.nodeGroups) ? self.nodeGroups.map(group, group.nodes).sum() : 1].max() >= 3)"
             - message: "autoscaling.maxNodes cannot be less than the number of nodes, which is the minimum: raise maxNodes"

@@ -24,6 +24,7 @@ pub fn demand(requests_per_second: u64) -> Demand {
     }
 }
 
+#[derive(Clone)]
 pub struct Simulated {
     cluster: Cluster,
     database: Database,
@@ -170,6 +171,19 @@ impl Simulated {
         }
         self.measure();
         steps > 0
+    }
+
+    /// Runs a plan only if it moves data off the fullest node, and returns whether it did.
+    pub fn relieve_fullest(&mut self) -> bool {
+        let fullest =
+            (0..self.shares.len()).max_by(|one, other| self.shares[*one].total_cmp(&self.shares[*other]));
+        let mut planned = self.clone();
+        let is_relief = planned.rebalance()
+            && fullest.is_some_and(|node| planned.shares[node] < self.shares[node] - 1e-9);
+        if is_relief {
+            *self = planned;
+        }
+        is_relief
     }
 
     pub fn projections(&mut self) -> Vec<Projection> {

@@ -12,6 +12,7 @@ struct Scene {
     policy: Policy,
     status: CapacityStatus,
     max_size: u64,
+    is_shared: bool,
 }
 
 impl Scene {
@@ -54,6 +55,7 @@ impl Scene {
                 ..CapacityStatus::default()
             },
             max_size: 100 * GIB,
+            is_shared: false,
         }
     }
 
@@ -74,6 +76,7 @@ impl Scene {
         let volumes = Volumes {
             size: 100 * GIB,
             max_size: self.max_size,
+            is_shared: self.is_shared,
             disks: self.status.nodes.iter().filter_map(|node| node.disk).collect(),
         };
         decide(&Input {
@@ -131,13 +134,28 @@ fn expansion_outlasts_a_providers_limit_but_a_burst_buys_no_huge_volume() {
 }
 
 #[test]
-fn report_from_before_an_expansion_causes_no_other() {
-    let outdated = Scene::new(3, 80, 10).with(|scene| {
-        for node in &mut scene.status.nodes {
-            node.disk.as_mut().unwrap().size_bytes = 66 * GIB;
-        }
-    });
-    assert_eq!(outdated.growth(), None);
+fn one_full_disk_among_larger_ones_gets_nodes_and_a_lightly_used_one_does_not() {
+    let nodes = |first_used: u64| {
+        let scene = Scene::new(3, 95, 10).with(|scene| {
+            scene.status.nodes[0].disk.as_mut().unwrap().used_bytes = first_used * GIB;
+            for node in &mut scene.status.nodes[1..] {
+                node.disk.as_mut().unwrap().usable_bytes = 500 * GIB;
+            }
+        });
+        scene.nodes()
+    };
+    assert_eq!([95, 20].map(nodes), [Some(6), None]);
+}
+
+#[test]
+fn disk_that_other_data_fills_adds_no_nodes() {
+    let shared = |cpu_percent| {
+        Scene::new(3, 95, cpu_percent)
+            .with(|scene| scene.is_shared = true)
+            .decide()
+    };
+    assert_eq!((shared(10).resize, shared(10).is_urgent), (None, false));
+    assert_eq!(shared(90).resize.unwrap().nodes, 6);
 }
 
 #[test]
@@ -250,8 +268,11 @@ fn volumes_grow_before_a_scale_in_that_needs_them() {
     let decision = Scene::new(6, 40, 10)
         .with(|scene| scene.max_size = 1_000 * GIB)
         .decide();
-    assert_eq!(decision.resize, None);
-    assert_eq!(decision.growths[0].as_ref().unwrap().in_seconds, 0);
+    assert_eq!(decision.growths, [None]);
+    assert_eq!(
+        decision.resize.unwrap().growths[0].as_ref().unwrap().size,
+        150 * GIB
+    );
 }
 
 #[test]

@@ -49,6 +49,7 @@ struct Run<'a> {
     /// The size of an expansion that the provider delays.
     stuck: Option<u64>,
     may_rebalance: bool,
+    is_urgent: bool,
 }
 
 /// The highest load of the day and of the seven before it.
@@ -121,6 +122,7 @@ impl Run<'_> {
             size: self.cluster.volume_size,
             // As the operator reports a stuck expansion.
             max_size: self.stuck.map_or(MAX_SIZE, |_| self.cluster.volume_size),
+            is_shared: false,
             disks: self.cluster.disks().collect(),
         };
         let mut decision = decide(&Input {
@@ -134,13 +136,19 @@ impl Run<'_> {
         if let Some(growth) = decision.growths.remove(0).filter(|growth| growth.in_seconds == 0) {
             self.expand(growth.size, hour);
         }
-        self.may_rebalance = wait == 0 || decision.is_urgent;
-        let is_due = |wanted: &u32| wait == 0 || (decision.is_urgent && *wanted > nodes);
-        decision
-            .resize
-            .map(|resize| resize.nodes)
-            .filter(is_due)
-            .unwrap_or(nodes)
+        (self.may_rebalance, self.is_urgent) = (wait == 0, decision.is_urgent);
+        let is_due = |wanted: u32| wait == 0 || (decision.is_urgent && wanted > nodes);
+        let Some(resize) = decision.resize.filter(|resize| is_due(resize.nodes)) else {
+            return nodes;
+        };
+        if let Some(growth) = resize.growths.iter().flatten().next() {
+            self.expand(growth.size, hour);
+        }
+        if self.stuck.is_some() && resize.nodes < nodes {
+            nodes
+        } else {
+            resize.nodes
+        }
     }
 
     fn follow_threshold(&mut self, hour: usize) -> u32 {
@@ -182,6 +190,7 @@ fn replay(year: &[Hour], rule: Rule) -> Outcome {
         expanded: None,
         stuck: None,
         may_rebalance: false,
+        is_urgent: false,
     };
     let (mut outcome, mut last_change) = (Outcome::default(), None);
     for (hour, Hour { bytes, .. }) in year.iter().enumerate() {
@@ -194,6 +203,7 @@ fn replay(year: &[Hour], rule: Rule) -> Outcome {
         // Plans follow each other until the cluster is balanced.
         for _ in 0..4 {
             run.may_rebalance = run.may_rebalance && run.cluster.rebalance();
+            run.is_urgent = run.is_urgent && run.cluster.relieve_fullest();
         }
         if hour % 24 == WINDOW % 24 || hour == 0 {
             run.project(hour);

@@ -15,6 +15,7 @@ use super::observe::fetch::{NodeSet, Observed};
 use super::observe::pods;
 use super::plan::rollout;
 use super::reconcile_result::{Activity, ReconcileResult};
+use super::sizing::SizeRecord;
 use super::validate::ValidCluster;
 use crate::metrics::Verb;
 use crate::nodes::NodeReport;
@@ -150,8 +151,11 @@ pub async fn leave(
                     .creation_timestamp()
                     .is_some_and(|created| now.duration_since(created.0) < START_TIMEOUT)
         };
+        // Sizing hides the pods that are not meant to join yet.
+        let hidden = set.size_record.as_ref().and_then(SizeRecord::first_new_ordinal);
+        let expected = replicas.min(hidden.unwrap_or(replicas));
         let has_started = (is_failing
-            || i32::try_from(running.count()).is_ok_and(|running| running >= replicas))
+            || i32::try_from(running.count()).is_ok_and(|running| running >= expected))
             && !(is_interrupted && set.pods.iter().any(may_become_ready));
         if set.replicas() != replicas {
             scale(context, live, replicas, json!({})).await?;

@@ -5,6 +5,8 @@
 //!
 //! - `record`: the size that a StatefulSet has been given
 //! - `size`: the records of all groups
+//! - `expansion`: whether a group's volumes can grow
+//! - `outlook`: the decision of `pliant_sizing`
 //! - `steps`: finishing or abandoning an addition or a removal
 //! - `start`: when an operation may start
 //! - `operations`: announcing and starting the decided changes
@@ -12,7 +14,9 @@
 //! - `effects`: the request to the nodes, events, and deleting unused PVCs
 
 mod effects;
+mod expansion;
 mod operations;
+mod outlook;
 mod record;
 mod size;
 mod start;
@@ -72,6 +76,9 @@ pub fn reconcile(
     let (mut size, mut sizing) = (Size::read(cluster, observed), Sizing::default());
     let may_act = !cluster.spec.paused && !cluster.spec.hibernated;
     if may_act {
+        for group in &mut size.groups {
+            group.track_expansion(observed, now);
+        }
         steps::advance(cluster, observed, status, &mut size, &mut sizing, now);
     }
     if let Some(status) = status {
@@ -80,6 +87,8 @@ pub fn reconcile(
             operations::start_or_announce(cluster, observed, &outlook, &mut size, &mut sizing, now);
         }
         summary::describe(cluster, &outlook, &size, &mut sizing, now);
+    } else {
+        sizing.summary = summary::of_older_nodes(cluster, observed, &size);
     }
     steps::announce(cluster, &size, &mut sizing, now);
     summary::add_next(&mut sizing);

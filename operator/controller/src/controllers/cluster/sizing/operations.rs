@@ -3,13 +3,14 @@
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use pliant_crds::{OperationKind, PendingOperation, PliantCluster, Quantity};
-use pliant_sizing::Resize;
+use pliant_sizing::{Growth, Resize};
 use pliantdb_core::admin::{ClusterStatus, Mode};
 
 use super::Sizing;
-use super::record::{RETRY_DELAY, Step};
-use super::size::{Outlook, Size, bytes};
-use super::start::{Start, Timing, is_manual, start};
+use super::outlook::Outlook;
+use super::record::{Expansion, RETRY_DELAY, Step};
+use super::size::Size;
+use super::start::{REMOVAL, Start, Timing, is_manual, start};
 use crate::controllers::cluster::observe::fetch::Observed;
 use crate::controllers::cluster::plan;
 use crate::maintenance::decisions::Decisions;
@@ -83,37 +84,6 @@ pub(super) fn start_or_announce(
     sizing: &mut Sizing,
     now: Timestamp,
 ) {
-    for ((group, volumes), growth) in size
-        .groups
-        .iter_mut()
-        .zip(&outlook.volumes)
-        .zip(&outlook.decision.growths)
-    {
-        let record = &mut group.record;
-        // An expansion is still running otherwise.
-        let Some(growth) = growth
-            .as_ref()
-            .filter(|_| volumes.size >= bytes(&record.volume_size))
-        else {
-            continue;
-        };
-        let operation = Operation {
-            name: format!("grow-{}-{}", group.set, record.volume_size.0.to_lowercase()),
-            kind: OperationKind::GrowVolumes,
-            reason: growth.reason.clone(),
-            expected: SignedDuration::ZERO,
-        };
-        let start = start(
-            cluster,
-            &operation.name,
-            Timing::From(rounded_after(now, growth.in_seconds)),
-            false,
-            now,
-        );
-        if sizing.submit(cluster, operation, start, None) {
-            (record.volume_size, record.grown_at) = (quantity(growth.size), Some(now));
-        }
-    }
     let members = plan::cluster_status(&observed.nodes).filter(|members| {
         let is_running = size
             .groups
@@ -122,8 +92,34 @@ pub(super) fn start_or_announce(
         let is_complete = i32::try_from(members.nodes.len()) == Ok(size.members());
         members.mode == Mode::Quorum && members.switch.is_none() && is_complete && !is_running
     });
-    if let Some((members, resize)) = members.zip(outlook.decision.resize.as_ref()) {
-        change_nodes(cluster, (members, outlook), resize, size, sizing, now);
+    let resize = members.zip(outlook.decision.resize.as_ref());
+    let needed = resize
+        .and_then(|(members, resize)| change_nodes(cluster, (members, outlook), resize, size, sizing, now));
+    for (index, (group, volumes)) in size.groups.iter_mut().zip(&outlook.volumes).enumerate() {
+        let lists = needed.into_iter().chain([outlook.decision.growths.as_slice()]);
+        let growth = lists
+            .filter_map(|growths| growths.get(index)?.as_ref())
+            .min_by_key(|growth| growth.in_seconds);
+        let record = &mut group.record;
+        let Some(growth) = growth.filter(|_| record.expansion.is_none()) else {
+            continue;
+        };
+        let operation = Operation {
+            name: format!("grow-{}-{}", group.set, record.volume_size.0.to_lowercase()),
+            kind: OperationKind::GrowVolumes,
+            reason: growth.reason.clone(),
+            expected: SignedDuration::ZERO,
+        };
+        let due = Timing::From(rounded_after(now, growth.in_seconds));
+        let start = start(cluster, &operation.name, due, false, now);
+        if sizing.submit(cluster, operation, start, None) {
+            record.volume_size = quantity(growth.size);
+            record.expansion = Some(Expansion {
+                from: volumes.size,
+                since: now,
+                finished: None,
+            });
+        }
     }
 }
 
@@ -138,31 +134,33 @@ fn rounded_after(now: Timestamp, seconds: u64) -> Timestamp {
     Timestamp::from_second(second - second.rem_euclid(unit)).unwrap_or(Timestamp::MAX)
 }
 
-fn change_nodes(
+/// Returns the expansions that a due removal waits for.
+fn change_nodes<'a>(
     cluster: &PliantCluster,
     (members, outlook): (&ClusterStatus, &Outlook<'_>),
-    resize: &Resize,
+    resize: &'a Resize,
     size: &mut Size,
     sizing: &mut Sizing,
     now: Timestamp,
-) {
+) -> Option<&'a [Option<Growth>]> {
     let (nodes, wanted) = (size.members(), i32::try_from(resize.nodes).unwrap_or(i32::MAX));
-    let (is_addition, joins) = (wanted > nodes, outlook.status.joins);
+    let failures: u32 = size.groups.iter().map(|group| group.record.failures).sum();
+    let (is_addition, number) = (wanted > nodes, outlook.status.joins + failures);
     let disks = outlook.volumes.iter().flat_map(|volumes| &volumes.disks);
     let drain = disks
         .map(|disk| disk.used_bytes / DRAIN_BYTES_PER_SECOND)
         .max()
         .unwrap_or(0);
-    // A name never recurs, because the same size is reached again only after further joins.
+    // A name never recurs, because the same size is reached again only after further joins or a failure.
     let (name, kind, expected) = if is_addition {
         (
-            format!("add-nodes-{nodes}-{joins}"),
+            format!("add-nodes-{nodes}-{number}"),
             OperationKind::AddNodes,
             SignedDuration::ZERO,
         )
     } else {
         (
-            format!("remove-nodes-{wanted}-{joins}"),
+            format!("{REMOVAL}-{wanted}-{number}"),
             OperationKind::RemoveNodes,
             SignedDuration::from_secs(drain as i64),
         )
@@ -173,7 +171,11 @@ fn change_nodes(
         false => Timing::InWindow(expected),
     };
     let abandoned = size.groups.iter().filter_map(|group| {
-        let step = group.record.step.as_ref().filter(|step| step.operation == name)?;
+        let step = group
+            .record
+            .step
+            .as_ref()
+            .filter(|step| (step.nodes > group.record.nodes) == is_addition)?;
         step.abandoned.as_ref()?.0.checked_add(RETRY_DELAY).ok()
     });
     let start = match (
@@ -184,8 +186,12 @@ fn change_nodes(
         (start, _) => start,
     };
     let is_healthy = plan::is_settled(members) && members.nodes.iter().all(plan::has_caught_up);
-    let wait = (!is_addition && !is_healthy)
-        .then_some("waiting for all nodes to be healthy, and for moves to finish");
+    let lacks_space = resize.growths.iter().any(Option::is_some);
+    let wait = if !is_addition && !is_healthy {
+        Some("waiting for all nodes to be healthy, and for moves to finish")
+    } else {
+        lacks_space.then_some("waiting for the volumes to grow")
+    };
     let operation = Operation {
         name: name.clone(),
         kind,
@@ -193,7 +199,7 @@ fn change_nodes(
         expected,
     };
     if !sizing.submit(cluster, operation, start, wait) {
-        return;
+        return (start == Start::Now && is_healthy).then_some(resize.growths.as_slice());
     }
     // Each removal must start in a window of its own accord.
     let counts = size.spread(if is_addition { wanted } else { nodes - 1 });
@@ -206,4 +212,5 @@ fn change_nodes(
             abandoned: None,
         });
     }
+    None
 }

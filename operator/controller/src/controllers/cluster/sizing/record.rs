@@ -19,9 +19,23 @@ pub struct SizeRecord {
     pub(super) nodes: i32,
     pub(super) volume_size: Quantity,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) grown_at: Option<Timestamp>,
+    pub(super) expansion: Option<Expansion>,
+    /// The number of steps that have failed. Operation names include it, so that an approval is not used twice.
+    #[serde(default)]
+    pub(super) failures: u32,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) step: Option<Step>,
+}
+
+/// A change of the volumes' size that is running, or that the nodes may not have reported yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Expansion {
+    /// The bytes of the smallest volume before.
+    pub from: u64,
+    pub since: Timestamp,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub finished: Option<Timestamp>,
 }
 
 /// A change of a StatefulSet's number of nodes.

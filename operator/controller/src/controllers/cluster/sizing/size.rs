@@ -1,25 +1,19 @@
-//! The size of every node group, and its translation for `pliant_sizing`.
+//! The size of every node group.
 
 use std::collections::BTreeSet;
 
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
 use pliant_crds::{PliantCluster, Quantity};
-use pliant_sizing::{Decision, Input, Policy, Volumes};
 use pliantdb_core::admin::capacity::{CapacityStatus, Disk};
 
+use super::Sizing;
 use super::record::{SIZE_ANNOTATION, SizeRecord};
-use super::{Sizing, start};
 use crate::controllers::cluster::observe::fetch::{NodeSet, Observed, own_volume_size, spec_sets};
 use crate::controllers::cluster::plan::{self, volumes};
 use crate::controllers::cluster::validate::ValidCluster;
 use crate::runtime::names;
-
-/// An expansion that takes longer is stuck.
-const EXPANSION_TIMEOUT: SignedDuration = SignedDuration::from_mins(10);
-/// What a recommendation assumes as the largest volume.
-const UNLIMITED_BYTES: u64 = 1 << 46;
 
 /// The groups of the spec, in its order.
 pub(super) struct Size {
@@ -33,25 +27,9 @@ pub(super) struct GroupSize {
     pub record: SizeRecord,
 }
 
-/// A decision with its input.
-pub(super) struct Outlook<'a> {
-    pub status: &'a CapacityStatus,
-    /// By group.
-    pub volumes: Vec<Volumes>,
-    /// By group, why its volumes cannot grow although the spec allows it.
-    pub obstacles: Vec<Option<String>>,
-    pub decision: Decision,
-    /// The decision without limits, if the spec leaves any part of the size to its owner.
-    pub advice: Option<Decision>,
-}
-
 pub(super) fn bytes(size: &Quantity) -> u64 {
     size.milli()
         .map_or(0, |milli| u64::try_from(milli / 1_000).unwrap_or(u64::MAX))
-}
-
-fn count(nodes: i32) -> u32 {
-    nodes.try_into().unwrap_or(0)
 }
 
 /// Whether a PVC has, or has had, the data of a member.
@@ -83,45 +61,96 @@ fn derive(name: &str, set: &NodeSet, observed: &Observed, spec_size: &Quantity) 
             .max()
             .map_or(0, |last| last + 1),
         volume_size: sizes.max_by_key(bytes).unwrap_or_else(|| spec_size.clone()),
-        grown_at: None,
+        expansion: None,
+        failures: 0,
         step: None,
     }
 }
 
+/// The record of a StatefulSet, or `None` if it is new.
+fn read_record(name: &str, observed: &Observed, spec_size: &Quantity) -> Option<SizeRecord> {
+    let set = observed
+        .sets
+        .get(name)
+        .filter(|set| set.stateful_set.is_some() || !set.pvcs.is_empty())?;
+    let annotation = set
+        .stateful_set
+        .as_ref()
+        .and_then(|live| live.annotations().get(SIZE_ANNOTATION));
+    let recorded = annotation.and_then(|json| serde_json::from_str(json).ok());
+    Some(recorded.unwrap_or_else(|| derive(name, set, observed, spec_size)))
+}
+
+impl SizeRecord {
+    fn fit_nodes(&mut self, min_nodes: i32, has_autoscaling: bool) {
+        self.nodes = if has_autoscaling {
+            self.nodes.max(min_nodes)
+        } else {
+            min_nodes
+        };
+        let nodes = self.nodes;
+        self.step
+            .take_if(|step| !has_autoscaling || step.nodes < min_nodes || step.nodes == nodes);
+    }
+
+    fn fit_volumes(&mut self, spec_size: &Quantity, max_size: Option<&Quantity>) {
+        let grown = [Some(&self.volume_size), max_size].map(|size| size.unwrap_or(spec_size));
+        let grown = grown.into_iter().min_by_key(|size| bytes(size));
+        self.volume_size = grown
+            .filter(|grown| bytes(grown) > bytes(spec_size))
+            .unwrap_or(spec_size)
+            .clone();
+    }
+}
+
 impl Size {
-    /// Reads the records, and fits them into the limits of the spec.
+    /// Reads the records, and fits them into the limits of the spec. New groups inherit the size of those that they replace.
     pub fn read(cluster: &PliantCluster, observed: &Observed) -> Self {
-        let groups = spec_sets(cluster).into_iter().map(|(name, min_nodes)| {
-            let (empty, storage) = (NodeSet::default(), &cluster.spec.storage);
-            let set = observed.sets.get(&name).unwrap_or(&empty);
-            let spec_size = own_volume_size(cluster, &name).unwrap_or(&storage.size);
-            let annotation = set
-                .stateful_set
-                .as_ref()
-                .and_then(|live| live.annotations().get(SIZE_ANNOTATION));
-            let recorded = annotation.and_then(|json| serde_json::from_str(json).ok());
-            let mut record = recorded.unwrap_or_else(|| derive(&name, set, observed, spec_size));
-            if cluster.spec.autoscaling.is_none() {
-                (record.nodes, record.step) = (min_nodes, None);
-            } else if record.members() < min_nodes {
-                (record.nodes, record.step) = (min_nodes.max(record.nodes), None);
-            }
-            let max_size = storage.max_size.as_ref().unwrap_or(spec_size);
-            if bytes(&record.volume_size) > bytes(max_size) {
-                record.volume_size = max_size.clone();
-            }
-            if bytes(&record.volume_size) <= bytes(spec_size) {
-                record.volume_size = spec_size.clone();
-            }
-            GroupSize {
-                set: name,
+        let (spec, sets) = (&cluster.spec, spec_sets(cluster));
+        let retiring = observed
+            .sets
+            .keys()
+            .filter(|name| sets.iter().all(|(kept, _)| kept != *name));
+        let retiring =
+            Vec::from_iter(retiring.filter_map(|name| read_record(name, observed, &spec.storage.size)));
+        let inherited = retiring
+            .iter()
+            .map(|record| &record.volume_size)
+            .max_by_key(|size| bytes(size));
+        let (mut groups, mut has_new_group) = (Vec::new(), false);
+        for (set, min_nodes) in sets {
+            let spec_size = own_volume_size(cluster, &set).unwrap_or(&spec.storage.size);
+            let mut record = read_record(&set, observed, spec_size).unwrap_or_else(|| {
+                has_new_group = true;
+                derive(
+                    &set,
+                    &NodeSet::default(),
+                    observed,
+                    inherited.unwrap_or(spec_size),
+                )
+            });
+            record.fit_nodes(min_nodes, spec.autoscaling.is_some());
+            record.fit_volumes(spec_size, spec.storage.max_size.as_ref());
+            groups.push(GroupSize {
+                set,
                 min_nodes,
                 record,
-            }
-        });
-        Self {
-            groups: groups.collect(),
+            });
         }
+        let mut size = Self { groups };
+        if let Some(limits) = spec.autoscaling.as_ref().filter(|_| has_new_group) {
+            let members = plan::cluster_status(&observed.nodes).map_or(0, |status| status.nodes.len());
+            let before = i32::try_from(members)
+                .unwrap_or(0)
+                .max(retiring.iter().map(SizeRecord::members).sum());
+            let counts = size.spread(before.min(limits.max_nodes).max(size.members()));
+            for (group, nodes) in size.groups.iter_mut().zip(counts) {
+                if nodes > group.record.members() {
+                    (group.record.nodes, group.record.step) = (nodes, None);
+                }
+            }
+        }
+        size
     }
 
     /// The number of nodes that should be members.
@@ -156,67 +185,6 @@ impl Size {
             counts = fewer;
         }
         removals
-    }
-
-    pub fn decide<'a>(
-        &self,
-        cluster: &PliantCluster,
-        observed: &Observed,
-        status: &'a CapacityStatus,
-        now: Timestamp,
-    ) -> Outlook<'a> {
-        let (spec, nodes) = (&cluster.spec, count(self.members()));
-        let max_size = spec.storage.max_size.as_ref().map(bytes);
-        let of_group = |group: &GroupSize| group.volumes(observed, status, max_size, now);
-        let (volumes, obstacles): (Vec<_>, Vec<_>) = self.groups.iter().map(of_group).unzip();
-        let limits = spec.autoscaling.clone().unwrap_or_default();
-        let members = plan::cluster_status(&observed.nodes)
-            .into_iter()
-            .flat_map(|status| &status.nodes);
-        let zones: BTreeSet<_> = members.filter_map(|node| node.attributes.get("zone")).collect();
-        let (min_nodes, max_nodes) = match &spec.autoscaling {
-            Some(limits) => (count(spec.total_nodes()), count(limits.max_nodes)),
-            None => (nodes, nodes),
-        };
-        let input = Input {
-            policy: Policy {
-                min_nodes,
-                max_nodes,
-                disk_percent: count(limits.target_disk_percent),
-                cpu_percent: count(limits.target_cpu_percent),
-                // No history is long enough for a value that cannot be parsed.
-                scale_in_after: limits.scale_in_seconds().unwrap_or(u32::MAX.into()),
-            },
-            status,
-            nodes,
-            zones: zones.len() as u32,
-            volumes: &volumes,
-            windows: start::windows(cluster, now),
-        };
-        let advice = (max_size.is_none() || spec.autoscaling.is_none()).then(|| {
-            let unlimited = self.groups.iter().map(|group| {
-                group
-                    .volumes(observed, status, max_size.or(Some(UNLIMITED_BYTES)), now)
-                    .0
-            });
-            let policy = Policy {
-                min_nodes: count(spec.replication_factor),
-                max_nodes: count(limits.max_nodes),
-                ..input.policy
-            };
-            pliant_sizing::decide(&Input {
-                policy,
-                volumes: &Vec::from_iter(unlimited),
-                ..input
-            })
-        });
-        Outlook {
-            decision: pliant_sizing::decide(&input),
-            status,
-            volumes,
-            obstacles,
-            advice,
-        }
     }
 
     /// Sets the desired size of each StatefulSet, and hides the pods and PVCs that are not meant to join yet.
@@ -283,59 +251,6 @@ impl GroupSize {
             .iter()
             .filter(|node| names::ordinal(&node.name, &self.set).is_some());
         own.filter_map(|node| Some((node.name.as_str(), node.disk?)))
-    }
-
-    /// Also returns why they cannot grow to `max_size`.
-    fn volumes(
-        &self,
-        observed: &Observed,
-        status: &CapacityStatus,
-        max_size: Option<u64>,
-        now: Timestamp,
-    ) -> (Volumes, Option<String>) {
-        let (wanted, disks) = (
-            bytes(&self.record.volume_size),
-            Vec::from_iter(self.disks(status).map(|(_, disk)| disk)),
-        );
-        let pvcs = observed.sets.get(&self.set).into_iter().flat_map(|set| &set.pvcs);
-        let capacities = pvcs.filter_map(|pvc| Some((bytes(&volumes::capacity_size(pvc)?), pvc)));
-        let smallest = capacities.min_by_key(|(capacity, _)| *capacity);
-        let size = smallest.map_or(wanted, |(capacity, _)| capacity);
-        let is_overdue = self
-            .record
-            .grown_at
-            .is_some_and(|at| now.duration_since(at) > EXPANSION_TIMEOUT);
-        let obstacle = match smallest.filter(|_| size < wanted) {
-            Some((_, pvc))
-                if volumes::requested_size(pvc).is_some_and(|request| bytes(&request) < wanted) =>
-            {
-                (self.record.grown_at.is_some()).then(|| {
-                    format!(
-                        "the expansion of the PVC {} was refused; see the Degraded condition",
-                        pvc.name_any()
-                    )
-                })
-            }
-            Some((_, pvc)) if is_overdue || volumes::expansion_error(pvc).is_some() => Some(format!(
-                "the expansion of the PVC {} is stuck; see its events",
-                pvc.name_any()
-            )),
-            _ => (disks.iter().any(|disk| disk.size_bytes > 2 * size.max(wanted))).then(|| {
-                format!(
-                    "the storage class of {} does not enforce the size of volumes, so they do not grow",
-                    self.set
-                )
-            }),
-        };
-        let max_size = max_size.filter(|_| obstacle.is_none()).unwrap_or(0).max(size);
-        (
-            Volumes {
-                size,
-                max_size,
-                disks,
-            },
-            obstacle,
-        )
     }
 }
 

@@ -1,7 +1,7 @@
 //! When a change of the size may start, from the windows, the exclusions and the owner's decisions.
 
 use jiff::{SignedDuration, Timestamp};
-use pliant_crds::{Approval, OperationKind, PliantCluster};
+use pliant_crds::{Approval, Decision, OperationKind, PliantCluster};
 use pliant_maintenance::Maintenance;
 use pliant_sizing::LEAD_SECONDS;
 
@@ -64,6 +64,16 @@ pub(super) fn windows(cluster: &PliantCluster, now: Timestamp) -> [Option<u64>; 
     [next, following].map(|opening| Some(opening?.opens.map_or(0, wait)))
 }
 
+/// The start of the name of every removal.
+pub(super) const REMOVAL: &str = "remove-nodes";
+
+/// A removal that is cancelled or deferred holds all others, because its target changes with the load.
+pub(super) fn decision(cluster: &PliantCluster, operation: &str) -> Option<Decision> {
+    let decisions = Decisions::of(cluster);
+    let of_others = || decisions.find(REMOVAL).filter(|_| operation.starts_with(REMOVAL));
+    decisions.find(operation).or_else(of_others)
+}
+
 pub(super) fn start(
     cluster: &PliantCluster,
     operation: &str,
@@ -71,7 +81,7 @@ pub(super) fn start(
     needs_approval: bool,
     now: Timestamp,
 ) -> Start {
-    let decision = Decisions::of(cluster).find(operation);
+    let decision = decision(cluster, operation);
     let deferred = decision
         .as_ref()
         .and_then(|decision| Some(decision.not_before.as_ref()?.0));

@@ -14,6 +14,7 @@ use pliantdb_core::admin::capacity::CapacityStatus;
 use super::Sizing;
 use super::record::{RETRY_DELAY, STEP_TIMEOUT, Step};
 use super::size::{GroupSize, Size};
+use super::start::decision;
 use crate::controllers::cluster::observe::fetch::Observed;
 use crate::controllers::cluster::plan;
 use crate::maintenance::decisions::Decisions;
@@ -65,8 +66,9 @@ pub(super) fn advance(
             is_needed,
         )
     };
-    let decision = Decisions::of(cluster).find(&step.operation);
+    let decision = decision(cluster, &step.operation);
     let is_held = decision.is_some_and(|it| it.cancelled || it.not_before.is_some_and(|until| until.0 > now));
+    let has_failed = matches!(progress, Progress::Failed(_));
     let failure = match progress {
         Progress::Running if is_held => Some("it was cancelled or deferred".to_owned()),
         Progress::Running => return,
@@ -84,7 +86,10 @@ pub(super) fn advance(
             record.step.as_mut().filter(|step| step.abandoned.is_none()),
             &failure,
         ) {
-            (Some(step), Some(cause)) => step.abandoned = Some((now, cause.clone())),
+            (Some(step), Some(cause)) => {
+                step.abandoned = Some((now, cause.clone()));
+                record.failures += u32::from(has_failed);
+            }
             (Some(step), None) => (record.nodes, record.step) = (step.nodes, None),
             (None, _) => {}
         }

@@ -5,11 +5,14 @@ use std::time::Duration;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use pliant_crds::{CapacitySummary, NextChange, OperationKind, PendingOperation, PliantCluster};
-use pliantdb_core::admin::capacity::Disk;
+use pliantdb_core::admin::capacity::{CAPACITY_APPLY_VERSION, Disk};
 
-use super::size::{Outlook, Size, bytes};
+use super::outlook::Outlook;
+use super::size::{Size, bytes};
 use super::start::{after_exclusions, is_manual};
 use super::{Filling, Sizing};
+use crate::controllers::cluster::observe::fetch::Observed;
+use crate::controllers::cluster::plan;
 use crate::runtime::intervals;
 
 /// The fastest that a disk is expected to fill.
@@ -45,7 +48,7 @@ pub(super) fn describe(
         .iter()
         .flatten()
         .next()
-        .filter(|_| spec.storage.max_size.is_some());
+        .filter(|_| spec.storage.max_size.is_some() || spec.autoscaling.is_some());
     let missed = spec.autoscaling.as_ref().and(outlook.decision.limit.clone());
     let limits = Vec::from_iter([failed_step, obstacle.cloned(), missed].into_iter().flatten());
     let recommendations = outlook.advice.iter().flat_map(|advice| {
@@ -91,6 +94,23 @@ pub(super) fn describe(
         let wait = Duration::from_secs(headroom.unwrap_or(0) / MAX_BYTES_PER_SECOND);
         sizing.requeue = Some(wait.clamp(intervals::REQUEUE_SIZING_MIN, intervals::REQUEUE_SIZING_MAX));
     }
+}
+
+/// Says why the limits have no effect, if that is the version of the nodes.
+pub(super) fn of_older_nodes(
+    cluster: &PliantCluster,
+    observed: &Observed,
+    size: &Size,
+) -> Option<CapacitySummary> {
+    let has_limits = cluster.spec.autoscaling.is_some() || cluster.spec.storage.max_size.is_some();
+    let is_older = plan::cluster_status(&observed.nodes)?.apply_version < CAPACITY_APPLY_VERSION;
+    (has_limits && is_older).then(|| CapacitySummary {
+        nodes: size.members(),
+        limit: Some(
+            "the size stays, because the nodes do not report their disks; upgrade all of them".into(),
+        ),
+        ..CapacitySummary::default()
+    })
 }
 
 /// Names the running operation, or else the earliest.
@@ -171,9 +191,15 @@ fn filling(
     });
     let (full_at, node) = first_full(&mut largest)?;
     let addition = held(OperationKind::AddNodes, full_at);
-    let is_blocked = addition
-        .as_ref()
-        .is_some_and(|operation| operation.cancelled || outlook.decision.is_urgent);
+    let is_cancelled = addition.as_ref().is_some_and(|operation| operation.cancelled);
+    let is_adding = size
+        .groups
+        .iter()
+        .any(|group| group.record.pods() > group.record.nodes);
+    // Once the disk is urgent, only what has started counts. A running plan ends the alert by itself.
+    let is_blocked = is_cancelled
+        || (outlook.decision.is_urgent && !is_adding)
+        || outlook.volumes.iter().any(|volumes| volumes.is_shared);
     let has_failed = size.groups.iter().any(|group| {
         group
             .record
@@ -182,6 +208,7 @@ fn filling(
             .is_some_and(|step| step.abandoned.is_some())
     });
     let may_act = cluster.spec.autoscaling.is_some()
+        && !cluster.spec.paused
         && !is_manual(cluster)
         && after_exclusions(cluster, full_at) == full_at;
     Some(Filling {

@@ -357,3 +357,89 @@ fn node_groups_keep_their_proportions() {
     assert_eq!([6, 9].map(|total| size.spread(total)), [[4, 2], [6, 3]]);
     assert_eq!(size.removals(true), [""; 0]);
 }
+
+#[test]
+fn old_report_after_the_last_expansion_adds_no_nodes() {
+    let mut world = World::new(3, 75, 10);
+    world.change(&json!({"storage": {"maxSize": "130Gi"}}));
+    let old = world.capacity();
+    world.reconcile("19T02:00");
+    world.pvc = (130, 130);
+    world.reconcile_with("19T02:01", Some(&old));
+    assert_eq!(world.size(), (3, 3));
+}
+
+#[test]
+fn expansion_that_the_spec_asks_for_is_not_taken_for_a_failed_one() {
+    let mut world = World::new(3, 75, 10);
+    world.change(&json!({"storage": {"maxSize": "500Gi"}}));
+    world.reconcile("16T12:00");
+    world.pvc = (150, 150);
+    world.reconcile("16T12:01");
+    world.reconcile("16T12:02");
+    world.change(&json!({"storage": {"size": "300Gi"}}));
+    for (time, request) in [("17T12:00", 150), ("17T12:01", 300)] {
+        world.pvc.0 = request;
+        assert_eq!(world.reconcile(time).summary.expect("a summary").limit, None);
+    }
+}
+
+#[test]
+fn cancelled_removal_holds_when_its_target_changes_and_a_failed_one_needs_a_new_approval() {
+    let mut world = World::new(9, 10, 10);
+    let operation = world.reconcile("16T12:00").pending.remove(0);
+    world.decide(&operation, json!({"cancelled": true}));
+    world.cpu_percent = 20;
+    let other = world.reconcile("19T02:00").pending.remove(0);
+    assert!(other.name != operation.name && other.cancelled, "{other:?}");
+    world.decide(&other, json!({}));
+    world.reconcile("20T12:00");
+    assert_eq!(world.size(), (8, 8));
+    world.reconcile("20T12:20");
+    assert_eq!(next_time(&world.reconcile("21T12:00")), Some(at("26T02:00")));
+}
+
+#[test]
+fn volumes_grow_for_a_removal_only_once_it_is_due() {
+    let mut world = World::new(6, 40, 10);
+    world.change(&json!({"storage": {"maxSize": "500Gi"}}));
+    assert_eq!(
+        world.reconcile("16T12:00").pending[0].kind,
+        OperationKind::RemoveNodes
+    );
+    assert_eq!(world.volume_size(), "100Gi");
+    world.reconcile("19T02:00");
+    assert_eq!((world.size(), world.volume_size()), ((6, 6), "150Gi"));
+}
+
+#[test]
+fn disk_is_not_handled_while_paused_or_while_nothing_has_started() {
+    for patch in [
+        json!({"paused": true, "storage": {"maxSize": "500Gi"}}),
+        json!({}),
+    ] {
+        let mut world = World::new(3, 80, 10);
+        world.gib_per_day = 20;
+        world.change(&patch);
+        let mut status = world.capacity();
+        status.projections.clear();
+        let filling = world
+            .reconcile_with("16T12:00", Some(&status))
+            .filling
+            .expect("a filling disk");
+        assert_eq!((filling.full_at, filling.is_handled), (at("17T12:00"), false));
+    }
+}
+
+#[test]
+fn new_node_groups_inherit_the_size_of_the_nodes_that_they_replace() {
+    let mut world = World::new(9, 50, 10);
+    world.pvc = (400, 400);
+    world.change(&json!({"storage": {"maxSize": "500Gi"}, "nodeGroups": [{"name": "a", "nodes": 2}, {"name": "b", "nodes": 1}]}));
+    let size = Size::read(&world.cluster, &world.observe());
+    let records = size
+        .groups
+        .iter()
+        .map(|group| (group.record.nodes, group.record.volume_size.0.as_str()));
+    assert_eq!(Vec::from_iter(records), [(6, "400Gi"), (3, "400Gi")]);
+}
