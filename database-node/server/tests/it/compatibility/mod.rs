@@ -358,4 +358,4 @@ macro_rules! fixtures {
     )+};
 }
 
-fixtures!(written_by_d71e3fe: "d71e3fe", written_by_d55a1ed: "d55a1ed", written_by_5b9d723: "5b9d723", written_by_d98ee7a: "d98ee7a", written_by_1c1d643: "1c1d643", written_by_5c9f81c1: "5c9f81c1", written_by_bbdbfcb2: "bbdbfcb2", written_by_e707ae2e: "e707ae2e", written_by_3428ad35: "3428ad35", written_by_93b297d3: "93b297d3", written_by_c1fa101a: "c1fa101a", written_by_01371ccb: "01371ccb", written_by_9eda57e2: "9eda57e2", written_by_78e4ae7e: "78e4ae7e", written_by_0f63234a: "0f63234a");
+fixtures!(written_by_d71e3fe: "d71e3fe", written_by_d55a1ed: "d55a1ed", written_by_5b9d723: "5b9d723", written_by_d98ee7a: "d98ee7a", written_by_1c1d643: "1c1d643", written_by_5c9f81c1: "5c9f81c1", written_by_bbdbfcb2: "bbdbfcb2", written_by_e707ae2e: "e707ae2e", written_by_3428ad35: "3428ad35", written_by_93b297d3: "93b297d3", written_by_c1fa101a: "c1fa101a", written_by_01371ccb: "01371ccb", written_by_9eda57e2: "9eda57e2", written_by_78e4ae7e: "78e4ae7e", written_by_0f63234a: "0f63234a", written_by_30e28bc5: "30e28bc5");
