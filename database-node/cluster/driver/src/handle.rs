@@ -239,7 +239,7 @@ impl<L: OrderedStore> Handle<L> {
     /// [`Stopped`].
     pub fn set_resources(&self, resources: ResourceReport) -> Result<(), Stopped> {
         self.inbox.put(Incoming::Call(Box::new(move |node| {
-            node.set_resources(resources)
+            node.set_resources(resources);
         })))
     }
 

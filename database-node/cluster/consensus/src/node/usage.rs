@@ -87,7 +87,7 @@ impl<L: OrderedStore> Node<L> {
         let leader = self.leader(META).filter(|_| is_supported);
         match leader.and_then(|leader| Some((leader, self.usage.resources.take()?))) {
             Some((leader, report)) if self.id() == Some(leader) => {
-                self.handle_resource_report(now, leader, report)
+                self.handle_resource_report(now, leader, report);
             }
             Some((leader, report)) => self.send_to(Peer::Node(leader), Message::Resources(report)),
             None => {}

@@ -39,7 +39,7 @@ impl<L: OrderedStore> Node<L> {
                 (Message::MoveRate(rate), Peer::Node(node)) => self.handle_move_rate(node, rate),
                 (Message::Load(report), Peer::Node(node)) => self.handle_load_report(node, report),
                 (Message::Resources(report), Peer::Node(node)) => {
-                    self.handle_resource_report(now, node, report)
+                    self.handle_resource_report(now, node, report);
                 }
                 (Message::Usage(report), Peer::Node(node)) => self.handle_usage_report(node, report),
                 (Message::Slots(mut reports), Peer::Node(node)) => {

@@ -210,6 +210,7 @@ fn note(event: RebalanceEvent, spec: &PliantRebalanceSpec, status: &PliantRebala
             Some(1) => " in 1 window".into(),
             Some(count) => format!(" in {count} windows"),
         };
+        let moves = if status.moves_total == 1 { "move" } else { "moves" };
         let capacity = status.capacity.as_ref().map(|capacity| {
             format!(
                 "; {}",
@@ -217,7 +218,7 @@ fn note(event: RebalanceEvent, spec: &PliantRebalanceSpec, status: &PliantRebala
             )
         });
         return format!(
-            "{operation}: {} moves, {bytes}, about {duration}{windows}: {}{}",
+            "{operation}: {} {moves}, {bytes}, about {duration}{windows}: {}{}",
             status.moves_total,
             status.reason,
             capacity.unwrap_or_default()

@@ -76,18 +76,23 @@ pub(super) fn progressing(
     let waiting: Vec<_> = pending
         .filter(|operation| operation.kind == OperationKind::Upgrade)
         .collect();
-    let mut sets = observed.sets.iter();
-    if sets.any(|(name, set)| {
+    let mut unheld = observed.sets.iter().filter(|(name, _)| {
         let waits = |operation: &&PendingOperation| release::is_upgrade_of(name, &operation.name);
-        let live = set.stateful_set.as_ref();
-        !waiting.iter().any(waits) && live.is_some_and(|live| rollout::is_unfinished(live, &set.pods))
-    }) {
+        !waiting.iter().any(waits)
+    });
+    if unheld
+        .clone()
+        .any(|(_, set)| rollout::old_pods(set).next().is_some())
+    {
         return active(
             "Restarting",
             "a rolling restart is applying the updated pod template".into(),
         );
     }
-    if ready_desired_nodes(cluster, observed) < observed.desired_nodes(cluster) {
+    let is_unobserved = |live| !rollout::is_observed(live);
+    if unheld.any(|(_, set)| set.stateful_set.as_ref().is_some_and(is_unobserved))
+        || ready_desired_nodes(cluster, observed) < observed.desired_nodes(cluster)
+    {
         return active("WaitingForNodes", "waiting for the nodes to become ready".into());
     }
     if observed.roles.failure().is_some() {

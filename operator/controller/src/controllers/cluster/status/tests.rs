@@ -246,7 +246,7 @@ fn an_invalid_spec_names_every_field_and_leaves_the_nodes_ready() {
 }
 
 #[test]
-fn unobserved_stateful_set_generation_is_progressing() {
+fn unobserved_stateful_set_generation_is_progressing_but_no_restart() {
     let mut observed = observed(true);
     for set in observed
         .sets
@@ -263,7 +263,7 @@ fn unobserved_stateful_set_generation_is_progressing() {
     );
     assert_eq!(
         reason(&status, ConditionType::Progressing),
-        found("True", "Restarting")
+        found("True", "WaitingForNodes")
     );
 }
 
