@@ -201,6 +201,9 @@ impl OperationKind {
         Self::Migration,
     ];
 
+    /// The start of the name of every `RemoveNodes`. A hold on one holds all, because their target changes with the load.
+    pub const REMOVAL_PREFIX: &str = "remove-nodes";
+
     /// Whether it changes the cluster's size.
     pub fn is_sizing(self) -> bool {
         matches!(self, Self::GrowVolumes | Self::AddNodes | Self::RemoveNodes)

@@ -80,9 +80,9 @@ pub fn decide(input: &Input<'_>) -> Decision {
     Decision {
         growths: input.growths(0),
         resize,
-        limit: limit.or_else(|| {
-            is_stuck_above_max.then(|| format!("the cluster stays above autoscaling.maxNodes, because the data or its placement needs more than {max_nodes} nodes"))
-        }),
+        limit: is_stuck_above_max
+            .then(|| format!("the cluster stays above autoscaling.maxNodes, because the data or its placement needs more than {max_nodes} nodes"))
+            .or(limit),
         is_urgent: input.has_own_disks() && input.largest_disks().any(|disk| input.cannot_wait(disk)),
     }
 }

@@ -52,7 +52,9 @@ impl Volumes {
     }
 
     fn usable_at(&self, disk: Disk, size: u64) -> u64 {
-        disk.usable_bytes + (size.saturating_sub(self.size) as f64 * USABLE_SHARE) as u64
+        // A volume may have been expanded by hand.
+        let added = size.saturating_sub(self.size.max(disk.size_bytes));
+        disk.usable_bytes + (added as f64 * USABLE_SHARE) as u64
     }
 
     pub(crate) fn growth(&self, input: &Input<'_>, needed_bytes: u64) -> Option<Growth> {

@@ -154,7 +154,7 @@ pub(crate) fn select_operation<'a>(
 }
 
 /// Adds a decision, replacing any earlier one for the same operation. Decisions for operations that are no longer
-/// pending are pruned, unless a change is in progress that may depend on one.
+/// pending are pruned, unless they hold removals, or a change is in progress that may depend on one.
 fn merge_decision(cluster: &PliantCluster, decision: Decision) -> Vec<Decision> {
     let is_pending = |existing: &Decision| {
         let mut pending = pending_operations(cluster).iter();
@@ -167,7 +167,9 @@ fn merge_decision(cluster: &PliantCluster, decision: Decision) -> Vec<Decision> 
         .flat_map(|maintenance| &maintenance.decisions);
     let others = existing.filter(|existing| !applies_to(existing, &decision.operation));
     let mut decisions: Vec<_> = others
-        .filter(|existing| is_busy(cluster) || is_pending(existing))
+        .filter(|existing| {
+            is_busy(cluster) || is_pending(existing) || applies_to(existing, OperationKind::REMOVAL_PREFIX)
+        })
         .cloned()
         .collect();
     decisions.push(decision);
@@ -179,6 +181,7 @@ fn merge_decision(cluster: &PliantCluster, decision: Decision) -> Vec<Decision> 
 fn applies_to(decision: &Decision, published: &str) -> bool {
     let is_hash = |hash: &str| hash.len() == 6 && hash.bytes().all(|digit| digit.is_ascii_hexdigit());
     let short = match published.rsplit_once('-') {
+        _ if published.starts_with(OperationKind::REMOVAL_PREFIX) => OperationKind::REMOVAL_PREFIX,
         Some((short, hash)) if is_hash(hash) => short,
         _ => published,
     };
@@ -258,6 +261,18 @@ mod tests {
             let message = chosen(pending, name).expect_err(part);
             assert!(message.contains(part), "{message}");
         }
+    }
+
+    #[test]
+    fn hold_on_a_removal_ends_only_with_a_decision_about_a_removal() {
+        let held = "remove-nodes-3-9-c0ffee";
+        let cluster = samples::cluster(
+            json!({"maintenance": {"decisions": [{"operation": held, "cancelled": true}]}}),
+            json!({}),
+        );
+        assert_eq!(merged_names(&cluster, "a"), [held, "a"]);
+        let other = "remove-nodes-6-9-c0ffee";
+        assert_eq!(merged_names(&cluster, other), [other]);
     }
 
     #[test]

@@ -39,10 +39,11 @@ pub(super) fn forecast(
         Some(held) => held.next_window.is_none() || opens.is_none(),
         None => plan.is_some() && is_withheld,
     };
+    let is_unrelieved = filling.held.is_some() || (filling.is_at_limit && plan.is_none());
     let obstacle = match opens.filter(|opens| full_at < opens) {
         _ if filling.is_handled && !waits_for_person => return None,
         Some(opens) => format!(", before the next window opens at {opens}"),
-        None if is_near && (waits_for_person || filling.held.is_some()) => String::new(),
+        None if is_near && (waits_for_person || is_unrelieved) => String::new(),
         None => return None,
     };
     let approve = |operation: &str| {
@@ -82,6 +83,7 @@ mod tests {
             full_at: minute(120),
             held: None,
             is_handled: false,
+            is_at_limit: false,
         }
     }
 
@@ -109,6 +111,16 @@ mod tests {
                 .contains("raise storage.size")
         );
         assert_eq!(message(&filling("shop-0"), false, Some(119)), None);
+    }
+
+    #[test]
+    fn alerts_at_a_limit_without_a_window_unless_a_plan_helps() {
+        let at_limit = |node| Filling {
+            is_at_limit: true,
+            ..filling(node)
+        };
+        assert!(message(&at_limit("shop-3"), false, None).is_some());
+        assert_eq!(message(&at_limit("shop-0"), false, None), None);
     }
 
     #[test]

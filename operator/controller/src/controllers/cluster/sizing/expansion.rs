@@ -78,9 +78,10 @@ impl GroupSize {
             };
             Some(format!("the expansion of the PVC {} {state}", pvc.name_any()))
         });
-        let is_shared = disks
-            .iter()
-            .any(|disk| disk.size_bytes > 2 * capacity.max(wanted));
+        let pvcs = observed.sets.get(&self.set).into_iter().flat_map(|set| &set.pvcs);
+        let sizes = pvcs.flat_map(|pvc| [volumes::capacity_size(pvc), volumes::requested_size(pvc)]);
+        let largest = sizes.flatten().map(|size| bytes(&size)).fold(wanted, u64::max);
+        let is_shared = disks.iter().any(|disk| disk.size_bytes > 2 * largest);
         let shared = is_shared.then(|| {
             format!("the storage class of {} does not enforce the size of volumes, so their use adds neither space nor nodes", self.set)
         });

@@ -64,6 +64,8 @@ pub struct Filling {
     pub held: Option<PendingOperation>,
     /// Whether the operator will act in time without a window.
     pub is_handled: bool,
+    /// Whether the spec has limits, and they allow no change that helps.
+    pub is_at_limit: bool,
 }
 
 /// Decides the size, and sets it in `observed`.
@@ -90,7 +92,7 @@ pub fn reconcile(
     } else {
         sizing.summary = summary::of_older_nodes(cluster, observed, &size);
     }
-    steps::announce(cluster, &size, &mut sizing, now);
+    steps::announce(cluster, observed, &size, &mut sizing, now);
     summary::add_next(&mut sizing);
     size.set_desired(cluster, observed, &mut sizing, now);
     sizing

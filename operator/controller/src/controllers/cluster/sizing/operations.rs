@@ -10,7 +10,7 @@ use super::Sizing;
 use super::outlook::Outlook;
 use super::record::{Expansion, RETRY_DELAY, Step};
 use super::size::Size;
-use super::start::{REMOVAL, Start, Timing, is_manual, start};
+use super::start::{Start, Timing, is_approved, is_manual, start};
 use crate::controllers::cluster::observe::fetch::Observed;
 use crate::controllers::cluster::plan;
 use crate::maintenance::decisions::Decisions;
@@ -144,6 +144,9 @@ fn change_nodes<'a>(
     now: Timestamp,
 ) -> Option<&'a [Option<Growth>]> {
     let (nodes, wanted) = (size.members(), i32::try_from(resize.nodes).unwrap_or(i32::MAX));
+    if let Some(first) = size.groups.first_mut().filter(|_| wanted < nodes) {
+        first.record.note_due_removal(now);
+    }
     let failures: u32 = size.groups.iter().map(|group| group.record.failures).sum();
     let (is_addition, number) = (wanted > nodes, outlook.status.joins + failures);
     let disks = outlook.volumes.iter().flat_map(|volumes| &volumes.disks);
@@ -160,7 +163,7 @@ fn change_nodes<'a>(
         )
     } else {
         (
-            format!("{REMOVAL}-{wanted}-{number}"),
+            format!("{}-{wanted}-{number}", OperationKind::REMOVAL_PREFIX),
             OperationKind::RemoveNodes,
             SignedDuration::from_secs(drain as i64),
         )
@@ -182,7 +185,7 @@ fn change_nodes<'a>(
         start(cluster, &name, timing, is_manual(cluster), now),
         abandoned.max(),
     ) {
-        (Start::Now, Some(retry)) => Start::At(retry),
+        (Start::Now, Some(retry)) if !is_approved(cluster, &name) => Start::At(retry),
         (start, _) => start,
     };
     let is_healthy = plan::is_settled(members) && members.nodes.iter().all(plan::has_caught_up);

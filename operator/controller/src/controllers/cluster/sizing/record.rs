@@ -11,18 +11,24 @@ pub const SIZE_ANNOTATION: &str = "pliantdb.dev/size";
 pub(super) const STEP_TIMEOUT: SignedDuration = SignedDuration::from_mins(15);
 /// How long an abandoned step is not repeated.
 pub(super) const RETRY_DELAY: SignedDuration = SignedDuration::from_hours(1);
+const DAY_SECONDS: i64 = 86_400;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct SizeRecord {
     /// Without the nodes that `step` adds, and with the one that it removes.
     pub(super) nodes: i32,
+    /// The number of nodes in the spec when `nodes` was last fitted to it.
+    pub(super) minimum: i32,
     pub(super) volume_size: Quantity,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) expansion: Option<Expansion>,
-    /// The number of steps that have failed. Operation names include it, so that an approval is not used twice.
+    /// The number of steps that have failed or lapsed. Operation names include it, so that an approval is not used twice.
     #[serde(default)]
     pub(super) failures: u32,
+    /// The last day, since the epoch, on which a removal was due.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) removal_day: Option<i64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) step: Option<Step>,
 }
@@ -53,6 +59,13 @@ pub(super) struct Step {
 }
 
 impl SizeRecord {
+    /// A removal lapses, with its approval, if it is not due for a whole day.
+    pub(super) fn note_due_removal(&mut self, now: Timestamp) {
+        let today = now.as_second() / DAY_SECONDS;
+        let has_lapsed = self.removal_day.replace(today).is_some_and(|day| today - day > 1);
+        self.failures += u32::from(has_lapsed);
+    }
+
     pub(super) fn running_step(&self) -> Option<&Step> {
         self.step.as_ref().filter(|step| step.abandoned.is_none())
     }

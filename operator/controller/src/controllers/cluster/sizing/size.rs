@@ -61,8 +61,10 @@ fn derive(name: &str, set: &NodeSet, observed: &Observed, spec_size: &Quantity) 
             .max()
             .map_or(0, |last| last + 1),
         volume_size: sizes.max_by_key(bytes).unwrap_or_else(|| spec_size.clone()),
+        minimum: 0,
         expansion: None,
         failures: 0,
+        removal_day: None,
         step: None,
     }
 }
@@ -82,7 +84,13 @@ fn read_record(name: &str, observed: &Observed, spec_size: &Quantity) -> Option<
 }
 
 impl SizeRecord {
-    fn fit_nodes(&mut self, min_nodes: i32, has_autoscaling: bool) {
+    /// `joined` is the number of nodes up to the last member, if the members are known.
+    fn fit_nodes(&mut self, min_nodes: i32, joined: Option<i32>, has_autoscaling: bool) {
+        // Nodes that a higher minimum asked for, and that never joined, go with it.
+        if let Some(joined) = joined.filter(|_| min_nodes < self.minimum) {
+            (self.nodes, self.minimum) = (self.nodes.min(joined), min_nodes);
+        }
+        self.minimum = self.minimum.max(min_nodes);
         self.nodes = if has_autoscaling {
             self.nodes.max(min_nodes)
         } else {
@@ -129,7 +137,11 @@ impl Size {
                     inherited.unwrap_or(spec_size),
                 )
             });
-            record.fit_nodes(min_nodes, spec.autoscaling.is_some());
+            let members = plan::cluster_status(&observed.nodes).filter(|status| status.supervised);
+            let joined = members
+                .and(observed.sets.get(&set))
+                .map(|live| derive(&set, live, observed, spec_size).nodes);
+            record.fit_nodes(min_nodes, joined, spec.autoscaling.is_some());
             record.fit_volumes(spec_size, spec.storage.max_size.as_ref());
             groups.push(GroupSize {
                 set,

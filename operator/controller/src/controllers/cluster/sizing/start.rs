@@ -64,14 +64,18 @@ pub(super) fn windows(cluster: &PliantCluster, now: Timestamp) -> [Option<u64>; 
     [next, following].map(|opening| Some(opening?.opens.map_or(0, wait)))
 }
 
-/// The start of the name of every removal.
-pub(super) const REMOVAL: &str = "remove-nodes";
+const REMOVAL: &str = OperationKind::REMOVAL_PREFIX;
 
-/// A removal that is cancelled or deferred holds all others, because its target changes with the load.
+/// A removal that is cancelled or deferred holds all others.
 pub(super) fn decision(cluster: &PliantCluster, operation: &str) -> Option<Decision> {
     let decisions = Decisions::of(cluster);
     let of_others = || decisions.find(REMOVAL).filter(|_| operation.starts_with(REMOVAL));
     decisions.find(operation).or_else(of_others)
+}
+
+/// Whether the owner has asked for an immediate start.
+pub(super) fn is_approved(cluster: &PliantCluster, operation: &str) -> bool {
+    decision(cluster, operation).is_some_and(|it| !it.cancelled && it.not_before.is_none() && !it.in_window)
 }
 
 pub(super) fn start(
@@ -88,7 +92,7 @@ pub(super) fn start(
     let in_window = decision.as_ref().is_some_and(|decision| decision.in_window);
     match decision {
         Some(decision) if decision.cancelled => return Start::Cancelled,
-        Some(_) if deferred.is_none() && !in_window => return Start::Now,
+        _ if is_approved(cluster, operation) => return Start::Now,
         _ if needs_approval && !in_window => return Start::AwaitsApproval,
         _ => {}
     }

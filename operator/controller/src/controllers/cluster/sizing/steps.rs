@@ -96,34 +96,42 @@ pub(super) fn advance(
     }
 }
 
-fn addition(observed: &Observed, size: &Size, is_overdue: bool) -> Progress {
+/// The first new node that does not respond yet.
+fn missing_node(observed: &Observed, size: &Size) -> Option<String> {
     let mut new = running(size).flat_map(|(group, step)| {
         (group.record.nodes..step.nodes).map(|ordinal| names::pod(&group.set, ordinal))
     });
-    let answers = |node: &String| {
-        matches!(
+    new.find(|node| {
+        !matches!(
             observed.nodes.get(node),
             Some(NodeReport::Uninitialized { .. } | NodeReport::Member(_))
         )
+    })
+}
+
+/// Why a pod does not run, as the end of a message.
+fn pod_obstacle(observed: &Observed, name: &str) -> String {
+    let Some(pod) = observed.pods().find(|pod| pod.name_any() == name) else {
+        return ": it has not been created; see the events of its StatefulSet".into();
     };
-    let Some(missing) = new.find(|node| !answers(node)) else {
-        return Progress::Done;
-    };
-    if !is_overdue {
-        return Progress::Running;
-    }
-    let pod = observed.pods().find(|pod| pod.name_any() == missing);
-    let conditions = pod.and_then(|pod| pod.status.as_ref()?.conditions.as_ref());
+    let conditions = pod.status.iter().filter_map(|status| status.conditions.as_ref());
     let unscheduled = conditions
-        .into_iter()
         .flatten()
         .find(|it| it.type_ == "PodScheduled" && it.status == "False");
     let detail = unscheduled.and_then(|condition| condition.message.as_ref());
-    Progress::Failed(format!(
-        "the pod {missing} did not start within {} minutes{}",
-        STEP_TIMEOUT.as_mins(),
-        detail.map_or_else(String::new, |detail| format!(": {detail}"))
-    ))
+    detail.map_or_else(String::new, |detail| format!(": {detail}"))
+}
+
+fn addition(observed: &Observed, size: &Size, is_overdue: bool) -> Progress {
+    match missing_node(observed, size) {
+        None => Progress::Done,
+        Some(missing) if is_overdue => Progress::Failed(format!(
+            "the pod {missing} did not start within {} minutes{}",
+            STEP_TIMEOUT.as_mins(),
+            pod_obstacle(observed, &missing)
+        )),
+        Some(_) => Progress::Running,
+    }
 }
 
 fn removal(observed: &Observed, node: &str, is_overdue: bool, is_needed: bool) -> Progress {
@@ -142,15 +150,23 @@ fn removal(observed: &Observed, node: &str, is_overdue: bool, is_needed: bool) -
 }
 
 /// Lists the running operation, so that it can still be cancelled.
-pub(super) fn announce(cluster: &PliantCluster, size: &Size, sizing: &mut Sizing, now: Timestamp) {
+pub(super) fn announce(
+    cluster: &PliantCluster,
+    observed: &Observed,
+    size: &Size,
+    sizing: &mut Sizing,
+    now: Timestamp,
+) {
     let Some((group, step)) = running(size).next() else {
         return;
     };
     let (kind, message) = if step.nodes > group.record.nodes {
         let deadline = step.since.checked_add(STEP_TIMEOUT).unwrap_or(now);
+        let missing = missing_node(observed, size).unwrap_or_default();
+        let obstacle = pod_obstacle(observed, &missing);
         (
             OperationKind::AddNodes,
-            format!("waiting until {deadline:.0} for the new pods to start"),
+            format!("waiting until {deadline:.0} for the pod {missing} to start{obstacle}"),
         )
     } else {
         (

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use pliant_crds::{CapacitySummary, NextChange, OperationKind, PendingOperation, PliantCluster};
+use pliant_crds::{Autoscaling, CapacitySummary, NextChange, OperationKind, PendingOperation, PliantCluster};
 use pliantdb_core::admin::capacity::{CAPACITY_APPLY_VERSION, Disk};
 
 use super::outlook::Outlook;
@@ -49,7 +49,13 @@ pub(super) fn describe(
         .flatten()
         .next()
         .filter(|_| spec.storage.max_size.is_some() || spec.autoscaling.is_some());
-    let missed = spec.autoscaling.as_ref().and(outlook.decision.limit.clone());
+    let missed = match spec.autoscaling {
+        Some(_) => outlook.decision.limit.clone(),
+        None if spec.storage.max_size.is_some() && obstacle.is_none() && !spec.paused => {
+            above_target_at_max_size(outlook)
+        }
+        None => None,
+    };
     let limits = Vec::from_iter([failed_step, obstacle.cloned(), missed].into_iter().flatten());
     let recommendations = outlook.advice.iter().flat_map(|advice| {
         let growths = advice
@@ -94,6 +100,21 @@ pub(super) fn describe(
         let wait = Duration::from_secs(headroom.unwrap_or(0) / MAX_BYTES_PER_SECOND);
         sizing.requeue = Some(wait.clamp(intervals::REQUEUE_SIZING_MIN, intervals::REQUEUE_SIZING_MAX));
     }
+}
+
+fn above_target_at_max_size(outlook: &Outlook<'_>) -> Option<String> {
+    let grown = outlook
+        .volumes
+        .iter()
+        .filter(|volumes| volumes.size >= volumes.max_size);
+    let percent = grown
+        .flat_map(|volumes| &volumes.disks)
+        .map(|disk| disk.percent())
+        .max()?;
+    let target = Autoscaling::default().target_disk_percent;
+    (i64::from(percent) >= i64::from(target)).then(|| {
+        format!("the fullest disk is at {percent}%, and its volume has reached storage.maxSize; raise that")
+    })
 }
 
 /// Says why the limits have no effect, if that is the version of the nodes.
@@ -180,6 +201,7 @@ fn filling(
             full_at,
             held: Some(growth),
             is_handled: false,
+            is_at_limit: false,
         });
     }
     let groups = size.groups.iter().zip(&outlook.volumes);
@@ -196,10 +218,11 @@ fn filling(
         .groups
         .iter()
         .any(|group| group.record.pods() > group.record.nodes);
+    let is_shared = outlook.volumes.iter().any(|volumes| volumes.is_shared);
     // Once the disk is urgent, only what has started counts. A running plan ends the alert by itself.
-    let is_blocked = is_cancelled
-        || (outlook.decision.is_urgent && !is_adding)
-        || outlook.volumes.iter().any(|volumes| volumes.is_shared);
+    let is_blocked = is_cancelled || (outlook.decision.is_urgent && !is_adding) || is_shared;
+    let is_useless =
+        outlook.decision.is_urgent && outlook.decision.limit.is_some() && outlook.decision.resize.is_none();
     let has_failed = size.groups.iter().any(|group| {
         group
             .record
@@ -216,5 +239,10 @@ fn filling(
         full_at,
         held: addition,
         is_handled: may_act && !is_blocked && !has_failed && outlook.decision.limit.is_none(),
+        is_at_limit: match &cluster.spec.autoscaling {
+            _ if is_shared => false,
+            Some(limits) => size.members() >= limits.max_nodes || is_useless,
+            None => cluster.spec.storage.max_size.is_some(),
+        },
     })
 }

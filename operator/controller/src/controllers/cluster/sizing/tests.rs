@@ -443,3 +443,73 @@ fn new_node_groups_inherit_the_size_of_the_nodes_that_they_replace() {
         .map(|group| (group.record.nodes, group.record.volume_size.0.as_str()));
     assert_eq!(Vec::from_iter(records), [(6, "400Gi"), (3, "400Gi")]);
 }
+
+#[test]
+fn lower_minimum_drops_only_the_nodes_that_never_joined() {
+    for (members, expected) in [(3, 3), (4, 4)] {
+        let mut world = World::new(3, 10, 50);
+        world.change(&json!({"nodes": 5}));
+        world.reconcile("16T12:00");
+        assert_eq!(world.size(), (5, 5));
+        (world.members, world.new_pods) = (members, vec![false]);
+        world.change(&json!({"nodes": 3}));
+        world.reconcile("16T12:01");
+        assert_eq!(world.size(), (expected, expected));
+    }
+}
+
+#[test]
+fn volume_that_was_expanded_by_hand_does_not_stop_the_others() {
+    let mut world = World::new(3, 75, 10);
+    world.change(&json!({"storage": {"maxSize": "500Gi"}}));
+    let (mut observed, mut status) = (world.observe(), world.capacity());
+    let pvc = &mut observed.sets.get_mut("shop").expect("a set").pvcs[1];
+    pvc.status = serde_json::from_value(json!({"capacity": {"storage": "400Gi"}})).expect("a status");
+    let disk = status.nodes[1].disk.as_mut().expect("a disk");
+    (disk.size_bytes, disk.usable_bytes) = (400 * GIB, 400 * GIB);
+    let sizing = reconcile(&world.cluster, &mut observed, Some(&status), at("16T12:00"));
+    assert_eq!(sizing.started, ["grow-shop-100gi"]);
+}
+
+#[test]
+fn reached_limits_are_reported() {
+    for autoscaling in [json!(null), json!({"maxNodes": 3})] {
+        let mut world = World::new(3, 80, 10);
+        world.gib_per_day = 20;
+        world.change(
+            &json!({"storage": {"maxSize": "100Gi"}, "autoscaling": autoscaling, "maintenance": null}),
+        );
+        let sizing = world.reconcile("16T12:00");
+        let filling = sizing.filling.expect("a filling disk");
+        assert!(filling.is_at_limit && !filling.is_handled);
+        let limit = sizing.summary.and_then(|summary| summary.limit).expect("a limit");
+        assert!(limit.contains(".max"), "{limit}");
+    }
+}
+
+#[test]
+fn approval_restarts_a_cancelled_addition_at_once_and_a_missing_pod_is_named() {
+    let mut world = World::new(3, 10, 90);
+    let operation = world.reconcile("19T02:00").pending.remove(0);
+    let message = operation.message.as_ref().expect("a message");
+    assert!(
+        message.contains("shop-3 to start: it has not been created"),
+        "{message}"
+    );
+    world.decide(&operation, json!({"cancelled": true}));
+    world.reconcile("19T02:01");
+    world.decide(&operation, json!({}));
+    world.reconcile("19T02:02");
+    assert_eq!(world.size(), (3, 6));
+}
+
+#[test]
+fn approval_of_a_removal_lapses_while_it_is_not_due() {
+    let mut world = World::new(6, 10, 10);
+    let operation = world.reconcile("14T12:00").pending.remove(0);
+    world.decide(&operation, json!({}));
+    world.cpu_percent = 50;
+    world.reconcile("15T12:00");
+    world.cpu_percent = 10;
+    assert_eq!(next_time(&world.reconcile("17T12:00")), Some(at("19T02:00")));
+}
