@@ -14,7 +14,9 @@ fn quickstart_switches_modes_and_rebalances_under_load() {
         .map(|line| line.split_whitespace().collect::<Vec<_>>());
     assert_eq!(
         lines.next().expect("a header"),
-        ["NAME", "MODE", "NODES", "READY", "STATUS", "LEADER", "AGE"]
+        [
+            "NAME", "MODE", "NODES", "READY", "STATUS", "DISK%", "LEADER", "AGE"
+        ]
     );
     assert_eq!(
         lines.next().expect("a row")[..5],
