@@ -180,13 +180,6 @@ impl<L: OrderedStore> Node<L> {
     #[must_use]
     pub fn capacity_draft(&self, now: Now) -> Option<CapacityDraft> {
         let (meta, supervisor) = (self.meta()?, self.supervision.supervisor.as_ref()?);
-        Some(
-            View {
-                meta,
-                supervisor,
-                now,
-            }
-            .capacity_draft(),
-        )
+        Some(View::new(meta, supervisor, now).capacity_draft())
     }
 }

@@ -119,11 +119,7 @@ fn slot_share(meta: &Meta, transfer: &Transfer, group: GroupId) -> f64 {
 impl Rebalancer {
     /// Updates the observations that need history.
     fn observe(supervisor: &mut Supervisor, meta: &Meta, now: Now) {
-        let view = View {
-            meta,
-            supervisor,
-            now,
-        };
+        let view = View::new(meta, supervisor, now);
         let nodes = meta.nodes().keys().copied();
         let reachable: Vec<NodeId> = nodes.filter(|node| view.is_reachable(*node)).collect();
         let activity = meta
@@ -221,24 +217,11 @@ impl Rebalancer {
         if !supervisor.rebalancer.peaks.is_due(now.monotonic) {
             return None;
         }
-        let sample = View {
-            meta,
-            supervisor,
-            now,
-        }
-        .sample_demand();
+        let sample = View::new(meta, supervisor, now).sample_demand();
         let observer = &mut supervisor.rebalancer.peaks;
         observer.retain_nodes(|node| meta.nodes().contains_key(&node));
         observer.add_sample(now.monotonic, sample);
-        let (peaks, now_ms) = (
-            View {
-                meta,
-                supervisor,
-                now,
-            }
-            .new_peaks(),
-            now.wall_ms,
-        );
+        let (peaks, now_ms) = (View::new(meta, supervisor, now).new_peaks(), now.wall_ms);
         (!peaks.is_empty()).then_some(MetaCommand::Rebalance(RebalanceCommand::RecordPeaks {
             now_ms,
             peaks,
@@ -247,23 +230,14 @@ impl Rebalancer {
 
     /// Runs the planner, and returns a new plan or a removal of read replicas, if one is due.
     fn plan(supervisor: &mut Supervisor, meta: &Meta, now: Now) -> Option<MetaCommand> {
-        let view = View {
-            meta,
-            supervisor,
-            now,
-        };
+        let view = View::new(meta, supervisor, now);
         let staging = meta.nodes().keys().filter(|node| view.reserved_bytes(**node) > 0);
         let staging = Vec::from_iter(staging.map(|node| (*node, now.monotonic)));
         let this = &mut supervisor.rebalancer;
         this.staging.extend(staging);
         this.staging
             .retain(|_, at| now.monotonic.since(*at) < SPACE_DELAY);
-        let required = View {
-            meta,
-            supervisor,
-            now,
-        }
-        .required_moves();
+        let required = View::new(meta, supervisor, now).required_moves();
         let this = &mut supervisor.rebalancer;
         (this.required, this.blocked_required) = (required.moves, required.blocked);
         (this.awaits_space, this.is_balanced, this.was_obstructed) = (required.awaits_space, false, false);
@@ -273,11 +247,7 @@ impl Rebalancer {
                 node,
             }));
         }
-        let view = View {
-            meta,
-            supervisor,
-            now,
-        };
+        let view = View::new(meta, supervisor, now);
         if view.planning_obstacle().is_some() {
             supervisor.rebalancer.was_obstructed = true;
             return None;
@@ -337,18 +307,9 @@ impl Rebalancer {
         // Until the nodes have reported their progress, a new leader would credit it to the time since its election.
         if now.monotonic.since(supervisor.since) >= UNREACHABLE_AFTER {
             let pace = supervisor.rebalancer.pace.take();
-            supervisor.rebalancer.pace = View {
-                meta,
-                supervisor,
-                now,
-            }
-            .observe_pace(pace);
+            supervisor.rebalancer.pace = View::new(meta, supervisor, now).observe_pace(pace);
         }
-        let view = View {
-            meta,
-            supervisor,
-            now,
-        };
+        let view = View::new(meta, supervisor, now);
         let commands = view.advance_moves();
         if !commands.is_empty() {
             return commands.into_iter().map(MetaCommand::Rebalance).collect();
@@ -363,15 +324,11 @@ impl Rebalancer {
                 return vec![proposal];
             }
         }
-        View {
-            meta,
-            supervisor,
-            now,
-        }
-        .start_moves()
-        .into_iter()
-        .map(MetaCommand::Rebalance)
-        .collect()
+        View::new(meta, supervisor, now)
+            .start_moves()
+            .into_iter()
+            .map(MetaCommand::Rebalance)
+            .collect()
     }
 }
 
@@ -422,33 +379,22 @@ impl<L: OrderedStore> Node<L> {
         meta.apply(&MetaCommand::SetDraining { node, is_draining }, 0)
             .ok()?;
         let supervisor = self.supervision.supervisor.as_ref()?;
-        View {
-            meta: &meta,
-            supervisor,
-            now,
-        }
-        .drain_obstacle(node)
-        // The planner sees only the node's current replicas, but a rule may need the node for a pending move.
-        .or_else(|| {
-            Some(
-                meta.require_eligible_nodes(|policy| policy.eligible.is_some() && policy.allows(node))
-                    .err()?
-                    .to_string(),
-            )
-        })
+        View::new(&meta, supervisor, now)
+            .drain_obstacle(node)
+            // The planner sees only the node's current replicas, but a rule may need the node for a pending move.
+            .or_else(|| {
+                Some(
+                    meta.require_eligible_nodes(|policy| policy.eligible.is_some() && policy.allows(node))
+                        .err()?
+                        .to_string(),
+                )
+            })
     }
 
     /// The progress of rebalancing; `None` unless this node leads the meta group.
     #[must_use]
     pub fn rebalance_progress(&self, now: Now) -> Option<RebalanceProgress> {
         let (meta, supervisor) = (self.meta()?, self.supervision.supervisor.as_ref()?);
-        Some(
-            View {
-                meta,
-                supervisor,
-                now,
-            }
-            .progress(self.meta_applied()),
-        )
+        Some(View::new(meta, supervisor, now).progress(self.meta_applied()))
     }
 }

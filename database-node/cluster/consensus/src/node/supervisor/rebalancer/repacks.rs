@@ -190,14 +190,7 @@ impl Supervisor {
         transfer: &Transfer,
         now: Now,
     ) -> DonorState {
-        let (view, donor) = (
-            View {
-                meta,
-                supervisor: self,
-                now,
-            },
-            transfer.donor,
-        );
+        let (view, donor) = (View::new(meta, self, now), transfer.donor);
         let Some(report) = view.segment_report(donor) else {
             // After unsafe recovery, the donor may be ahead of the meta state. Cancelling would delete the slots that it has released.
             return if self.has_released(meta, id, donor) {
@@ -252,11 +245,7 @@ impl<L: OrderedStore> Node<L> {
         at: Subslot,
     ) -> Option<String> {
         let (meta, supervisor) = (self.meta()?, self.supervision.supervisor.as_ref()?);
-        let view = View {
-            meta,
-            supervisor,
-            now,
-        };
+        let view = View::new(meta, supervisor, now);
         let group = meta.shard_to_split(database, at).ok()?;
         let is_cut = view
             .segments(group)

@@ -34,11 +34,7 @@ impl<L: OrderedStore> Node<L> {
     #[must_use]
     pub fn shard_usage(&self, now: Now) -> Option<BTreeMap<GroupId, ShardUsage>> {
         let (meta, supervisor) = (self.meta()?, self.supervision.supervisor.as_ref()?);
-        let view = View {
-            meta,
-            supervisor,
-            now,
-        };
+        let view = View::new(meta, supervisor, now);
         let is_measured = meta.is_planner_active();
         let usage = |group| {
             let load = supervisor.rebalancer.write_rates.get(&group);

@@ -151,11 +151,7 @@ impl<L: OrderedStore> Node<L> {
         }
         observer.next_sample = Some(now.monotonic.after(LOAD_INTERVAL));
         observer.reports.retain(|node, _| meta.nodes().contains_key(node));
-        let view = View {
-            meta,
-            supervisor,
-            now,
-        };
+        let view = View::new(meta, supervisor, now);
         let Some(sample) = view.usage_sample() else {
             return;
         };

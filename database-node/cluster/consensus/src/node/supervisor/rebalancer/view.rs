@@ -18,6 +18,14 @@ pub(super) struct View<'a> {
 }
 
 impl<'a> View<'a> {
+    pub(super) fn new(meta: &'a Meta, supervisor: &'a Supervisor, now: Now) -> Self {
+        Self {
+            meta,
+            supervisor,
+            now,
+        }
+    }
+
     /// The groups of the databases.
     pub(super) fn shards(self) -> impl Iterator<Item = (GroupId, &'a GroupRecord)> {
         let groups = self.meta.groups().iter().map(|(group, record)| (*group, record));
