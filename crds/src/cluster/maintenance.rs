@@ -161,6 +161,16 @@ pub struct Decision {
     pub in_window: bool,
 }
 
+impl Decision {
+    /// Whether this cancels or defers `operation`, which is named without the suffix that identifies the cluster. Any suffix
+    /// matches, because a cluster that is recreated over its volumes still has its plans.
+    pub fn holds(&self, operation: &str) -> bool {
+        let suffix = self.operation.strip_prefix(operation);
+        (self.cancelled || self.not_before.is_some())
+            && suffix.is_some_and(|suffix| suffix.is_empty() || suffix.starts_with('-'))
+    }
+}
+
 /// A kind of operation that can wait for a maintenance window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub enum OperationKind {

@@ -42,9 +42,8 @@ impl Decisions {
         format!("{operation}{}", self.suffix)
     }
 
-    /// The decision about an operation. An approval needs the published name. A cancellation or deferral holds with any
-    /// suffix, because a cluster that is recreated over its volumes still has its plans.
-    /// Of an approval with another suffix, only `notBefore` remains, as a deferral.
+    /// The decision about an operation. An approval needs the published name. Of one with another suffix, only
+    /// `notBefore` remains, as a deferral.
     pub fn find(&self, operation: &str) -> Option<Decision> {
         let published = self.published_name(operation);
         if let Some(exact) = self
@@ -54,12 +53,7 @@ impl Decisions {
         {
             return Some(exact.clone());
         }
-        // `applies_to` in the kubectl plugin must match the same decisions, or it prunes them.
-        let holds = self.entries.iter().filter(|decision| {
-            let is_hold = decision.cancelled || decision.not_before.is_some();
-            let suffix = decision.operation.strip_prefix(operation);
-            is_hold && suffix.is_some_and(|suffix| suffix.is_empty() || suffix.starts_with('-'))
-        });
+        let holds = self.entries.iter().filter(|decision| decision.holds(operation));
         let strictest =
             holds.max_by_key(|hold| (hold.cancelled, hold.not_before.as_ref().map(|time| time.0)))?;
         Some(Decision {

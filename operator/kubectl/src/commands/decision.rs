@@ -185,10 +185,7 @@ fn applies_to(decision: &Decision, published: &str) -> bool {
         Some((short, hash)) if is_hash(hash) => short,
         _ => published,
     };
-    let is_hold = decision.cancelled || decision.not_before.is_some();
-    let suffix = decision.operation.strip_prefix(short);
-    decision.operation == published
-        || (is_hold && suffix.is_some_and(|suffix| suffix.is_empty() || suffix.starts_with('-')))
+    decision.operation == published || decision.holds(short)
 }
 
 /// Whether a mode switch or another change is in progress.
