@@ -1,6 +1,8 @@
 //! `kubectl apply` rejects invalid specs with the validation rule's message.
 
-use e2e::{Database, Namespace, TESTBED_LOCK};
+use std::time::Duration;
+
+use e2e::{Database, Namespace, TESTBED_LOCK, wait_for};
 use serde_json::{Value, json};
 
 use crate::rebalancing::apply;
@@ -242,4 +244,50 @@ fn default_mode_is_not_left_by_scaling_in() {
     namespace
         .patch("db", &json!({"spec": {"nodes": 2, "mode": "OneLeader"}}))
         .ok();
+}
+
+#[test]
+fn limits_are_removed_only_together_with_the_size_that_they_reached() {
+    let _shared = TESTBED_LOCK.read();
+    let namespace = Namespace::new("remove-limits");
+    let spec = json!({
+        "nodes": 3, "mode": "Quorum", "paused": true,
+        "storage": {"size": "1Gi", "maxSize": "8Gi"}, "autoscaling": {"maxNodes": 9},
+    });
+    namespace.apply(&Database::manifest("db", &spec)).ok();
+    let observed = || namespace.get("pliantcluster", "db")["status"]["observedGeneration"].clone();
+    wait_for(
+        "the first status",
+        Duration::from_mins(1),
+        observed,
+        Value::is_number,
+    );
+    // No node runs, so the operator keeps this.
+    let grown = json!({"status": {"capacity": {"nodes": 6, "volumeSize": "4Gi"}}}).to_string();
+    namespace
+        .kubectl(&[
+            "patch",
+            "pliantcluster/db",
+            "--subresource=status",
+            "--type=merge",
+            "--patch",
+            &grown,
+        ])
+        .ok();
+    for (removal, size, expected) in [
+        (
+            json!({"autoscaling": null}),
+            json!({"autoscaling": null, "nodes": 6}),
+            "also set spec.nodes",
+        ),
+        (
+            json!({"storage": {"maxSize": null}}),
+            json!({"storage": {"maxSize": null, "size": "4Gi"}}),
+            "also set spec.storage.size",
+        ),
+    ] {
+        let error = namespace.patch("db", &json!({"spec": removal})).refused();
+        assert!(error.contains(expected), "{error}");
+        namespace.patch("db", &json!({"spec": size})).ok();
+    }
 }
