@@ -52,6 +52,21 @@ fn chart_passes_helm_lint() {
     run(&mut lint).ok();
 }
 
+/// Flux appends the digest of a chart from an OCI registry to its version.
+#[test]
+fn version_with_build_metadata_gives_a_valid_label() {
+    let (directory, version) = (env!("CARGO_TARGET_TMPDIR"), "1.2.3+9eda57e2abcd");
+    let mut package = Testbed::command("helm");
+    package
+        .args(["package", "--version", version, "--destination", directory])
+        .arg(Testbed::root().join("helm/pliant-operator"));
+    run(&mut package).ok();
+    let chart = format!("{directory}/pliant-operator-{version}.tgz");
+    let rendered = run(Testbed::command("helm").args(["template", "release", &chart, "--set", IMAGES])).ok();
+    assert!(rendered.contains("helm.sh/chart: pliant-operator-1.2.3_9eda57e2abcd\n"));
+    assert!(!rendered.contains(version), "{rendered}");
+}
+
 #[test]
 fn images_must_be_named_and_not_those_of_a_foreign_registry() {
     let foreign = "node.image=docker.io/pliantdb/pliant-node";
