@@ -10,7 +10,8 @@ data:
     end
     local goodIfTrue = set({"Ready", "SchemaReady", "FunctionsReady", "Placed", "Archiving"})
     local badIfTrue = set({"Degraded", "Progressing", "BackupMissed", "RetentionFailed"})
-    local suspended = set({"Paused", "Hibernated", "Suspended", "ClusterPaused", "ClusterHibernated"})
+    -- These are Healthy: a sync waits for a Suspended resource, so the commit that ends the pause would never be applied.
+    local intended = set({"Paused", "Hibernated", "Suspended", "ClusterPaused", "ClusterHibernated"})
     local transient = set({
       "Creating", "NotCreated", "NodesNotReady", "ServersNotReady", "Hibernating", "ClusterNotFound", "ClusterUnavailable",
       "WaitingForQuorum", "SchemaNotApplied", "NotApplied", "Building", "Deploying", "Retrying",
@@ -18,10 +19,10 @@ data:
     })
     -- Moves can span several maintenance windows, and must not hold up a sync.
     local background = set({"Rebalancing", "MovesPending"})
-    local severity = {Healthy = 0, Progressing = 1, Suspended = 2, Degraded = 3}
+    local severity = {Healthy = 0, Progressing = 1, Degraded = 2}
 
     local function assess(condition)
-      if suspended[condition.reason] then return "Suspended" end
+      if intended[condition.reason] then return "Healthy" end
       local relevant = goodIfTrue
       if condition.status == "True" then relevant = badIfTrue end
       if not relevant[condition.type] or background[condition.reason] then return "Healthy" end
@@ -36,7 +37,7 @@ data:
     local health = {status = "Healthy"}
     for _, condition in ipairs(status.conditions) do
       local result = assess(condition)
-      if severity[result] > severity[health.status] then
+      if severity[result] > severity[health.status] or (intended[condition.reason] and health.status == "Healthy") then
         health = {status = result, message = condition.message}
       end
     end
