@@ -3293,6 +3293,16 @@ spec:
             self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')
         - message: "spec.storage.size cannot be smaller than the current volume size (status.volumeSize): volumes cannot shrink"
           rule: "!has(self.status) || !has(self.status.volumeSize) || !quantity(self.spec.storage.size).isLessThan(quantity(self.status.volumeSize))"
+        - message: "removing spec.autoscaling would remove the nodes that it added, outside any window: also set spec.nodes to status.capacity.nodes"
+          rule: "has(self.spec.autoscaling) || !has(oldSelf.spec.autoscaling) || !has(self.status) || !has(self.status.capacity) || [self.spec.nodes, has(self.spec.nodeGroups) ? self.spec.nodeGroups.map(group, group.nodes).sum() : 1].max() >= self.status.capacity.nodes"
+        - message: "without spec.storage.maxSize, new nodes would get volumes that are too small for the data: also set spec.storage.size to status.capacity.volumeSize, or lower maxSize first if the volumes cannot expand"
+          rule: >-
+            has(self.spec.storage.maxSize) || !has(oldSelf.spec.storage.maxSize) ||
+            !has(self.status) || !has(self.status.capacity) || !has(self.status.capacity.volumeSize)
+            ||
+            !quantity(self.spec.storage.size).isLessThan(quantity(self.status.capacity.volumeSize)) || has(self.spec.nodeGroups) && self.spec.nodeGroups.exists(group,
+            has(group.storage) && has(group.storage.size) &&
+            !quantity(group.storage.size).isLessThan(quantity(self.status.capacity.volumeSize)))
         - message: >-
             the cluster name and each node group name must have at most 51 characters
             together, because pod names are derived from them
