@@ -19,6 +19,9 @@ run_demo() {
     log "scaling out to five nodes"
     patch_spec '{"nodes": 5}'
     await_status readyNodes 5
+    # Left alone, the planner may keep one shard, because an order that names its customer costs more on two.
+    log "asking for at least two shards"
+    kubectl_ patch pliantdatabase shop --type merge -p '{"spec": {"shards": 2}}' >/dev/null
     follow_resharding
 
     rm "$WORK/writing"
