@@ -138,7 +138,7 @@ spec:
   nodes: 3
   storage: {size: 320Mi, maxSize: 640Mi, storageClassName: sized, retention: Delete}
   autoscaling: {maxNodes: 6}
-  rebalance: {shardSize: 128Mi}
+  rebalance: {shardSize: 64Mi}
   maintenance: {windows: [{name: demo, start: "*/2 * * * *", duration: 1m}]}
 END
     wait_ready growing 300

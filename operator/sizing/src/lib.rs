@@ -3,9 +3,11 @@
 //! - `volumes`: when volumes grow, and to which size
 //! - `scale_out`: how many nodes the week's peak and the data need
 //! - `scale_in`: how many nodes can go
+//! - `repack`: the free space that a split needs
 //!
 //! Volumes grow before nodes are added, because that moves no data. All times are in seconds from now.
 
+mod repack;
 mod scale_in;
 mod scale_out;
 mod volumes;
@@ -58,6 +60,8 @@ pub struct Decision {
     pub limit: Option<String>,
     /// Whether a disk would fill before the next window, even at its largest size.
     pub is_urgent: bool,
+    /// Whether a growing shard could no longer be split in the next window, even on the largest volumes.
+    pub must_split: bool,
 }
 
 /// Another number of nodes.
@@ -84,6 +88,7 @@ pub fn decide(input: &Input<'_>) -> Decision {
             .then(|| format!("the cluster stays above autoscaling.maxNodes, because the data or its placement needs more than {max_nodes} nodes"))
             .or(limit),
         is_urgent: input.has_own_disks() && input.largest_disks().any(|disk| input.cannot_wait(disk)),
+        must_split: input.has_own_disks() && input.largest_disks().any(|disk| input.must_split(disk)),
     }
 }
 
@@ -117,6 +122,10 @@ impl Input<'_> {
         usable_bytes / 100 * u64::from(self.policy.disk_percent)
     }
 
+    fn until_window(&self) -> u64 {
+        self.windows[0].unwrap_or(u64::MAX).min(35 * DAY)
+    }
+
     /// For how long the next change must suffice.
     fn horizon(&self) -> u64 {
         self.windows[1].unwrap_or(u64::MAX).clamp(DAY, 35 * DAY)
@@ -128,9 +137,8 @@ impl Input<'_> {
 
     /// A disk below its target can wait unless it fills within the hour, because its growth may still end.
     fn cannot_wait(&self, disk: Disk) -> bool {
-        let until_window = self.windows[0].unwrap_or(u64::MAX).min(35 * DAY);
         let is_above_target = disk.used_bytes >= self.target_bytes(disk.usable_bytes);
-        let seconds = HOUR + if is_above_target { until_window } else { 0 };
+        let seconds = HOUR + if is_above_target { self.until_window() } else { 0 };
         let expected = self.status.used_after(disk.used_bytes, seconds);
         expected.min(MAX_FORECAST_FACTOR * disk.used_bytes) >= disk.usable_bytes / 100 * CRITICAL_PERCENT
     }

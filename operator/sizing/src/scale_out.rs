@@ -33,14 +33,16 @@ pub(crate) fn decide(input: &Input<'_>) -> (Option<Resize>, Option<String>) {
     } else {
         0.0
     };
-    let correction = (fullest * usable as f64 / current.disk_bytes.max(1) as f64).min(1.0);
+    let (floor, remedy) = input.indivisible_shard(usable).unzip();
+    let disk_bytes = |projection: &Projection| projection.disk_bytes.max(floor.unwrap_or(1)) as f64;
+    let correction = (fullest * usable as f64 / disk_bytes(current)).min(1.0);
     let factor = input.growth_factor(input.horizon()) * correction;
     let resources = [
         Resource {
             subject: "the fullest disk, with its expected growth,",
-            percent: &|projection| percent(projection.disk_bytes as f64 * factor, usable),
+            percent: &|projection| percent(disk_bytes(projection) * factor, usable),
             target: input.policy.disk_percent,
-            limit: input.status.disk_limit.as_deref(),
+            limit: input.status.disk_limit.as_deref().or(remedy.as_deref()),
         },
         Resource {
             subject: "the busiest node's CPU at the week's peak",

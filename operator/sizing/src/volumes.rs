@@ -58,18 +58,21 @@ impl Volumes {
     }
 
     pub(crate) fn growth(&self, input: &Input<'_>, needed_bytes: u64) -> Option<Growth> {
-        let headroom =
-            |disk: &Disk| i128::from(input.target_bytes(disk.usable_bytes)) - i128::from(disk.used_bytes);
+        let is_for_scale_in = needed_bytes > 0;
+        let target_of = |disk: Disk| {
+            let target = input.target_bytes(disk.usable_bytes);
+            if is_for_scale_in || self.is_shared || input.repack_bytes() == 0 {
+                target
+            } else {
+                target.min(input.repack_limit(disk))
+            }
+        };
+        let headroom = |disk: &Disk| i128::from(target_of(*disk)) - i128::from(disk.used_bytes);
         let disk = self.disks.iter().copied().min_by_key(headroom)?;
         if self.size >= self.max_size {
             return None;
         }
-        let (status, used, target) = (
-            input.status,
-            disk.used_bytes,
-            input.target_bytes(disk.usable_bytes),
-        );
-        let is_for_scale_in = needed_bytes > 0;
+        let (status, used, target) = (input.status, disk.used_bytes, target_of(disk));
         let in_seconds = if is_for_scale_in {
             (needed_bytes > target).then_some(0)?
         } else {
@@ -85,11 +88,16 @@ impl Volumes {
             .min(MAX_STEP * used_then)
             .max(needed_bytes)
             .saturating_sub(target);
-        let added = missing as f64 * 100.0 / f64::from(input.policy.disk_percent) / USABLE_SHARE;
-        let size = self.rounded((self.size as f64 * MIN_STEP).max(self.size as f64 + added) as u64);
+        let added = missing as f64 * disk.usable_bytes as f64 / target.max(1) as f64 / USABLE_SHARE;
+        let wanted = (self.size as f64 * MIN_STEP).max(self.size as f64 + added);
+        let size = self.rounded(wanted.min(self.max_size as f64) as u64);
         let cause = match disk.percent() {
             _ if is_for_scale_in => "fewer nodes could then hold the data".to_owned(),
             now if now >= input.policy.disk_percent => format!("the fullest disk is at {now}%"),
+            now if target < input.target_bytes(disk.usable_bytes) => format!(
+                "the fullest disk is at {now}%, and the largest shard needs {} of free space to be split",
+                display::bytes(input.repack_bytes())
+            ),
             now => format!(
                 "the fullest disk is at {now}%, and is growing to {}%",
                 input.policy.disk_percent

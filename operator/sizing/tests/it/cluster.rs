@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use pliantdb_core::admin::capacity::{Disk, Projection};
+use pliantdb_core::admin::capacity::{DatabaseCapacity, Disk, Projection};
 use pliantdb_planner::capacity::{Demand, Scenario, TargetChooser};
 use pliantdb_planner::resharding::{Database, merges, splits};
 use pliantdb_planner::{Candidate, Cluster, Node, NodeState, Rule, Shard, balancing_moves, required_moves};
@@ -67,6 +67,20 @@ impl Simulated {
 
     pub fn nodes(&self) -> u32 {
         self.cluster.nodes.len() as u32
+    }
+
+    pub fn database(&self) -> DatabaseCapacity {
+        DatabaseCapacity {
+            name: "shop".parse().unwrap(),
+            bytes: self.bytes,
+            shards: self.database.shards.len(),
+            peak_millicores: 0,
+        }
+    }
+
+    pub fn has_oversized_shard(&self) -> bool {
+        let mut shards = self.cluster.shards.iter();
+        shards.any(|shard| shard.share * self.bytes as f64 > SHARD_SIZE as f64)
     }
 
     pub fn set_bytes(&mut self, bytes: u64) {
@@ -151,8 +165,15 @@ impl Simulated {
     pub fn rebalance(&mut self) -> bool {
         self.measure();
         self.database.target = TargetChooser::new(&self.cluster).choose(&self.database, SHARD_SIZE);
+        let can_repack = self.cluster.shards.iter().all(|shard| {
+            let mut free = shard
+                .voters
+                .iter()
+                .map(|voter| self.cluster.nodes[*voter].free_bytes);
+            free.all(|free| free >= Some(shard.bytes / 4 * 5))
+        });
         let point = |range: &Range<u16>, wanted: Option<u16>| {
-            (range.len() > 1).then(|| wanted.unwrap_or(range.start.midpoint(range.end)))
+            (can_repack && range.len() > 1).then(|| wanted.unwrap_or(range.start.midpoint(range.end)))
         };
         let mut steps = splits(&mut self.cluster, &mut self.database, SHARD_SIZE, &point).len();
         let merges = merges(&self.cluster, &self.database, SHARD_SIZE);

@@ -1,7 +1,9 @@
 //! Examples of decisions.
 
 use pliant_sizing::{Decision, Input, Policy, Volumes, decide};
-use pliantdb_core::admin::capacity::{CapacityStatus, Disk, Growth, NodeCapacity, Projection, Sample};
+use pliantdb_core::admin::capacity::{
+    CapacityStatus, DatabaseCapacity, Disk, Growth, NodeCapacity, Projection, Sample,
+};
 
 const GIB: u64 = 1 << 30;
 const HOUR: u64 = 3_600;
@@ -63,6 +65,17 @@ impl Scene {
         self.status.forecast = vec![Growth {
             seconds: within,
             bytes: gib * GIB,
+        }];
+        self
+    }
+
+    /// All data is one database.
+    fn sharded(mut self, shards: usize) -> Self {
+        self.status.databases = vec![DatabaseCapacity {
+            name: "shop".parse().unwrap(),
+            bytes: self.status.history[0].data_bytes,
+            shards,
+            peak_millicores: 0,
         }];
         self
     }
@@ -283,4 +296,35 @@ fn lowered_maximum_removes_nodes_only_if_the_data_fits() {
             .nodes()
     };
     assert_eq!([50, 65].map(nodes), [Some(6), None]);
+}
+
+#[test]
+fn volumes_keep_the_space_to_split_the_largest_shard() {
+    assert_eq!(Scene::new(3, 60, 10).sharded(16).growth(), None);
+    let (size, hours) = Scene::new(3, 60, 10).sharded(1).growth().unwrap();
+    assert!((60 + 75..200).contains(&size) && hours == 0, "{size}");
+}
+
+#[test]
+fn growing_shard_is_split_before_the_largest_volume_lacks_the_space() {
+    let must_split = |percent, shards, gib| {
+        let scene = Scene::new(3, percent, 10).sharded(shards).growing(gib, 6 * DAY);
+        scene.decide().must_split
+    };
+    assert!(must_split(25, 1, 100));
+    assert!(!must_split(10, 1, 100), "there is still time");
+    assert!(!must_split(25, 16, 100), "small shards can wait");
+    assert!(!must_split(42, 1, 0), "the disk does not fill");
+}
+
+#[test]
+fn shard_that_cannot_be_split_adds_no_nodes_and_is_named() {
+    assert_eq!(Scene::new(3, 80, 10).sharded(16).nodes(), Some(6));
+    let decision = Scene::new(3, 80, 10).sharded(1).decide();
+    assert_eq!(decision.resize, None);
+    let limit = decision.limit.unwrap();
+    assert!(
+        limit.ends_with("database shop needs 100.0 GiB of free space to be split, so raise storage.maxSize"),
+        "{limit}"
+    );
 }

@@ -14,6 +14,8 @@ pub enum Workload {
     WeeklyCycle,
     SeasonalPeak,
     BulkImport,
+    /// Into a database that has one shard.
+    FirstImport,
     MassDeletion,
 }
 
@@ -31,11 +33,12 @@ fn ramp(day: f64, from: f64, to: f64) -> f64 {
 }
 
 impl Workload {
-    pub const ALL: [Self; 5] = [
+    pub const ALL: [Self; 6] = [
         Self::SteadyGrowth,
         Self::WeeklyCycle,
         Self::SeasonalPeak,
         Self::BulkImport,
+        Self::FirstImport,
         Self::MassDeletion,
     ];
 
@@ -55,6 +58,10 @@ impl Workload {
                     (30.0 + 0.2 * day, 5_000.0 + 25_000.0 * season)
                 }
                 Self::BulkImport => (30.0 + 0.1 * day + 450.0 * ramp(day, event, event + days), 3_000.0),
+                Self::FirstImport => {
+                    let later = 1.5 * (day - event).max(0.0);
+                    (1.0 + 140.0 * ramp(day, event, event + days) + later, 3_000.0)
+                }
                 Self::MassDeletion => {
                     let kept = 1.0 - 0.9 * ramp(day, event, event + days);
                     ((20.0 + 3.0 * day.min(event)) * kept + 0.2 * day, 3_000.0)

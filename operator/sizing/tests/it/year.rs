@@ -1,6 +1,7 @@
 //! Replays a year against the decision, against a threshold rule, and with hindsight.
 //!
-//! The window opens every Sunday at 03:00. A volume can change once in six hours, and a plan takes an hour.
+//! The window opens every Sunday at 03:00. A volume can change once in six hours, and a plan takes an hour. A split needs
+//! the free space for a repack.
 //! `cargo test -p pliant-sizing year -- --nocapture` prints the table of docs/performance.md.
 
 use pliant_sizing::{Input, Policy, Volumes, decide};
@@ -50,6 +51,7 @@ struct Run<'a> {
     stuck: Option<u64>,
     may_rebalance: bool,
     is_urgent: bool,
+    must_split: bool,
 }
 
 /// The highest load of the day and of the seven before it.
@@ -98,6 +100,7 @@ impl Run<'_> {
         let forecast = self.history.forecast().into_iter();
         CapacityStatus {
             nodes: nodes.collect(),
+            databases: vec![self.cluster.database()],
             history: history.collect(),
             forecast: forecast
                 .map(|(seconds, bytes)| Growth { seconds, bytes })
@@ -137,6 +140,7 @@ impl Run<'_> {
             self.expand(growth.size, hour);
         }
         (self.may_rebalance, self.is_urgent) = (wait == 0, decision.is_urgent);
+        self.must_split = decision.must_split;
         let is_due = |wanted: u32| wait == 0 || (decision.is_urgent && wanted > nodes);
         let Some(resize) = decision.resize.filter(|resize| is_due(resize.nodes)) else {
             return nodes;
@@ -191,6 +195,7 @@ fn replay(year: &[Hour], rule: Rule) -> Outcome {
         stuck: None,
         may_rebalance: false,
         is_urgent: false,
+        must_split: false,
     };
     let (mut outcome, mut last_change) = (Outcome::default(), None);
     for (hour, Hour { bytes, .. }) in year.iter().enumerate() {
@@ -200,6 +205,9 @@ fn replay(year: &[Hour], rule: Rule) -> Outcome {
         }
         let is_full = run.cluster.disks().any(|disk| disk.percent() >= 100);
         outcome.hours_with_refused_writes += usize::from(is_full);
+        if run.must_split && run.cluster.has_oversized_shard() {
+            run.cluster.rebalance();
+        }
         // Plans follow each other until the cluster is balanced.
         for _ in 0..4 {
             run.may_rebalance = run.may_rebalance && run.cluster.rebalance();

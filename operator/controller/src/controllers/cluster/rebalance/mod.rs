@@ -25,7 +25,9 @@ use std::time::Duration;
 use jiff::Timestamp;
 use kube::ResourceExt;
 use pliant_crds::{OperationKind, PendingOperation, PliantCluster, RebalanceSummary};
-use pliantdb_core::admin::rebalance::{Move, MoveState, Phase, Plan, PlannerState, RebalanceStatus};
+use pliantdb_core::admin::rebalance::{
+    Move, MoveReason, MoveState, Phase, Plan, PlannerState, RebalanceStatus,
+};
 use pliantdb_core::admin::{ClusterStatus, Mode};
 
 use super::execute::steps::Nodes;
@@ -163,8 +165,9 @@ pub async fn reconcile(
         .filter(|plan| !report::phase(plan).is_final());
     let scheduled = plan.map(|plan| {
         let hold = hold::reason(cluster, observed, members, result);
-        let is_urgent =
-            (sizing.urgent_node.as_ref()).is_some_and(|node| disk_forecast::frees_space(plan, node));
+        let is_urgent = (sizing.urgent_node.as_ref())
+            .is_some_and(|node| disk_forecast::frees_space(plan, node))
+            || (sizing.must_split && plan.moves.iter().any(|step| step.reason == MoveReason::ShardSize));
         let scheduling = permit::schedule(cluster, plan, hold, now);
         (
             plan,

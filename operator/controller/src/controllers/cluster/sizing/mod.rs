@@ -52,6 +52,8 @@ pub struct Sizing {
     pub filling: Option<Filling>,
     /// A node whose disk cannot wait for a window. Set only with `spec.autoscaling`.
     pub urgent_node: Option<String>,
+    /// Whether a split cannot wait for a window. Set only with `spec.autoscaling`.
+    pub must_split: bool,
     pub requeue: Option<Duration>,
 }
 

@@ -85,6 +85,7 @@ pub(super) fn describe(
         recommendations: recommendations.collect(),
     });
     sizing.filling = filling(cluster, outlook, size, &sizing.pending, now);
+    sizing.must_split = spec.autoscaling.is_some() && outlook.decision.must_split;
     if spec.autoscaling.is_some() && outlook.decision.is_urgent {
         let fullest = status
             .nodes
