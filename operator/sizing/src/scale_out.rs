@@ -33,7 +33,7 @@ pub(crate) fn decide(input: &Input<'_>) -> (Option<Resize>, Option<String>) {
     } else {
         0.0
     };
-    let (floor, remedy) = input.indivisible_shard(usable).unzip();
+    let (floor, remedy) = input.indivisible_shard().unzip();
     let disk_bytes = |projection: &Projection| projection.disk_bytes.max(floor.unwrap_or(1)) as f64;
     let correction = (fullest * usable as f64 / disk_bytes(current)).min(1.0);
     let factor = input.growth_factor(input.horizon()) * correction;

@@ -61,11 +61,10 @@ impl Volumes {
         let is_for_scale_in = needed_bytes > 0;
         let target_of = |disk: Disk| {
             let target = input.target_bytes(disk.usable_bytes);
-            if is_for_scale_in || self.is_shared || input.repack_bytes() == 0 {
-                target
-            } else {
-                target.min(input.repack_limit(disk))
-            }
+            let for_repack = input
+                .repack_limit(disk)
+                .filter(|_| !is_for_scale_in && !self.is_shared);
+            for_repack.map_or(target, |limit| limit.min(target))
         };
         let headroom = |disk: &Disk| i128::from(target_of(*disk)) - i128::from(disk.used_bytes);
         let disk = self.disks.iter().copied().min_by_key(headroom)?;

@@ -139,7 +139,7 @@ fn shards_guide_works_as_written() {
     println!("{output}");
 
     let rows = Vec::from_iter(output.lines().map(|line| Vec::from_iter(line.split_whitespace())));
-    assert!(output.contains("1 split and "), "the proposal has no splits");
+    assert!(output.contains("1 split to "), "the proposal has no splits");
     assert!(output.contains("Repack"), "the proposal has no repack");
     let has_shard = |slots: &str| rows.iter().any(|row| row.starts_with(&["bank", slots]));
     assert!(

@@ -312,6 +312,7 @@ fn growing_shard_is_split_before_the_largest_volume_lacks_the_space() {
         scene.decide().must_split
     };
     assert!(must_split(25, 1, 100));
+    assert!(must_split(60, 1, 100), "the repack's copy counts as used");
     assert!(!must_split(10, 1, 100), "there is still time");
     assert!(!must_split(25, 16, 100), "small shards can wait");
     assert!(!must_split(42, 1, 0), "the disk does not fill");
@@ -327,4 +328,12 @@ fn shard_that_cannot_be_split_adds_no_nodes_and_is_named() {
         limit.ends_with("database shop needs 100.0 GiB of free space to be split, so raise storage.maxSize"),
         "{limit}"
     );
+}
+
+#[test]
+fn empty_disk_needs_no_space_for_a_split() {
+    let scene = || Scene::new(3, 36, 10).sharded(1).growing(10, 100 * HOUR);
+    let with_new_node =
+        scene().with(|scene| scene.status.nodes[0].disk.as_mut().unwrap().used_bytes = GIB / 10);
+    assert_eq!(with_new_node.growth(), scene().growth());
 }
