@@ -452,7 +452,8 @@ fn snapshot_of_one_shard_sees_a_write_whose_home_is_another() {
             assert_eq!(page["items"].as_array().unwrap().len(), number);
         }
     });
-    assert_eq!(snapshots, WRITES);
+    // A read that waits too long for the transaction's locks opens its snapshot again. Reading all shards would take four each.
+    assert!((WRITES..2 * WRITES).contains(&snapshots), "{snapshots}");
 }
 
 #[test]
