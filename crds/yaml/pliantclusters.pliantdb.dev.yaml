@@ -3295,7 +3295,7 @@ spec:
           rule: "!has(self.status) || !has(self.status.volumeSize) || !quantity(self.spec.storage.size).isLessThan(quantity(self.status.volumeSize))"
         - message: "removing spec.autoscaling would remove the nodes that it added, outside any window: also set spec.nodes to status.capacity.nodes"
           rule: "has(self.spec.autoscaling) || !has(oldSelf.spec.autoscaling) || !has(self.status) || !has(self.status.capacity) || [self.spec.nodes, has(self.spec.nodeGroups) ? self.spec.nodeGroups.map(group, group.nodes).sum() : 1].max() >= self.status.capacity.nodes"
-        - message: "without spec.storage.maxSize, new nodes would get volumes that are too small for the data: also set spec.storage.size to status.capacity.volumeSize, or lower maxSize first if the volumes cannot expand"
+        - message: "without spec.storage.maxSize, new nodes would get volumes that are too small for the data: also set spec.storage.size, and each node group's storage.size, to status.capacity.volumeSize, or lower maxSize first if the volumes cannot expand"
           rule: >-
             has(self.spec.storage.maxSize) || !has(oldSelf.spec.storage.maxSize) ||
             !has(self.status) || !has(self.status.capacity) || !has(self.status.capacity.volumeSize)

@@ -68,7 +68,7 @@ pub const MAX_NAME_LENGTH: usize = 40;
              || !quantity(self.spec.storage.size).isLessThan(quantity(self.status.capacity.volumeSize)) \
              || has(self.spec.nodeGroups) && self.spec.nodeGroups.exists(group, has(group.storage) && has(group.storage.size) && !quantity(group.storage.size).isLessThan(quantity(self.status.capacity.volumeSize)))")
         .message("without spec.storage.maxSize, new nodes would get volumes that are too small for the data: also set \
-             spec.storage.size to status.capacity.volumeSize, or lower maxSize first if the volumes cannot expand"),
+             spec.storage.size, and each node group's storage.size, to status.capacity.volumeSize, or lower maxSize first if the volumes cannot expand"),
     validation = Rule::new("!has(self.spec.nodeGroups) || self.spec.nodeGroups.all(group, size(self.metadata.name) + size(group.name) <= 51)")
         .message("the cluster name and each node group name must have at most 51 characters together, because pod \
              names are derived from them")

@@ -12,9 +12,12 @@ mod scale_in;
 mod scale_out;
 mod volumes;
 
+use std::collections::BTreeSet;
+
+use pliantdb_core::DatabaseName;
 use pliantdb_core::admin::capacity::{CapacityStatus, Disk};
 
-pub use volumes::{Growth, Volumes};
+pub use volumes::{Growth, Volume, Volumes};
 
 const HOUR: u64 = 3_600;
 const DAY: u64 = 24 * HOUR;
@@ -60,8 +63,8 @@ pub struct Decision {
     pub limit: Option<String>,
     /// Whether a disk would fill before the next window, even at its largest size.
     pub is_urgent: bool,
-    /// Whether a growing shard could no longer be split in the next window, even on the largest volumes.
-    pub must_split: bool,
+    /// The databases with a growing shard that could no longer be split in the next window, even on the largest volumes.
+    pub urgent_splits: BTreeSet<DatabaseName>,
 }
 
 /// Another number of nodes.
@@ -88,7 +91,7 @@ pub fn decide(input: &Input<'_>) -> Decision {
             .then(|| format!("the cluster stays above autoscaling.maxNodes, because the data or its placement needs more than {max_nodes} nodes"))
             .or(limit),
         is_urgent: input.has_own_disks() && input.largest_disks().any(|disk| input.cannot_wait(disk)),
-        must_split: input.has_own_disks() && input.largest_disks().any(|disk| input.must_split(disk)),
+        urgent_splits: input.urgent_splits().collect(),
     }
 }
 

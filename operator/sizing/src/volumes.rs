@@ -1,6 +1,6 @@
 //! When volumes grow, and to which size.
 
-use pliantdb_core::admin::capacity::Disk;
+use pliantdb_core::admin::capacity::{Disk, LargestShard, NodeCapacity};
 use pliantdb_core::admin::display;
 
 use crate::{DAY, HOUR, Input, MAX_FORECAST_FACTOR, percent};
@@ -29,7 +29,25 @@ pub struct Volumes {
     /// Whether their file systems also hold other data.
     pub is_shared: bool,
     /// Those that are measured.
-    pub disks: Vec<Disk>,
+    pub measured: Vec<Volume>,
+}
+
+/// The volume of one node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Volume {
+    pub disk: Disk,
+    pub largest_shard: Option<LargestShard>,
+}
+
+impl Volume {
+    /// `None` if the node is not measured.
+    #[must_use]
+    pub fn of(node: &NodeCapacity) -> Option<Self> {
+        Some(Self {
+            disk: node.disk?,
+            largest_shard: node.largest_shard.clone(),
+        })
+    }
 }
 
 /// An expansion of a group's volumes.
@@ -43,11 +61,19 @@ pub struct Growth {
 }
 
 impl Volumes {
+    pub fn disks(&self) -> impl Iterator<Item = Disk> {
+        self.measured.iter().map(|volume| volume.disk)
+    }
+
     /// The disks as they would be at the largest size.
     pub fn largest_disks(&self) -> impl Iterator<Item = Disk> {
-        self.disks.iter().map(|disk| Disk {
-            usable_bytes: self.usable_at(*disk, self.max_size),
-            ..*disk
+        self.largest().map(|volume| volume.disk)
+    }
+
+    pub(crate) fn largest(&self) -> impl Iterator<Item = Volume> {
+        self.measured.iter().cloned().map(|mut volume| {
+            volume.disk.usable_bytes = self.usable_at(volume.disk, self.max_size);
+            volume
         })
     }
 
@@ -59,19 +85,20 @@ impl Volumes {
 
     pub(crate) fn growth(&self, input: &Input<'_>, needed_bytes: u64) -> Option<Growth> {
         let is_for_scale_in = needed_bytes > 0;
-        let target_of = |disk: Disk| {
-            let target = input.target_bytes(disk.usable_bytes);
-            let for_repack = input
-                .repack_limit(disk)
+        let target_of = |volume: &Volume| {
+            let target = input.target_bytes(volume.disk.usable_bytes);
+            let for_repack = volume
+                .repack_limit()
                 .filter(|_| !is_for_scale_in && !self.is_shared);
             for_repack.map_or(target, |limit| limit.min(target))
         };
-        let headroom = |disk: &Disk| i128::from(target_of(*disk)) - i128::from(disk.used_bytes);
-        let disk = self.disks.iter().copied().min_by_key(headroom)?;
+        let headroom = |volume: &&Volume| i128::from(target_of(volume)) - i128::from(volume.disk.used_bytes);
+        let volume = self.measured.iter().min_by_key(headroom)?;
+        let disk = volume.disk;
         if self.size >= self.max_size {
             return None;
         }
-        let (status, used, target) = (input.status, disk.used_bytes, target_of(disk));
+        let (status, used, target) = (input.status, disk.used_bytes, target_of(volume));
         let in_seconds = if is_for_scale_in {
             (needed_bytes > target).then_some(0)?
         } else {
@@ -95,7 +122,7 @@ impl Volumes {
             now if now >= input.policy.disk_percent => format!("the fullest disk is at {now}%"),
             now if target < input.target_bytes(disk.usable_bytes) => format!(
                 "the fullest disk is at {now}%, and the largest shard needs {} of free space to be split",
-                display::bytes(input.repack_bytes())
+                display::bytes(volume.repack_bytes())
             ),
             now => format!(
                 "the fullest disk is at {now}%, and is growing to {}%",

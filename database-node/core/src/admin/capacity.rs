@@ -47,6 +47,20 @@ pub struct NodeCapacity {
     pub disk: Option<Disk>,
     /// The share of its CPU capacity that it uses now. `None` without a recent report.
     pub cpu_percent: Option<u32>,
+    /// The largest shard that the node votes in and that may still be split. `None` in one-leader mode.
+    pub largest_shard: Option<LargestShard>,
+}
+
+/// A shard, and the space for the repack that precedes its split.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct LargestShard {
+    /// Its database.
+    pub database: DatabaseName,
+    /// The disk space of one replica.
+    pub disk_bytes: u64,
+    /// The free space that the repack needs, less what a running repack has taken.
+    pub repack_bytes: u64,
 }
 
 /// The file system of a node.

@@ -2,10 +2,12 @@
 
 use std::ops::Range;
 
-use pliantdb_core::admin::capacity::{DatabaseCapacity, Disk, Projection};
+use pliantdb_core::admin::capacity::{Disk, LargestShard, NodeCapacity, Projection};
 use pliantdb_planner::capacity::{Demand, Scenario, TargetChooser};
 use pliantdb_planner::resharding::{Database, merges, splits};
-use pliantdb_planner::{Candidate, Cluster, Node, NodeState, Rule, Shard, balancing_moves, required_moves};
+use pliantdb_planner::{
+    Candidate, Cluster, Node, NodeState, Rule, Shard, balancing_moves, repack_space, required_moves,
+};
 
 pub const GIB: u64 = 1 << 30;
 pub const ZONES: usize = 3;
@@ -69,13 +71,25 @@ impl Simulated {
         self.cluster.nodes.len() as u32
     }
 
-    pub fn database(&self) -> DatabaseCapacity {
-        DatabaseCapacity {
-            name: "shop".parse().unwrap(),
-            bytes: self.bytes,
-            shards: self.database.shards.len(),
-            peak_millicores: 0,
-        }
+    pub fn report(&self) -> Vec<NodeCapacity> {
+        let nodes = self.disks().enumerate().map(|(node, disk)| {
+            let held = self
+                .cluster
+                .shards
+                .iter()
+                .filter(|shard| shard.voters.contains(&node));
+            let largest = held.map(|shard| (shard.share * self.bytes as f64) as u64).max();
+            NodeCapacity {
+                disk: Some(disk),
+                largest_shard: largest.map(|bytes| LargestShard {
+                    database: "shop".parse().unwrap(),
+                    disk_bytes: bytes,
+                    repack_bytes: repack_space(bytes),
+                }),
+                ..NodeCapacity::default()
+            }
+        });
+        nodes.collect()
     }
 
     pub fn has_oversized_shard(&self) -> bool {
@@ -170,7 +184,7 @@ impl Simulated {
                 .voters
                 .iter()
                 .map(|voter| self.cluster.nodes[*voter].free_bytes);
-            free.all(|free| free >= Some(shard.bytes / 4 * 5))
+            free.all(|free| free >= Some(repack_space(shard.bytes)))
         });
         let point = |range: &Range<u16>, wanted: Option<u16>| {
             (can_repack && range.len() > 1).then(|| wanted.unwrap_or(range.start.midpoint(range.end)))

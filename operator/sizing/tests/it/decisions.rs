@@ -1,8 +1,9 @@
 //! Examples of decisions.
 
-use pliant_sizing::{Decision, Input, Policy, Volumes, decide};
+use pliant_sizing::{Decision, Input, Policy, Volume, Volumes, decide};
+use pliantdb_core::DatabaseName;
 use pliantdb_core::admin::capacity::{
-    CapacityStatus, DatabaseCapacity, Disk, Growth, NodeCapacity, Projection, Sample,
+    CapacityStatus, Disk, Growth, LargestShard, NodeCapacity, Projection, Sample,
 };
 
 const GIB: u64 = 1 << 30;
@@ -69,14 +70,24 @@ impl Scene {
         self
     }
 
-    /// All data is one database.
-    fn sharded(mut self, shards: usize) -> Self {
-        self.status.databases = vec![DatabaseCapacity {
-            name: "shop".parse().unwrap(),
-            bytes: self.status.history[0].data_bytes,
-            shards,
-            peak_millicores: 0,
-        }];
+    /// Each node holds this many shards of one database.
+    fn sharded(mut self, shards: u64) -> Self {
+        for node in &mut self.status.nodes {
+            let disk_bytes = node.disk.unwrap().used_bytes / shards;
+            node.largest_shard = Some(LargestShard {
+                database: "shop".parse().unwrap(),
+                disk_bytes,
+                repack_bytes: disk_bytes / 4 * 5,
+            });
+        }
+        self
+    }
+
+    fn repacked(mut self, gib: u64) -> Self {
+        for node in &mut self.status.nodes {
+            node.disk.as_mut().unwrap().used_bytes += gib * GIB;
+            node.largest_shard.as_mut().unwrap().repack_bytes -= gib * GIB;
+        }
         self
     }
 
@@ -90,7 +101,7 @@ impl Scene {
             size: 100 * GIB,
             max_size: self.max_size,
             is_shared: self.is_shared,
-            disks: self.status.nodes.iter().filter_map(|node| node.disk).collect(),
+            measured: self.status.nodes.iter().filter_map(Volume::of).collect(),
         };
         decide(&Input {
             policy: self.policy,
@@ -309,10 +320,17 @@ fn volumes_keep_the_space_to_split_the_largest_shard() {
 fn growing_shard_is_split_before_the_largest_volume_lacks_the_space() {
     let must_split = |percent, shards, gib| {
         let scene = Scene::new(3, percent, 10).sharded(shards).growing(gib, 6 * DAY);
-        scene.decide().must_split
+        !scene.decide().urgent_splits.is_empty()
     };
     assert!(must_split(25, 1, 100));
-    assert!(must_split(60, 1, 100), "the repack's copy counts as used");
+    let repacking = Scene::new(3, 25, 10)
+        .sharded(1)
+        .growing(100, 6 * DAY)
+        .repacked(24);
+    assert_eq!(
+        Vec::from_iter(repacking.decide().urgent_splits),
+        ["shop".parse::<DatabaseName>().unwrap()]
+    );
     assert!(!must_split(10, 1, 100), "there is still time");
     assert!(!must_split(25, 16, 100), "small shards can wait");
     assert!(!must_split(42, 1, 0), "the disk does not fill");
@@ -331,9 +349,6 @@ fn shard_that_cannot_be_split_adds_no_nodes_and_is_named() {
 }
 
 #[test]
-fn empty_disk_needs_no_space_for_a_split() {
-    let scene = || Scene::new(3, 36, 10).sharded(1).growing(10, 100 * HOUR);
-    let with_new_node =
-        scene().with(|scene| scene.status.nodes[0].disk.as_mut().unwrap().used_bytes = GIB / 10);
-    assert_eq!(with_new_node.growth(), scene().growth());
+fn running_repack_causes_no_expansion() {
+    assert_eq!(Scene::new(3, 34, 10).sharded(1).repacked(30).growth(), None);
 }

@@ -4,8 +4,8 @@
 //! the free space for a repack.
 //! `cargo test -p pliant-sizing year -- --nocapture` prints the table of docs/performance.md.
 
-use pliant_sizing::{Input, Policy, Volumes, decide};
-use pliantdb_core::admin::capacity::{self as admin, CapacityStatus, Growth, NodeCapacity, Projection};
+use pliant_sizing::{Input, Policy, Volume, Volumes, decide};
+use pliantdb_core::admin::capacity::{self as admin, CapacityStatus, Growth, Projection};
 use pliantdb_planner::capacity::{History, Sample, millicores};
 
 use crate::cluster::{GIB, Simulated, ZONES, demand};
@@ -93,14 +93,9 @@ impl Run<'_> {
             disk_bytes: (projection.disk_bytes as f64 * bytes as f64 / *projected_bytes as f64) as u64,
             ..*projection
         });
-        let nodes = self.cluster.disks().map(|disk| NodeCapacity {
-            disk: Some(disk),
-            ..NodeCapacity::default()
-        });
         let forecast = self.history.forecast().into_iter();
         CapacityStatus {
-            nodes: nodes.collect(),
-            databases: vec![self.cluster.database()],
+            nodes: self.cluster.report(),
             history: history.collect(),
             forecast: forecast
                 .map(|(seconds, bytes)| Growth { seconds, bytes })
@@ -126,7 +121,7 @@ impl Run<'_> {
             // As the operator reports a stuck expansion.
             max_size: self.stuck.map_or(MAX_SIZE, |_| self.cluster.volume_size),
             is_shared: false,
-            disks: self.cluster.disks().collect(),
+            measured: status.nodes.iter().filter_map(Volume::of).collect(),
         };
         let mut decision = decide(&Input {
             policy: POLICY,
@@ -140,7 +135,7 @@ impl Run<'_> {
             self.expand(growth.size, hour);
         }
         (self.may_rebalance, self.is_urgent) = (wait == 0, decision.is_urgent);
-        self.must_split = decision.must_split;
+        self.must_split = !decision.urgent_splits.is_empty();
         let is_due = |wanted: u32| wait == 0 || (decision.is_urgent && wanted > nodes);
         let Some(resize) = decision.resize.filter(|resize| is_due(resize.nodes)) else {
             return nodes;

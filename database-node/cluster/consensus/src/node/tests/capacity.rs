@@ -8,7 +8,7 @@ use pliantdb_planner::capacity::{Demand, Limit};
 
 use super::rebalancing::SIZE;
 use super::*;
-use crate::meta::{PlanEnd, StepKind, width};
+use crate::meta::{PlanEnd, ReshardCommand, StepKind, width};
 use crate::wire::{LoadReport, Repeats, ResourceReport};
 
 const FREE: u64 = 1 << 40;
@@ -222,6 +222,26 @@ fn node_without_a_recent_report_has_no_disk() {
     cluster.use_disks(1 << 30, 0, 4);
     let nodes = cluster.capacity().nodes;
     assert_eq!(nodes.iter().filter(|node| node.disk.is_none()).count(), 1);
+}
+
+#[test]
+fn largest_shard_is_reported_by_its_voters_while_it_may_be_split() {
+    let mut cluster = Cluster::quiescent(3, 1, true);
+    cluster.configure(Approval::Manual, 600);
+    cluster.add_nodes(1);
+    cluster.measure(SIZE, FREE);
+    cluster.use_disks(1 << 30, 0, 1);
+    let needed = |cluster: &Cluster| {
+        let nodes = cluster.capacity().nodes.into_iter();
+        Vec::from_iter(nodes.filter_map(|node| Some(node.largest_shard?.repack_bytes)))
+    };
+    assert_eq!(needed(&cluster), [pliantdb_planner::repack_space(SIZE); 3]);
+    cluster.change(MetaCommand::Reshard(ReshardCommand::SetLimits {
+        database: cluster.database_of(GROUP),
+        minimum: None,
+        maximum: Some(1),
+    }));
+    assert_eq!(needed(&cluster), [0; 0]);
 }
 
 #[test]

@@ -167,7 +167,9 @@ pub async fn reconcile(
         let hold = hold::reason(cluster, observed, members, result);
         let is_urgent = (sizing.urgent_node.as_ref())
             .is_some_and(|node| disk_forecast::frees_space(plan, node))
-            || (sizing.must_split && plan.moves.iter().any(|step| step.reason == MoveReason::ShardSize));
+            || plan.moves.iter().any(|step| {
+                step.reason == MoveReason::ShardSize && sizing.urgent_splits.contains(&step.database)
+            });
         let scheduling = permit::schedule(cluster, plan, hold, now);
         (
             plan,

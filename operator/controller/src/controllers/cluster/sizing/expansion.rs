@@ -3,7 +3,7 @@
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
-use pliant_sizing::Volumes;
+use pliant_sizing::{Volume, Volumes};
 use pliantdb_core::admin::capacity::CapacityStatus;
 
 use super::record::Expansion;
@@ -61,7 +61,7 @@ impl GroupSize {
     ) -> (Volumes, Option<String>) {
         let (wanted, smallest) = (bytes(&self.record.volume_size), self.smallest_pvc(observed));
         let capacity = smallest.map_or(wanted, |(capacity, _)| capacity);
-        let disks = Vec::from_iter(self.disks(status).map(|(_, disk)| disk));
+        let measured = Vec::from_iter(self.nodes_in(status).filter_map(Volume::of));
         // The request is sent after the reconciliation that notes the start has decided.
         let running = self
             .record
@@ -81,7 +81,7 @@ impl GroupSize {
         let pvcs = observed.sets.get(&self.set).into_iter().flat_map(|set| &set.pvcs);
         let sizes = pvcs.flat_map(|pvc| [volumes::capacity_size(pvc), volumes::requested_size(pvc)]);
         let largest = sizes.flatten().map(|size| bytes(&size)).fold(wanted, u64::max);
-        let is_shared = disks.iter().any(|disk| disk.size_bytes > 2 * largest);
+        let is_shared = measured.iter().any(|volume| volume.disk.size_bytes > 2 * largest);
         let shared = is_shared.then(|| {
             format!("the storage class of {} does not enforce the size of volumes, so their use adds neither space nor nodes", self.set)
         });
@@ -95,7 +95,7 @@ impl GroupSize {
                 max_size.unwrap_or(0).max(wanted).max(size)
             },
             is_shared,
-            disks,
+            measured,
         };
         (volumes, obstacle)
     }

@@ -25,10 +25,12 @@ mod summary;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use jiff::Timestamp;
 use pliant_crds::{CapacitySummary, PendingOperation, PliantCluster};
+use pliantdb_core::DatabaseName;
 use pliantdb_core::admin::capacity::CapacityStatus;
 
 use super::observe::fetch::Observed;
@@ -52,8 +54,8 @@ pub struct Sizing {
     pub filling: Option<Filling>,
     /// A node whose disk cannot wait for a window. Set only with `spec.autoscaling`.
     pub urgent_node: Option<String>,
-    /// Whether a split cannot wait for a window. Set only with `spec.autoscaling`.
-    pub must_split: bool,
+    /// The databases whose splits cannot wait for a window. Set only with `spec.autoscaling`.
+    pub urgent_splits: BTreeSet<DatabaseName>,
     pub requeue: Option<Duration>,
 }
 

@@ -3,7 +3,7 @@
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use pliant_crds::{OperationKind, PendingOperation, PliantCluster, Quantity};
-use pliant_sizing::{Growth, Resize};
+use pliant_sizing::{Growth, Resize, Volumes};
 use pliantdb_core::admin::{ClusterStatus, Mode};
 
 use super::Sizing;
@@ -149,7 +149,7 @@ fn change_nodes<'a>(
     }
     let failures: u32 = size.groups.iter().map(|group| group.record.failures).sum();
     let (is_addition, number) = (wanted > nodes, outlook.status.joins + failures);
-    let disks = outlook.volumes.iter().flat_map(|volumes| &volumes.disks);
+    let disks = outlook.volumes.iter().flat_map(Volumes::disks);
     let drain = disks
         .map(|disk| disk.used_bytes / DRAIN_BYTES_PER_SECOND)
         .max()

@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
 use pliant_crds::{PliantCluster, Quantity};
-use pliantdb_core::admin::capacity::{CapacityStatus, Disk};
+use pliantdb_core::admin::capacity::{CapacityStatus, Disk, NodeCapacity};
 
 use super::Sizing;
 use super::record::{SIZE_ANNOTATION, SizeRecord};
@@ -256,13 +256,15 @@ impl Size {
 }
 
 impl GroupSize {
+    pub fn nodes_in<'a>(&'a self, status: &'a CapacityStatus) -> impl Iterator<Item = &'a NodeCapacity> {
+        let nodes = status.nodes.iter();
+        nodes.filter(|node| names::ordinal(&node.name, &self.set).is_some())
+    }
+
     /// The measured disks, with the names of their nodes.
     pub fn disks<'a>(&'a self, status: &'a CapacityStatus) -> impl Iterator<Item = (&'a str, Disk)> {
-        let own = status
-            .nodes
-            .iter()
-            .filter(|node| names::ordinal(&node.name, &self.set).is_some());
-        own.filter_map(|node| Some((node.name.as_str(), node.disk?)))
+        self.nodes_in(status)
+            .filter_map(|node| Some((node.name.as_str(), node.disk?)))
     }
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use pliant_crds::{Autoscaling, CapacitySummary, NextChange, OperationKind, PendingOperation, PliantCluster};
+use pliant_sizing::Volumes;
 use pliantdb_core::admin::capacity::{CAPACITY_APPLY_VERSION, Disk};
 
 use super::outlook::Outlook;
@@ -85,7 +86,9 @@ pub(super) fn describe(
         recommendations: recommendations.collect(),
     });
     sizing.filling = filling(cluster, outlook, size, &sizing.pending, now);
-    sizing.must_split = spec.autoscaling.is_some() && outlook.decision.must_split;
+    if spec.autoscaling.is_some() {
+        sizing.urgent_splits.clone_from(&outlook.decision.urgent_splits);
+    }
     if spec.autoscaling.is_some() && outlook.decision.is_urgent {
         let fullest = status
             .nodes
@@ -108,10 +111,7 @@ fn above_target_at_max_size(outlook: &Outlook<'_>) -> Option<String> {
         .volumes
         .iter()
         .filter(|volumes| volumes.size >= volumes.max_size);
-    let percent = grown
-        .flat_map(|volumes| &volumes.disks)
-        .map(|disk| disk.percent())
-        .max()?;
+    let percent = grown.flat_map(Volumes::disks).map(Disk::percent).max()?;
     let target = Autoscaling::default().target_disk_percent;
     (i64::from(percent) >= i64::from(target)).then(|| {
         format!("the fullest disk is at {percent}%, and its volume has reached storage.maxSize; raise that")

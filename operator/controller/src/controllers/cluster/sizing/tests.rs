@@ -128,6 +128,7 @@ impl World {
             name: format!("shop-{ordinal}"),
             disk: Some(disk),
             cpu_percent: Some(1),
+            largest_shard: None,
         };
         let sample = |hour: u64| Sample {
             unix_seconds: hour * 3_600,

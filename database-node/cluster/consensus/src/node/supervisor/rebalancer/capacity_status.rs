@@ -1,11 +1,17 @@
 //! The meta leader's observations for the capacity status.
 
+use std::collections::BTreeMap;
+
 use pliantdb_core::DatabaseName;
-use pliantdb_core::admin::capacity::{self as admin, CapacityStatus, DatabaseCapacity, NodeCapacity};
+use pliantdb_core::admin::capacity::{
+    self as admin, CapacityStatus, DatabaseCapacity, LargestShard, NodeCapacity,
+};
 use pliantdb_planner::capacity::{Limit, Sample, Scenario, cpu_percent, millicores};
+use pliantdb_planner::repack_space;
 use pliantdb_storage::internal::store::OrderedStore;
 
 use super::view::View;
+use crate::ids::NodeId;
 use crate::meta::{MACHINE, MAX_SHARDS};
 use crate::node::Node;
 use crate::timing::Now;
@@ -106,12 +112,14 @@ fn describe(sample: &Sample) -> admin::Sample {
 impl View<'_> {
     fn capacity_draft(self) -> CapacityDraft {
         let history = self.usage_history();
+        let mut largest_shards = self.largest_shards();
         let nodes = self.meta.nodes().iter().map(|(id, node)| NodeCapacity {
             name: node.name.clone(),
             disk: self.resources(*id).map(|report| report.disk),
             cpu_percent: self
                 .resources(*id)
                 .map(|report| cpu_percent(report.used_millicores, report.millicores)),
+            largest_shard: largest_shards.remove(id),
         });
         let forecast = history.forecast().into_iter();
         let mut status = CapacityStatus {
@@ -139,6 +147,38 @@ impl View<'_> {
             status,
             disk_ratio: self.disk_ratio(),
         }
+    }
+
+    fn largest_shards(self) -> BTreeMap<NodeId, LargestShard> {
+        if !self.meta.is_planner_active() {
+            return BTreeMap::new();
+        }
+        let (ratio, mut largest) = (self.disk_ratio(), BTreeMap::new());
+        for (name, map) in self.meta.shard_maps() {
+            let shards = map.ranges();
+            if shards.len() >= self.max_shards(&name) {
+                continue;
+            }
+            for (range, group) in shards {
+                let is_divisible = self.meta.split_point(&range, map.entry.slots).is_some();
+                let Some(size) = self.size(group).filter(|_| is_divisible) else {
+                    continue;
+                };
+                let taken = self.repacked_bytes(group).unwrap_or(0) as f64 * ratio.min(1.0);
+                let shard = LargestShard {
+                    database: name.clone(),
+                    disk_bytes: (size as f64 * ratio) as u64,
+                    repack_bytes: repack_space(size).saturating_sub(taken as u64),
+                };
+                for node in self.voters(group) {
+                    if largest.get(&node).is_none_or(|(other, _)| *other < size) {
+                        largest.insert(node, (size, shard.clone()));
+                    }
+                }
+            }
+        }
+        let shards = largest.into_iter();
+        shards.map(|(node, (_, shard))| (node, shard)).collect()
     }
 
     /// Also lists its databases in `described`.

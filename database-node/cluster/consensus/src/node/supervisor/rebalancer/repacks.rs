@@ -56,7 +56,7 @@ impl<'a> View<'a> {
         Some(self.segments(group)?.repack.as_ref()?.copied_bytes)
     }
 
-    fn voters(self, group: GroupId) -> impl Iterator<Item = NodeId> + 'a {
+    pub(super) fn voters(self, group: GroupId) -> impl Iterator<Item = NodeId> + 'a {
         self.meta
             .group(group)
             .into_iter()

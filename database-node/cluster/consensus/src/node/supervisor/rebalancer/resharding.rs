@@ -131,6 +131,11 @@ impl View<'_> {
         }
     }
 
+    pub(super) fn max_shards(self, database: &DatabaseName) -> usize {
+        let chosen = self.meta.maximum_shards(database);
+        MAX_SHARDS.min(chosen.unwrap_or(u16::MAX)).into()
+    }
+
     pub(super) fn databases(self, model: &Model) -> Vec<(Grid, Database)> {
         let indexes: BTreeMap<GroupId, usize> = model.groups.iter().copied().zip(0..).collect();
         let chooser = TargetChooser::new(&model.cluster);
@@ -144,11 +149,10 @@ impl View<'_> {
                     range.start.index(slots)..range.end.index(slots),
                 ))
             });
-            let max_shards = MAX_SHARDS.min(self.meta.maximum_shards(&name).unwrap_or(u16::MAX));
             let mut database = Database {
                 shards: shards.collect::<Option<_>>()?,
                 min_shards: self.meta.minimum_shards(&name).into(),
-                max_shards: max_shards.into(),
+                max_shards: self.max_shards(&name),
                 read_replicas: Option::<u16>::from(self.meta.read_replica_count(&name)).map(usize::from),
                 hot_percent: self.meta.hot_percent(&name),
                 target: None,
