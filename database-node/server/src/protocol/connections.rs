@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::ops::ControlFlow;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use axum::Router;
@@ -39,6 +40,9 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 /// Clients reconnect this often, so that a load balancer can spread them over nodes that were added or restarted meanwhile.
 pub(crate) const MAX_AGE: Duration = Duration::from_secs(300);
 
+/// A load balancer must be the one that closes an idle connection, or it responds with 502. Google's wait for 600 s.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(620);
+
 /// How many bytes the kernel queues for a slow reader. By default it takes megabytes, which count against the memory limit.
 #[cfg(target_os = "linux")]
 const MAX_UNSENT: u32 = 64 << 10;
@@ -71,6 +75,7 @@ impl StreamPermit {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Limits {
     pub(crate) connections: usize,
+    /// How long a connection may take for its first request's headers, and may be idle while others wait for its permit.
     pub(crate) header_timeout: Duration,
     /// How long a response may wait for a client that is stalled or disconnected. Only Linux enforces it.
     #[cfg_attr(not(target_os = "linux"), allow(dead_code))]
@@ -98,7 +103,8 @@ pub(crate) async fn serve(
     let permits = Arc::new(Semaphore::new(limits.connections));
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new())
-        .header_read_timeout(limits.header_timeout)
+        // It starts when the previous response ends.
+        .header_read_timeout(IDLE_TIMEOUT.max(limits.header_timeout))
         // Kept small, because every client can fill its buffer with incomplete headers.
         .max_buf_size(16 * 1024);
     loop {
@@ -135,8 +141,11 @@ pub(crate) async fn serve(
         let (stopping, opened) = (stop.clone(), Instant::now());
         let permit = Arc::new(Mutex::new(permit.ok().map(Arc::new)));
         let held = Arc::clone(&permit);
+        let (requests, permits) = (Arc::new(AtomicU64::new(0)), Arc::clone(&permits));
+        let counted = Arc::clone(&requests);
         // Not a layer, which would be instantiated for every route on every connection.
         let service = service_fn(move |request: Request<Incoming>| {
+            counted.fetch_add(1, Ordering::Relaxed);
             let request = request.map(Body::new);
             let taken = match &shortcut {
                 Some(shortcut) => shortcut(request, Peer(peer)),
@@ -170,16 +179,29 @@ pub(crate) async fn serve(
         let (http, tls) = (http.clone(), tls.clone());
         connections.spawn(async move {
             let stop = async {
-                stop.cancelled().await;
-                tokio::time::sleep(limits.linger).await;
+                let idle = idle_without_permits(&requests, &permits, limits.header_timeout);
+                if stop.run_until_cancelled(idle).await.is_none() {
+                    tokio::time::sleep(limits.linger).await;
+                }
             };
-            match tls {
-                None => serve_connection(&http, TokioIo::new(stream), service, stop).await,
-                Some(tls) => match tokio::time::timeout(limits.header_timeout, tls.accept(stream)).await {
-                    Ok(Ok(stream)) => serve_connection(&http, TokioIo::new(stream), service, stop).await,
-                    Ok(Err(error)) => tracing::debug!(%peer, %error, "TLS handshake failed"),
-                    Err(_) => tracing::debug!(%peer, "TLS handshake timed out"),
-                },
+            let timeout = async {
+                tokio::time::sleep(limits.header_timeout).await;
+                if requests.load(Ordering::Relaxed) > 0 {
+                    std::future::pending::<()>().await;
+                }
+            };
+            let serving = async {
+                match tls {
+                    None => serve_connection(&http, TokioIo::new(stream), service, stop).await,
+                    Some(tls) => match tls.accept(stream).await {
+                        Ok(stream) => serve_connection(&http, TokioIo::new(stream), service, stop).await,
+                        Err(error) => tracing::debug!(%peer, %error, "TLS handshake failed"),
+                    },
+                }
+            };
+            tokio::select! {
+                () = serving => {}
+                () = timeout => tracing::debug!(%peer, "Connection sent no request in time"),
             }
             drop((permit, open));
         });
@@ -187,6 +209,17 @@ pub(crate) async fn serve(
     drop(listener);
     connections.close();
     connections.wait().await;
+}
+
+/// Resolves once a connection has started no request for a whole `period`, and all permits are taken.
+async fn idle_without_permits(requests: &AtomicU64, permits: &Semaphore, period: Duration) {
+    loop {
+        let before = requests.load(Ordering::Relaxed);
+        tokio::time::sleep(period).await;
+        if requests.load(Ordering::Relaxed) == before && permits.available_permits() == 0 {
+            return;
+        }
+    }
 }
 
 /// Serves one connection until it closes. Once `stop` resolves, it finishes only the current request.
@@ -243,6 +276,32 @@ mod tests {
         let mut responses = String::new();
         stream.read_to_string(&mut responses).await.unwrap();
         responses
+    }
+
+    #[tokio::test]
+    async fn idle_connection_outlasts_the_header_timeout_unless_permits_run_out() {
+        for (connections, expected) in [(3, 2), (1, 1)] {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let mut stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+            let limits = Limits {
+                connections,
+                header_timeout: Duration::from_millis(500),
+                send_timeout: MAX_AGE,
+                linger: Duration::ZERO,
+                max_age: MAX_AGE,
+            };
+            stream.write_all(b"GET / HTTP/1.1\r\n\r\n").await.unwrap();
+            let (router, stop) = (Router::new().route("/", get("done")), CancellationToken::new());
+            tokio::spawn(serve(listener, router, None, limits, None, None, stop));
+            if expected == 2 {
+                tokio::time::sleep(3 * limits.header_timeout).await;
+                let last = b"GET / HTTP/1.1\r\nConnection: close\r\n\r\n";
+                stream.write_all(last).await.unwrap();
+            }
+            let mut responses = String::new();
+            stream.read_to_string(&mut responses).await.unwrap();
+            assert_eq!(responses.matches("done").count(), expected);
+        }
     }
 
     #[tokio::test]

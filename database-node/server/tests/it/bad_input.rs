@@ -251,8 +251,6 @@ fn slow_clients_time_out() {
     };
     read_until_closed("");
     read_until_closed("GET /v1/default/c/a HTTP/1.1\r\nHo");
-    let idle = read_until_closed("GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n");
-    assert!(idle.starts_with("HTTP/1.1 200"), "{idle}");
     let half =
         read_until_closed("PUT /v1/default/c/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 10\r\n\r\n[1,");
     assert!(
