@@ -4,9 +4,11 @@ use object_store::ObjectStore;
 use object_store::path::Path as ObjectPath;
 use url::Url;
 
-const DEFAULTS: [(&str, &str); 2] = [
-    // A request transfers at most one part, so this allows links as slow as 64 KiB/s.
+const DEFAULTS: [(&str, &str); 3] = [
+    // A request transfers at most one part, so this allows downloads as slow as 64 KiB/s.
     ("timeout", "10m"),
+    // The wait for a response includes the upload.
+    ("read_timeout", "4m"),
     // Some S3-compatible stores lack `DeleteObjects`, and objects are deleted one at a time anyway.
     ("aws_disable_bulk_delete", "true"),
 ];
@@ -16,9 +18,9 @@ const DEFAULTS: [(&str, &str); 2] = [
 macro_rules! build {
     ($builder:ty, $url:expr, $settings:expr) => {{
         let retry = object_store::RetryConfig {
-            // Above the request timeout, so that a stalled request is retried. A retry keeps its signature, which
-            // expires after 15 minutes.
-            retry_timeout: std::time::Duration::from_secs(14 * 60),
+            // Above the read timeout, so that a stalled request is retried. A retry keeps its token, which may expire
+            // after five minutes.
+            retry_timeout: std::time::Duration::from_secs(270),
             // The ten retries then take about 25 s, which outlasts a restart of the store.
             backoff: object_store::BackoffConfig {
                 init_backoff: std::time::Duration::from_secs(1),
@@ -63,14 +65,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn retries_outlast_the_request_timeout() {
+    fn retries_outlast_the_read_timeout_but_not_a_token() {
         for url in ["s3://bucket/path", "gs://bucket/path", "az://bucket/path"] {
             let settings = [("ACCOUNT_NAME", "ada"), ("SKIP_SIGNATURE", "true")];
             let settings = settings.map(|(name, value)| (name.to_owned(), value.to_owned()));
             let (store, path) = open(&url.parse().unwrap(), settings).unwrap();
             let store = format!("{store:?}");
             assert!(
-                store.contains("retry_timeout: 840s") && !store.contains("retry_timeout: 180s"),
+                store.contains("retry_timeout: 270s") && !store.contains("retry_timeout: 180s"),
                 "{url}"
             );
             assert_eq!(path.as_ref(), "path");
