@@ -129,6 +129,7 @@ impl ObservedGroup<'_> {
             Some(report) => report.halted.is_none() && !report.config.members.voters.is_empty(),
             None if self.reports.is_empty()
                 && self.record.settled != Epoch::default()
+                && !self.record.initial_members.voters.contains(&replica)
                 && self
                     .contacts
                     .get(&node)
@@ -233,6 +234,29 @@ mod tests {
         // The nodes 8 and 9 were removed.
         assert_eq!(assess(&[1, 8, 9], &[], &[]), (-1, false, false));
         assert_eq!(assess(&[1, 2, 3], &[1, 2, 9], &[]), (0, true, true));
+    }
+
+    #[test]
+    fn new_shard_without_reports_has_a_quorum() {
+        let mut meta = bootstrapped();
+        let add = MetaCommand::AddNode {
+            name: "second".into(),
+            token: 2,
+            attributes: BTreeMap::new(),
+            apply_version: 1,
+        };
+        let create = MetaCommand::CreateDatabase {
+            name: "shop".parse().unwrap(),
+            slots: pliantdb_core::SlotCount::default(),
+        };
+        meta.apply(&add, 2).unwrap();
+        meta.apply(&create, 3).unwrap();
+        assert!(
+            meta.shards()
+                .all(|(_, record, _)| record.settled != Epoch::default())
+        );
+        let nodes = meta.nodes().keys().map(|node| (*node, Duration::ZERO, &[][..]));
+        assert!(group_health(&meta, nodes)[1].has_quorum);
     }
 
     #[test]
