@@ -212,6 +212,16 @@ pub fn anonymous() -> RoleName {
     RoleName::new_static(ANONYMOUS)
 }
 
+/// The role that confines a caller: row rules admit it only to the databases in which it has a permission. It is not built in,
+/// and has no effect before [`TENANT_APPLY_VERSION`].
+#[must_use]
+pub fn tenant() -> RoleName {
+    RoleName::new_static("pliantdb.tenant")
+}
+
+/// The apply version from which all nodes honor [`tenant`].
+pub const TENANT_APPLY_VERSION: u16 = 14;
+
 /// The permissions of an immutable built-in role.
 fn built_in(role: &RoleName) -> Option<Permissions> {
     let text = match role.as_str() {

@@ -17,8 +17,8 @@ mod permission;
 mod tests;
 
 pub use accounts::{
-    Account, Accounts, AccountsChange, ApiKey, KeyHash, KeyOwner, User, UserChange, administrator, anonymous,
-    reader, writer,
+    Account, Accounts, AccountsChange, ApiKey, KeyHash, KeyOwner, TENANT_APPLY_VERSION, User, UserChange,
+    administrator, anonymous, reader, tenant, writer,
 };
 pub use needs::{Need, Resource, needed};
 pub use pattern::{InvalidPattern, NamePattern};

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use pliantdb_core::access::{Action, Need, Resource, administrator};
+use pliantdb_core::access::{Action, Need, Resource, administrator, tenant};
 use pliantdb_core::protocol::DatabaseHandle;
 use pliantdb_core::{ApiName, Body, Consistency, DatabaseName, Error, Position, Rejection, Response};
 use pliantdb_query::definition::Method;
@@ -338,10 +338,11 @@ fn authorize(
     }
 }
 
-/// An API key without a user is a service. It reaches only the databases that its roles name.
+/// An API key without a user is a service. Services and tenants reach only the databases that their roles name.
 fn is_admitted_by_rule(caller: &Caller, user: &User, database: &DatabaseName, endpoint: &Endpoint) -> bool {
     let is_service = || user.id.as_ref().is_some_and(|id| id.starts_with("key:"));
-    endpoint.rule_admits_users() && (!is_service() || caller.may(&Need::Any(database)))
+    let is_confined = || is_service() || user.roles.contains(&tenant());
+    endpoint.rule_admits_users() && (!is_confined() || caller.may(&Need::Any(database)))
 }
 
 /// Whether the caller has the permission for each action of the endpoint. A function does not declare its actions.

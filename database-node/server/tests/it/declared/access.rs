@@ -35,6 +35,32 @@ fn send(node: &Node, credentials: &str, method: &str, path: &str, body: &str) ->
 }
 
 #[test]
+fn rule_admits_a_tenant_only_to_its_own_databases() {
+    let data = tempfile::tempdir().unwrap();
+    let (node, root) = start(data.path());
+    ok(send(&node, &root, "POST", "/v1/default/_schema/apply", NOTES));
+    let put =
+        |path: &str, body: Value| assert!(send(&node, &root, "PUT", path, &body.to_string()).status < 300);
+    put("/v1/_roles/pliantdb.tenant", json!({"permissions": []}));
+    put(
+        "/v1/_roles/own",
+        json!({"permissions": ["subscribe on topic default/x"]}),
+    );
+    put("/v1/_users/app", json!({"roles": []}));
+    let key = json!({"name": "app", "user": "app"}).to_string();
+    let key = send(&node, &root, "POST", "/v1/_keys", &key).json();
+    let key = format!("Bearer {}", key["key"].as_str().unwrap());
+    for (roles, status) in [
+        (json!([]), 200),
+        (json!(["pliantdb.tenant"]), 403),
+        (json!(["pliantdb.tenant", "own"]), 200),
+    ] {
+        put("/v1/_users/app", json!({ "roles": roles }));
+        assert_eq!(send(&node, &key, "GET", "/mine", "").status, status, "{roles}");
+    }
+}
+
+#[test]
 fn every_protocol_enforces_roles_and_rules() {
     let data = tempfile::tempdir().unwrap();
     let (node, root) = start(data.path());
