@@ -76,6 +76,10 @@ pub struct PruneArgs {
     /// Delete all but this many of the newest backups; keeps those of other clusters or data directories than the newest one's
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u16).range(1..))]
     keep: Option<u16>,
+
+    /// Delete the archive before this backup, even if older backups remain
+    #[arg(long, value_name = "NAME")]
+    archive_from: Option<String>,
 }
 
 fn failed(error: impl Into<RecoveryError>) -> Failure {
@@ -221,7 +225,11 @@ pub(crate) fn prune(args: &PruneArgs, out: Output) -> Result<(), Failure> {
         Some(keep) => expired(&location, keep, out).map_err(failed)?,
         None => args.backup.clone(),
     };
-    let report = backup::prune(&location, &ids).map_err(failed)?;
+    let archive_from = args.archive_from.as_deref();
+    if let Some(id) = archive_from {
+        location.info(Some(id)).map_err(failed)?;
+    }
+    let report = backup::prune(&location, &ids, archive_from).map_err(failed)?;
     for id in ids.iter().filter(|id| !report.backups.contains(id)) {
         out.warning(&format!("there is no backup {:?}", shorten(id)));
     }

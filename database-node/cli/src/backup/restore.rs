@@ -333,7 +333,7 @@ Some(name) => format!("was restored as {name:?}"),
         }
         Err(Failure::usage(format!(
             "the destination is encrypted, but its index keys and ids are not, so the {title} would put the values of {} on \
-             the disk in plain text. Accept that with --allow-plaintext-keys (on Kubernetes, allowPlaintextKeys). Or restore \
+             the disk in plain text. Accept that with --allow-plaintext-keys. Or restore \
              it without encryption, remove those indexes or list the fields in plaintext, and take a new backup",
             fields.join(", ")
         )))

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use jiff::SignedDuration;
+use jiff::{Span, SpanRelativeTo};
 
 /// The quantity suffixes and their factors. Milli is handled separately, because it divides.
 const SUFFIXES: [(&str, u128); 13] = [
@@ -23,13 +23,13 @@ const SUFFIXES: [(&str, u128); 13] = [
     ("E", 1_000_000_000_000_000_000),
 ];
 
-/// Parses a duration such as `500ms`, `1h 30m` or `PT10S`. The largest unit is the hour.
+/// Parses a duration such as `500ms`, `1h 30m`, `30d` or `PT10S`. A day has 24 hours.
 ///
 /// # Errors
 /// A description of the expected form, if the string is malformed or the duration is negative.
 pub fn parse_duration(text: &str) -> Result<Duration, &'static str> {
-    let signed = text.parse::<SignedDuration>().ok();
-    signed
+    let span = text.parse::<Span>().ok();
+    span.and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()).ok())
         .and_then(|signed| Duration::try_from(signed).ok())
         .ok_or("expected a duration such as 30s or 10m")
 }
@@ -86,10 +86,16 @@ mod tests {
 
     #[test]
     fn parses_durations() {
-        for (text, seconds) in [("90s", 90), ("+010m", 600), ("1h 30m", 5_400), ("PT10S", 10)] {
+        for (text, seconds) in [
+            ("90s", 90),
+            ("+010m", 600),
+            ("1h 30m", 5_400),
+            ("PT10S", 10),
+            ("2d", 172_800),
+        ] {
             assert_eq!(parse_positive_duration(text), Ok(Duration::from_secs(seconds)));
         }
-        for text in ["", "5", "s", "-1s", "1d", "5é", "99999999999999999999h"] {
+        for text in ["", "5", "s", "-1s", "1mo", "5é", "99999999999999999999h"] {
             assert!(parse_duration(text).is_err(), "{text}");
         }
         assert_eq!(parse_duration("0s"), Ok(Duration::ZERO));

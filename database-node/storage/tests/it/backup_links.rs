@@ -76,6 +76,6 @@ fn prune_needs_no_bulk_delete() {
     let (s3, data) = (S3::start(), tempfile::tempdir().unwrap());
     let stored = backup(&open(data.path(), None).unwrap(), &s3.target()).unwrap();
     let target = proxied(&s3, |block, _| !block.starts_with(b"POST "));
-    assert!(prune(&target, &[stored.backup.id]).unwrap().files > 0);
+    assert!(prune(&target, &[stored.backup.id], None).unwrap().files > 0);
     assert!(target.backups().unwrap().is_empty());
 }

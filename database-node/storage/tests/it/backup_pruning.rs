@@ -36,7 +36,7 @@ fn prunes_only_unreferenced_files(target: &BackupTarget, root: &Path) {
     let second = backup(&storage, target).unwrap().backup;
     fs::write(root.join("files/README"), "not ours").unwrap();
 
-    let report = prune(target, &[first.id.clone(), "unknown".into()]).unwrap();
+    let report = prune(target, &[first.id.clone(), "unknown".into()], None).unwrap();
     assert!(report.backups == [first.id] && report.files > 0, "{report:?}");
     let needed = second.files.iter().map(|file| file.sha256.clone());
     assert_eq!(
@@ -49,20 +49,23 @@ fn prunes_only_unreferenced_files(target: &BackupTarget, root: &Path) {
     put(&storage, "grace", "1906");
     let prepared = prepare(&storage).unwrap();
     let open_file = |file: &BackupFile| {
-        let pruning = || prune(target, std::slice::from_ref(&second.id)).unwrap();
+        let pruning = || prune(target, std::slice::from_ref(&second.id), None).unwrap();
         assert!(pruning().is_deferred);
         File::open(prepared.directory().join(&file.path))
     };
     let third = upload(prepared.manifest().clone(), target, open_file, |_| {}).unwrap();
     assert!(third.sent_files < third.backup.files.len());
-    assert!(!prune(target, &[]).unwrap().is_deferred);
+    assert!(!prune(target, &[], None).unwrap().is_deferred);
     assert_eq!(target.backups().unwrap(), std::slice::from_ref(&third.backup.id));
     verify(target, None).unwrap();
 
     // Without a readable manifest, its files are unknown.
     let before = names(&root.join("files"));
     fs::write(root.join(format!("backups/{}.json", third.backup.id)), "{").unwrap();
-    assert!(matches!(prune(target, &[]), Err(BackupError::Manifest { .. })));
+    assert!(matches!(
+        prune(target, &[], None),
+        Err(BackupError::Manifest { .. })
+    ));
     assert_eq!(names(&root.join("files")), before);
     assert_eq!(names(&root.join("locks")), BTreeSet::new());
 }
@@ -94,7 +97,7 @@ fn keeps_older_backups_if_the_newest_is_incomplete() {
             .join(&newest.files.iter().find(is_own).unwrap().sha256),
     )
     .unwrap();
-    let refused = prune(&target, std::slice::from_ref(&older.id));
+    let refused = prune(&target, std::slice::from_ref(&older.id), None);
     assert!(matches!(refused, Err(BackupError::Missing { .. })), "{refused:?}");
     verify(&target, Some(&older.id)).unwrap();
 }
@@ -112,7 +115,7 @@ fn leftovers_of_killed_processes_expire() {
     }
     let target = local(&location);
     backup(&open(&root.path().join("data"), None).unwrap(), &target).unwrap();
-    assert!(!prune(&target, &[]).unwrap().is_deferred);
+    assert!(!prune(&target, &[], None).unwrap().is_deferred);
     assert!(names(&location.join("locks")).is_empty() && !location.join(unfinished).exists());
     verify(&target, None).unwrap();
 }

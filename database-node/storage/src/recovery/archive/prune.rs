@@ -17,7 +17,7 @@ const DELETERS: usize = 16;
 const MAX_ATTEMPTS: usize = 50;
 
 /// Returns the number of deleted objects and their size. The caller holds the prune lock, which excludes restores.
-pub(crate) fn prune(target: &BackupTarget) -> Result<(usize, u64), BackupError> {
+pub(crate) fn prune(target: &BackupTarget, first: Option<&str>) -> Result<(usize, u64), BackupError> {
     let clusters = store::clusters(target)?;
     if clusters.is_empty() {
         return Ok((0, 0));
@@ -42,7 +42,7 @@ pub(crate) fn prune(target: &BackupTarget) -> Result<(usize, u64), BackupError> 
         let store = Store { target, cluster };
         // Listed before the head is read, because a base starts only after its timeline is in a manifest.
         let bases = store::folders(target, &store.path("bases"))?;
-        if let Some(head) = shorten(store, &backups)? {
+        if let Some(head) = shorten(store, &backups, first)? {
             sweep.bases(store, &head, &bases)?;
             sweep.log(store, &head)?;
         }
@@ -51,12 +51,16 @@ pub(crate) fn prune(target: &BackupTarget) -> Result<(usize, u64), BackupError> 
 }
 
 /// Returns the new head, or `None` if the archive is to stay as it is.
-fn shorten(store: Store<'_>, backups: &[BackupEntry]) -> Result<Option<Manifest>, RecoveryError> {
+fn shorten(
+    store: Store<'_>,
+    backups: &[BackupEntry],
+    first: Option<&str>,
+) -> Result<Option<Manifest>, RecoveryError> {
     for _ in 0..MAX_ATTEMPTS {
         let Some(archive) = store.head()?.filter(|archive| archive.damage.is_none()) else {
             return Ok(None);
         };
-        let index = retain(archive.coverage(backups), &store, &archive.head)?;
+        let index = retain(archive.coverage(backups), &store, &archive.head, first)?;
         if index == archive.head.index {
             return Ok(Some(archive.head));
         }

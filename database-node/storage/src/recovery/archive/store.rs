@@ -156,7 +156,12 @@ impl Store<'_> {
     /// Some S3-compatible stores ignore the condition that [`Self::append`] relies on.
     pub(crate) fn check_conditional_writes(&self) -> Result<(), RecoveryError> {
         let create = || self.write(&self.path("probe"), b"probe".to_vec(), PutMode::Create);
-        let is_first = create()?;
+        let is_first = create().map_err(|error| match self.target.directory {
+            Some(_) => RecoveryError::Invalid(format!(
+                "{error}; an archive needs a writable directory with hard links, which SMB shares such as Azure Files lack"
+            )),
+            None => error,
+        })?;
         if is_first && create()? {
             return Err(RecoveryError::Invalid(format!(
                 "{} ignores conditional writes (If-None-Match), which an archive needs; upgrade the object store, or use another",

@@ -81,7 +81,7 @@ fn take_over(target: &BackupTarget, cluster: &str) -> Result<(), RecoveryError> 
     if let Some(other) = others.iter().find(|other| !is_predecessor(other)) {
         return Err(RecoveryError::Invalid(format!(
             "{} belongs to the cluster {other}, so the cluster {cluster} cannot write to it; give each cluster its own path. If \
-             this cluster has taken the place of that one, pass --replaces {} (on Kubernetes, set destination.replaces)",
+             this cluster has taken the place of that one, pass --replaces {}",
             target.location,
             other.origin.unwrap_or_default()
         )));

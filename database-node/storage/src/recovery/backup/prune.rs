@@ -24,12 +24,16 @@ pub struct PruneReport {
 }
 
 /// Deletes those of the backups `ids` that exist, and then the files that no remaining backup lists. It also deletes
-/// the part of each archive that precedes the oldest remaining backup of its cluster.
+/// the part of each archive that precedes the oldest remaining backup of its cluster, or else its backup `archive_from`.
 ///
 /// # Errors
 /// [`BackupError::Target`], or the error of a remaining manifest that cannot be read. No file is deleted in that case.
 /// Nothing at all is deleted if the newest remaining backup is unreadable or lacks a file.
-pub fn prune(target: &BackupTarget, ids: &[String]) -> Result<PruneReport, BackupError> {
+pub fn prune(
+    target: &BackupTarget,
+    ids: &[String],
+    archive_from: Option<&str>,
+) -> Result<PruneReport, BackupError> {
     let mut report = PruneReport::default();
     let (doomed, kept): (Vec<_>, Vec<_>) = target.backups()?.into_iter().partition(|id| ids.contains(id));
     // Older backups must not make way for one that cannot be restored.
@@ -65,7 +69,7 @@ pub fn prune(target: &BackupTarget, ids: &[String]) -> Result<PruneReport, Backu
     {
         remove_unfinished(&files).map_err(|error| StorageError::io("clean", &files, error))?;
     }
-    let (files, bytes) = crate::recovery::archive::prune(target)?;
+    let (files, bytes) = crate::recovery::archive::prune(target, archive_from)?;
     report.files += files;
     report.bytes += bytes;
     Ok(report)

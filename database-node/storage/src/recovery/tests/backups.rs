@@ -149,10 +149,10 @@ fn prune_keeps_the_blocks_of_a_running_restore() {
     cluster.put("shop", "item-7", "null");
     back_up(&cluster, &target);
     let lock = Lock::for_restore(&target).unwrap();
-    assert!(prune(&target, &[first.backup.id]).unwrap().is_deferred);
+    assert!(prune(&target, &[first.backup.id], None).unwrap().is_deferred);
     verify(&target, &old, None, &|_, _| {}).unwrap();
     drop(lock);
-    assert_eq!(prune(&target, &[]).unwrap().files, 2);
+    assert_eq!(prune(&target, &[], None).unwrap().files, 2);
 
     // A file in the folder's place makes it unwritable, even for root.
     std::fs::remove_dir(root.path().join("locks")).unwrap();

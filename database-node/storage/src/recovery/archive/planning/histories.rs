@@ -111,8 +111,8 @@ impl Inventory {
         if current.len() > 1 || (eligible.is_empty() && !histories.is_empty()) {
             let listed = Vec::from_iter(histories.iter().take(MAX_LISTED).map(ToString::to_string));
             return Err(format!(
-                "has the data of several clusters or data directories, so choose one with --cluster ID (on Kubernetes, \
-                 clusterId), or name a backup. The candidates are {}",
+                "has the data of several clusters or data directories, so choose one with --cluster ID, or name a backup. \
+                 The candidates are {}",
                 listed.join(", ")
             ));
         }
@@ -185,8 +185,8 @@ impl Inventory {
         let options =
             options.map(|state| state.map_or("not recoverable yet".to_owned(), |(_, option)| option));
         Err(RecoveryError::Invalid(format!(
-            "the database {name:?} was deleted and created again, so choose which one to restore (on Kubernetes, with time or \
-             id). From the newest to the oldest, their last states are: {}",
+            "the database {name:?} was deleted and created again, so choose which one to restore. \
+             From the newest to the oldest, their last states are: {}",
             Vec::from_iter(options).join("; ")
         )))
     }

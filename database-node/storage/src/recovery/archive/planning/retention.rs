@@ -1,4 +1,4 @@
-//! Decides what an archive keeps: every recoverable time from the oldest backup of its cluster onwards.
+//! Decides what an archive keeps: every recoverable time from one backup of its cluster onwards.
 
 use super::index::{Database, Index, Timeline};
 use super::ranges::Coverage;
@@ -6,14 +6,20 @@ use crate::recovery::RecoveryError;
 use crate::recovery::archive::Time;
 use crate::recovery::archive::manifest::{Log, Manifest, bisect};
 
-/// The index after a prune. It needs no write up to its `from`, and no manifest before its `first_manifest`.
+/// The index after a prune. It needs no write up to its `from`, and no manifest before its `first_manifest`. It starts at
+/// the backup `first` if that is of this cluster, and otherwise at the oldest.
 pub(crate) fn retain(
     coverage: Coverage<'_>,
     log: &impl Log,
     head: &Manifest,
+    first: Option<&str>,
 ) -> Result<Index, RecoveryError> {
     let mut index = coverage.index.clone();
-    let Some(horizon) = coverage.own_backups().map(|backup| backup.time).min() else {
+    let chosen = coverage
+        .own_backups()
+        .find(|backup| Some(backup.id.as_str()) == first);
+    let oldest = coverage.own_backups().min_by_key(|backup| backup.time);
+    let Some(horizon) = chosen.or(oldest).map(|backup| backup.time) else {
         return Ok(index);
     };
     for (kept, database) in index.databases.iter_mut().zip(&coverage.index.databases) {

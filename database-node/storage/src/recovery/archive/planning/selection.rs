@@ -176,8 +176,7 @@ impl Inventory {
             };
             return Err(RecoveryError::Invalid(format!(
                 "the whole cluster is recoverable only until {}, but single databases have later states, which \
-                 `pliant-node backups` lists. Restore them one by one, or accept the earlier state with {option} (on \
-                 Kubernetes, with time or id)",
+                 `pliant-node backups` lists. Restore them one by one, or accept the earlier state with {option}",
                 choice.time()
             )));
         }
@@ -330,7 +329,7 @@ impl Inventory {
             .filter_map(|(direction, other)| Some(format!("choose the {direction} --time {}, or ", other?)));
         Err(RecoveryError::Invalid(format!(
             "the archive has no state at {time} of these databases, which were created or deleted around then: {}; {}restore \
-             the others with --allow-missing-databases (on Kubernetes, set time or allowMissingDatabases). `pliant-node \
+             the others with --allow-missing-databases. `pliant-node \
              backups` lists the times at which --database can restore each",
             list(missing.iter().map(|database| database.name.as_str())),
             String::from_iter(times)

@@ -343,7 +343,7 @@ fn idle_database_does_not_hold_back_a_prune() {
     recovery::backup_cluster(fixture.cluster.client(), &fixture.target, None, &|_, _| {}).unwrap();
     let kept = fixture.state();
     fixture.catch_up(&mut archiver);
-    backup::prune(&fixture.target, &[]).unwrap();
+    backup::prune(&fixture.target, &[], None).unwrap();
     let index = Inventory::read(&fixture.target)
         .unwrap()
         .archives
@@ -415,7 +415,7 @@ fn prune_spares_running_restores_and_the_running_archiver() {
     fixture.target = Arc::new(BackupTarget::open(directory.path().to_str().unwrap(), []).unwrap());
     let (mut archiver, expired) = (fixture.started(), fixture.write());
     fixture.catch_up(&mut archiver);
-    assert_eq!(backup::prune(&fixture.target, &[]).unwrap().files, 0);
+    assert_eq!(backup::prune(&fixture.target, &[], None).unwrap().files, 0);
     recovery::backup_cluster(fixture.cluster.client(), &fixture.target, None, &|_, _| {}).unwrap();
     let (time, kept) = (expired.0, fixture.write());
     fixture.catch_up(&mut archiver);
@@ -425,10 +425,10 @@ fn prune_spares_running_restores_and_the_running_archiver() {
         .unwrap();
 
     let lock = Lock::for_restore(&fixture.target).unwrap();
-    assert!(backup::prune(&fixture.target, &[]).unwrap().is_deferred);
+    assert!(backup::prune(&fixture.target, &[], None).unwrap().is_deferred);
     fixture.assert_restores(&[expired]);
     drop(lock);
-    assert!(backup::prune(&fixture.target, &[]).unwrap().files > 0);
+    assert!(backup::prune(&fixture.target, &[], None).unwrap().files > 0);
     let remaining = Vec::from_iter(
         plan.objects()
             .filter(|object| directory.path().join(&object.path).exists()),
@@ -439,7 +439,7 @@ fn prune_spares_running_restores_and_the_running_archiver() {
     let later = fixture.write();
     fixture.catch_up(&mut archiver);
     fixture.assert_restores(&[kept, later]);
-    assert_eq!(backup::prune(&fixture.target, &[]).unwrap().files, 0);
+    assert_eq!(backup::prune(&fixture.target, &[], None).unwrap().files, 0);
 }
 
 #[test]

@@ -127,7 +127,7 @@ fn successor_takes_over_until_its_predecessor_writes_again() {
             .unwrap();
         let refused = location.latest(Selector::default());
         assert!(
-            [id(1), id(2)].iter().all(|id| refused.contains(id)) && refused.contains("clusterId"),
+            [id(1), id(2)].iter().all(|id| refused.contains(id)) && refused.contains("--cluster ID"),
             "{refused}"
         );
     }

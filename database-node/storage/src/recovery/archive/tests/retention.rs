@@ -17,7 +17,7 @@ const NAMES: [&str; 3] = ["shop", "logs", "mail"];
 const START: Time = Time(1_000_000);
 
 fn prune(model: &mut Model) {
-    let index = retain(model.coverage(), &*model, model.head()).unwrap();
+    let index = retain(model.coverage(), &*model, model.head(), None).unwrap();
     model.append(index, Vec::new());
 }
 
@@ -120,7 +120,9 @@ fn prune_keeps_every_time_since_the_oldest_backup_and_offers_only_complete_state
             let before = Vec::from_iter(queries.iter().map(|query| outcome(&model, query)));
             prune(&mut model);
             assert_eq!(
-                retain(model.coverage(), &model, model.head()).unwrap().databases,
+                retain(model.coverage(), &model, model.head(), None)
+                    .unwrap()
+                    .databases,
                 model.head().index.databases,
                 "seed {seed}"
             );
@@ -186,13 +188,29 @@ fn regular_backups_and_prunes_bound_the_archive() {
 }
 
 #[test]
+fn older_backup_keeps_no_archive_before_the_chosen_one() {
+    let mut model = Model::new("one", START);
+    for _ in 0..3 {
+        model.rounds(10);
+        model.back_up(1_000);
+    }
+    model.rounds(2);
+    for (first, expected) in [("unknown".to_owned(), 0), (model.backups[1].id.clone(), 1)] {
+        let index = retain(model.coverage(), &model, model.head(), Some(&first)).unwrap();
+        model.append(index, Vec::new());
+        let (from, until) = (model.backups[expected].time, model.now());
+        assert_eq!(model.coverage().spans(None), [Span { from, until }]);
+    }
+}
+
+#[test]
 fn backups_of_another_cluster_prune_nothing() {
     let mut model = Model::new("one", START);
     model.back_up(0);
     model.backups[0].origin = Some("two".to_owned());
     model.rounds(2);
     assert_eq!(
-        retain(model.coverage(), &model, model.head()).unwrap(),
+        retain(model.coverage(), &model, model.head(), None).unwrap(),
         model.head().index
     );
 }
