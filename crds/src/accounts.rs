@@ -1,11 +1,13 @@
 //! `PliantUser` and `PliantRole`: the accounts of a cluster.
 
+use std::collections::BTreeMap;
+
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::Duration;
+use crate::{Duration, Subject};
 
 /// The desired state of the user.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, CustomResource, KubeSchema)]
@@ -30,22 +32,33 @@ use crate::Duration;
 )]
 #[x_kube(
     validation = Rule::new("self.cluster == oldSelf.cluster").message("cluster is immutable: create another PliantUser"),
+    validation = Rule::new("has(self.clusterNamespace) == has(oldSelf.clusterNamespace) && (!has(self.clusterNamespace) || self.clusterNamespace == oldSelf.clusterNamespace)")
+        .message("clusterNamespace is immutable: create another PliantUser"),
     validation = Rule::new("has(self.name) == has(oldSelf.name) && (!has(self.name) || self.name == oldSelf.name)")
         .message("name is immutable: create another PliantUser"),
     validation = Rule::new("has(self.secretName) == has(oldSelf.secretName) && (!has(self.secretName) || self.secretName == oldSelf.secretName)")
         .message("secretName is immutable: create another PliantUser")
 )]
 pub struct PliantUserSpec {
-    /// The PliantCluster, in the same namespace. Immutable.
+    /// The PliantCluster. Immutable.
     #[schemars(length(min = 1, max = 40), regex(pattern = r"^[a-z]([-a-z0-9]*[a-z0-9])?$"))]
     pub cluster: String,
+
+    /// The namespace of the PliantCluster, whose spec.tenants must select this namespace. Defaults to this namespace. Immutable.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(
+        length(min = 1, max = 63),
+        regex(pattern = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$")
+    )]
+    pub cluster_namespace: Option<String>,
 
     /// The name of the user. Defaults to metadata.name. An existing user is adopted. Immutable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63), regex(pattern = r"^[A-Za-z0-9][A-Za-z0-9._-]*$"))]
     pub name: Option<String>,
 
-    /// The user's roles: administrator, writer, reader, or the names of other roles in the cluster.
+    /// The user's roles: administrator, writer, reader, or the names of other roles in the cluster. A tenant names the
+    /// roles of its namespace, and its writer and reader reach only its own databases.
     #[schemars(
         length(max = 100),
         inner(length(min = 1, max = 63), regex(pattern = r"^[A-Za-z0-9][A-Za-z0-9._-]*$")),
@@ -61,6 +74,10 @@ pub struct PliantUserSpec {
     )]
     pub secret_name: Option<String>,
 
+    /// Additions to the Secret.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secret_template: Option<SecretTemplate>,
+
     /// When the API key is replaced. By default, never.
     #[serde(default)]
     pub rotation: Rotation,
@@ -70,6 +87,17 @@ pub struct PliantUserSpec {
 }
 
 impl PliantUser {
+    /// The user that it manages.
+    pub fn subject(&self) -> Subject<'_> {
+        let spec = &self.spec;
+        Subject::new(
+            &self.metadata,
+            &spec.cluster,
+            spec.cluster_namespace.as_deref(),
+            spec.name.as_deref(),
+        )
+    }
+
     /// The name of the Secret with the credentials.
     pub fn secret_name(&self) -> String {
         let default = || {
@@ -82,11 +110,34 @@ impl PliantUser {
     }
 }
 
+/// Additions to the Secret of a user.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct SecretTemplate {
+    /// Its labels.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(extend("maxProperties" = 32))]
+    pub labels: BTreeMap<String, String>,
+
+    /// Its annotations. The prefix pliantdb.dev/ is reserved.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(extend("maxProperties" = 32))]
+    #[x_kube(validation = Rule::new("self.all(key, !key.startsWith('pliantdb.dev/'))")
+        .message("annotations that start with pliantdb.dev/ are reserved for the operator"))]
+    pub annotations: BTreeMap<String, String>,
+
+    /// Further keys. In their values, $(KEY) stands for a standard key of the Secret, as in
+    /// "$(url)/v1/$(database-prefix)orders".
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(extend("maxProperties" = 32, "additionalProperties" = {"type": "string", "maxLength": 4096}))]
+    pub data: BTreeMap<String, String>,
+}
+
 /// When an API key is replaced.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Rotation {
-    /// The age at which the key is replaced, such as 720h. It must be at least 2m longer than gracePeriod.
+    /// The age at which the key is replaced, such as 30d. It must be at least 2m longer than gracePeriod.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub interval: Option<Duration>,
 
@@ -170,25 +221,49 @@ pub struct PliantUserStatus {
 )]
 #[x_kube(
     validation = Rule::new("self.cluster == oldSelf.cluster").message("cluster is immutable: create another PliantRole"),
+    validation = Rule::new("has(self.clusterNamespace) == has(oldSelf.clusterNamespace) && (!has(self.clusterNamespace) || self.clusterNamespace == oldSelf.clusterNamespace)")
+        .message("clusterNamespace is immutable: create another PliantRole"),
     validation = Rule::new("has(self.name) == has(oldSelf.name) && (!has(self.name) || self.name == oldSelf.name)")
         .message("name is immutable: create another PliantRole")
 )]
 pub struct PliantRoleSpec {
-    /// The PliantCluster, in the same namespace. Immutable.
+    /// The PliantCluster. Immutable.
     #[schemars(length(min = 1, max = 40), regex(pattern = r"^[a-z]([-a-z0-9]*[a-z0-9])?$"))]
     pub cluster: String,
+
+    /// The namespace of the PliantCluster, whose spec.tenants must select this namespace. Defaults to this namespace. Immutable.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(
+        length(min = 1, max = 63),
+        regex(pattern = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$")
+    )]
+    pub cluster_namespace: Option<String>,
 
     /// The name of the role. Defaults to metadata.name. An existing role is adopted. Immutable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63), regex(pattern = r"^[A-Za-z0-9][A-Za-z0-9._-]*$"))]
     pub name: Option<String>,
 
-    /// Permissions in the form ACTIONS on RESOURCE, such as "read,write on collection shop/orders".
+    /// Permissions in the form ACTIONS on RESOURCE, such as "read,write on collection shop/orders". A tenant names the
+    /// databases of its namespace, without their prefix.
     #[schemars(length(max = 1000), inner(length(min = 1, max = 1024)))]
     pub permissions: Vec<String>,
 
     /// What deleting this resource does. Delete removes the role, once no user or API key has it. Retain keeps it.
     pub deletion_policy: AccountDeletionPolicy,
+}
+
+impl PliantRole {
+    /// The role that it manages.
+    pub fn subject(&self) -> Subject<'_> {
+        let spec = &self.spec;
+        Subject::new(
+            &self.metadata,
+            &spec.cluster,
+            spec.cluster_namespace.as_deref(),
+            spec.name.as_deref(),
+        )
+    }
 }
 
 /// The observed state of the role.
@@ -203,4 +278,8 @@ pub struct PliantRoleStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,
+
+    /// The name in the cluster, which schemas use. A tenant's starts with its namespace and two underscores.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub role_name: Option<String>,
 }

@@ -70,6 +70,12 @@ impl PliantBackup {
         format!("{}-backup", self.metadata.name.as_deref().unwrap_or_default())
     }
 
+    /// When the backup started, or else when the resource was created. A restored resource is younger than its backup.
+    pub fn started_at(&self) -> Option<&Time> {
+        let started = self.status.as_ref().and_then(|status| status.started_at.as_ref());
+        started.or(self.metadata.creation_timestamp.as_ref())
+    }
+
     /// The phase, which is `Pending` until the operator has reported one.
     pub fn phase(&self) -> BackupPhase {
         self.status

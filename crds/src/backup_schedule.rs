@@ -5,6 +5,7 @@ use kube::{CustomResource, KubeSchema};
 use serde::{Deserialize, Serialize};
 
 use crate::backup::default_timeout;
+use crate::duration::cel_seconds;
 use crate::{BackupLocation, Duration, PliantBackupStatus, Quantity};
 
 /// The label with which a schedule marks its backups. Retention applies only to those.
@@ -100,7 +101,7 @@ pub struct Continuous {
 
     /// How often new writes are uploaded, from 1s to 5m. A disaster loses about this much.
     #[serde(default = "default_interval")]
-    #[x_kube(validation = Rule::new("duration(self) >= duration('1s') && duration(self) <= duration('5m')")
+    #[x_kube(validation = Rule::new(format!("{0} >= 1 && {0} <= 300", cel_seconds("self")))
         .message("interval must be between 1s and 5m"))]
     pub interval: Duration,
 
@@ -122,20 +123,25 @@ fn default_deadline() -> Duration {
     Duration("1h".into())
 }
 
-/// A backup is deleted when it exceeds either limit. The newest completed backup is always kept, and so are the
+/// A backup is deleted when it exceeds count or maxAge, unless the recovery window needs it. The newest completed backup is always kept, and so are the
 /// backups of earlier clusters with the same name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
-#[x_kube(validation = Rule::new("has(self.count) || has(self.maxAge)").message("set count, maxAge or both"))]
+#[x_kube(validation = Rule::new("has(self.count) || has(self.maxAge) || has(self.recoveryWindow)").message("set recoveryWindow, count or maxAge"))]
 pub struct BackupRetention {
     /// The number of completed backups to keep.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1000))]
     pub count: Option<i32>,
 
-    /// How long to keep a backup, such as 720h.
+    /// How long to keep a backup, such as 30d.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_age: Option<Duration>,
+
+    /// How far back a restore must reach, such as 30d. The backups in that time and the last one before it are kept. Without
+    /// count and maxAge, older ones are deleted. The archive before that backup is deleted, even if older backups remain.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovery_window: Option<Duration>,
 }
 
 /// The observed state of the schedule.

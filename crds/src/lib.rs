@@ -16,11 +16,12 @@ mod quantity;
 mod raw_object;
 mod rebalance;
 mod restore;
+mod tenants;
 mod yaml;
 
 pub use accounts::{
     AccountDeletionPolicy, PliantRole, PliantRoleSpec, PliantRoleStatus, PliantUser, PliantUserSpec,
-    PliantUserStatus, Rotation,
+    PliantUserStatus, Rotation, SecretTemplate,
 };
 pub use backup::{
     BackupLocation, BackupPhase, BackupVolume, PliantBackup, PliantBackupSpec, PliantBackupStatus,
@@ -30,6 +31,7 @@ pub use backup_schedule::{
     PliantBackupScheduleStatus, RecoverableRange, SCHEDULE_LABEL,
 };
 pub use cluster::autoscaling::{Autoscaling, CapacitySummary, NextChange};
+pub use cluster::inherited_metadata::InheritedMetadata;
 pub use cluster::integrity::{RepairSummary, ScrubSummary};
 pub use cluster::maintenance::{
     Apply, ApplyPolicy, Decision, Exclusion, Maintenance, MaintenanceWindow, OperationKind,
@@ -64,4 +66,5 @@ pub use rebalance::{
 pub use restore::{
     BackupSource, Bootstrap, DatabaseBootstrap, DatabaseSource, IfMissing, RestorePhase, RestoreStatus,
 };
+pub use tenants::{Subject, TENANT_SEPARATOR, Tenants};
 pub use yaml::{MANIFEST_FOLDERS, Manifest, manifests};

@@ -6,6 +6,7 @@ use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::duration::cel_seconds;
 use crate::{Duration, Quantity};
 
 /// How data moves between the nodes.
@@ -32,7 +33,7 @@ pub struct Rebalance {
 
     /// How long a node may be unreachable before its replicas are rebuilt on other nodes. At least 10s.
     #[serde(default = "default_repair_delay")]
-    #[x_kube(validation = Rule::new("duration(self) >= duration('10s')").message("repairDelay must be at least 10s"))]
+    #[x_kube(validation = Rule::new(format!("{} >= 10", cel_seconds("self"))).message("repairDelay must be at least 10s"))]
     pub repair_delay: Duration,
 
     /// The size above which a shard is split in Quorum mode, before compression. At least 64Ki. Splits and merges are part

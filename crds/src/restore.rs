@@ -113,6 +113,8 @@ pub enum RestorePhase {
     Pending,
     /// A Job loads the data, and is repeated until it succeeds.
     Running,
+    /// A database's Job has failed before it loaded any data. It is repeated every five minutes, and after a change of the spec.
+    Failed,
     /// All data is restored.
     Completed,
     /// Nothing was restored, because the source was empty, or the database or the volumes existed.
@@ -123,7 +125,7 @@ pub enum RestorePhase {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RestoreStatus {
-    /// Pending, Running, Completed or Skipped. The conditions report errors.
+    /// Pending, Running, Failed, Completed or Skipped. The conditions report errors.
     pub phase: RestorePhase,
     /// How much data the running attempt has restored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -145,7 +147,10 @@ pub struct RestoreStatus {
 impl RestoreStatus {
     /// Whether data is still missing.
     pub fn is_unfinished(&self) -> bool {
-        matches!(self.phase, RestorePhase::Pending | RestorePhase::Running)
+        matches!(
+            self.phase,
+            RestorePhase::Pending | RestorePhase::Running | RestorePhase::Failed
+        )
     }
 }
 

@@ -48,6 +48,11 @@ fn manifest(definition: &CustomResourceDefinition) -> anyhow::Result<Manifest> {
     let names = &definition.spec.names;
     let mut value = serde_json::to_value(definition)?;
     join_lines(&mut value);
+    // Flux and Helm consider a resource without a status ready.
+    let status = value.pointer_mut("/spec/versions/0/schema/openAPIV3Schema/properties/status");
+    if let Some(status) = status.filter(|status| status["properties"].get("observedGeneration").is_some()) {
+        status["default"] = serde_json::json!({"observedGeneration": -1});
+    }
     Ok(Manifest {
         file_name: format!("{}.{}.yaml", names.plural, definition.spec.group),
         yaml: format!("{HEADER}{}", serde_saphyr::to_string(&value)?),

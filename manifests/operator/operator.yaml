@@ -16,6 +16,50 @@ metadata:
 automountServiceAccountToken: false
 
 ---
+# Source: pliant-operator/templates/aggregated-roles.yaml
+# Extends the built-in roles view, edit and admin. None of them may write a status, which the operator trusts.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: pliant-operator-pliant-system-view
+  labels:
+    app.kubernetes.io/name: pliant-operator
+    app.kubernetes.io/instance: pliant-operator
+    app.kubernetes.io/component: operator
+    app.kubernetes.io/version: "0.1.2"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: pliant-operator-0.1.2
+    rbac.authorization.k8s.io/aggregate-to-view: "true"
+    rbac.authorization.k8s.io/aggregate-to-edit: "true"
+    rbac.authorization.k8s.io/aggregate-to-admin: "true"
+rules:
+  - apiGroups: [pliantdb.dev]
+    resources: [pliantclusters, pliantdatabases, pliantusers, pliantroles, pliantbackups, pliantbackupschedules, pliantrebalances]
+    verbs: [get, list, watch]
+---
+# Source: pliant-operator/templates/aggregated-roles.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: pliant-operator-pliant-system-edit
+  labels:
+    app.kubernetes.io/name: pliant-operator
+    app.kubernetes.io/instance: pliant-operator
+    app.kubernetes.io/component: operator
+    app.kubernetes.io/version: "0.1.2"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: pliant-operator-0.1.2
+    rbac.authorization.k8s.io/aggregate-to-edit: "true"
+    rbac.authorization.k8s.io/aggregate-to-admin: "true"
+rules:
+  - apiGroups: [pliantdb.dev]
+    resources: [pliantclusters, pliantdatabases, pliantusers, pliantroles, pliantbackups, pliantbackupschedules]
+    verbs: [create, update, patch, delete, deletecollection]
+  - apiGroups: [pliantdb.dev]
+    resources: [pliantclusters/scale]
+    verbs: [get, update, patch]
+
+---
 # Source: pliant-operator/templates/rbac.yaml
 # The operator's permissions in the namespaces it manages. It cannot list Secrets, but RBAC cannot restrict access to
 # names such as NAME-admin, so anyone with the operator's token can read any Secret by name. Set watchNamespace to limit
@@ -51,7 +95,7 @@ rules:
     verbs: [get, list, watch, patch]
   - apiGroups: [pliantdb.dev]
     resources: [pliantbackups]
-    verbs: [get, list, watch, create, delete]
+    verbs: [get, list, watch, create, patch, delete]
   - apiGroups: [pliantdb.dev]
     resources: [pliantrebalances]
     verbs: [list, create, patch, delete]
@@ -120,6 +164,10 @@ rules:
   # To read a Kubernetes node's zone and region, and to confirm that it is down before a forced failover.
   - apiGroups: [""]
     resources: [nodes]
+    verbs: [get]
+  # To compare a tenant's labels with spec.tenants.
+  - apiGroups: [""]
+    resources: [namespaces]
     verbs: [get]
 ---
 # Source: pliant-operator/templates/rbac.yaml

@@ -4,7 +4,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::KubeSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{OperationKind, Quantity};
+use crate::duration::cel_seconds;
+use crate::{Duration, OperationKind, Quantity};
 
 /// The limits and targets for the number of nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
@@ -27,22 +28,11 @@ pub struct Autoscaling {
 
     /// For how long fewer nodes must have sufficed before any is removed, such as 12h or 7d. At most 30d.
     #[serde(default = "default_scale_in_after")]
-    #[schemars(length(max = 8))]
     #[x_kube(
-        validation = Rule::new("self.matches('^([1-9]|[12][0-9]|30)d$') || (self.matches('^[1-9][0-9]{0,4}[mh]$') && duration(self) <= duration('720h'))")
-            .message("scaleInAfter must be a number of minutes, hours or days up to 30d, such as 12h or 7d")
+        validation = Rule::new(format!("{0} >= 60 && {0} <= 2592000", cel_seconds("self")))
+            .message("scaleInAfter must be from 1m to 30d, such as 12h or 7d")
     )]
-    pub scale_in_after: String,
-}
-
-impl Autoscaling {
-    /// `scale_in_after` in seconds; `None` if it is invalid.
-    pub fn scale_in_seconds(&self) -> Option<u64> {
-        let mut units = [('d', 86_400), ('h', 3_600), ('m', 60)].into_iter();
-        units.find_map(|(unit, seconds)| {
-            Some(u64::from(self.scale_in_after.strip_suffix(unit)?.parse::<u32>().ok()?) * seconds)
-        })
-    }
+    pub scale_in_after: Duration,
 }
 
 impl Default for Autoscaling {
@@ -64,8 +54,8 @@ fn default_cpu_percent() -> i32 {
     60
 }
 
-fn default_scale_in_after() -> String {
-    "7d".into()
+fn default_scale_in_after() -> Duration {
+    Duration("7d".into())
 }
 
 /// The cluster's size, its use, and what changes next.

@@ -8,6 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Duration;
+use crate::duration::cel_seconds;
 
 /// When non-urgent operations may run. Repair and failover never wait for a window.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
@@ -45,9 +46,9 @@ pub struct Maintenance {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
-    validation = Rule::new("duration(self.duration) >= duration('1m') && duration(self.duration) <= duration('168h')")
+    validation = Rule::new(format!("{0} >= 60 && {0} <= 604800", cel_seconds("self.duration")))
         .message("duration must be from 1m to 168h"),
-    validation = Rule::new("!has(self.startCutoff) || duration(self.startCutoff) < duration(self.duration)")
+    validation = Rule::new(format!("!has(self.startCutoff) || {} < {}", cel_seconds("self.startCutoff"), cel_seconds("self.duration")))
         .message("startCutoff must be shorter than duration, or no operation could ever start")
 )]
 pub struct MaintenanceWindow {

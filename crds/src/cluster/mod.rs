@@ -1,6 +1,7 @@
 //! `PliantCluster`: a database cluster that the operator runs.
 
 pub(crate) mod autoscaling;
+pub(crate) mod inherited_metadata;
 pub(crate) mod integrity;
 pub(crate) mod maintenance;
 pub(crate) mod mode;
@@ -19,9 +20,9 @@ use kube::{CustomResource, KubeSchema};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Autoscaling, Bootstrap, ComputeResources, Encryption, Failover, Jwt, Maintenance, MetricsPort, Mode,
-    NodeGroup, PliantClusterStatus, PodTemplate, Promotion, Rebalance, Roles, Servers,
-    ServiceAccountTemplate, Services, Storage, Tls, Workers,
+    Autoscaling, Bootstrap, ComputeResources, Encryption, Failover, InheritedMetadata, Jwt, Maintenance,
+    MetricsPort, Mode, NodeGroup, PliantClusterStatus, PodTemplate, Promotion, Rebalance, Roles, Servers,
+    ServiceAccountTemplate, Services, Storage, Tenants, Tls, Workers,
 };
 
 /// The maximum length of a cluster name. Object names and pod labels add up to 23 characters, and Kubernetes allows 63.
@@ -198,6 +199,16 @@ pub struct PliantClusterSpec {
     /// Additions to the pods that run the nodes. A change restarts the nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pod_template: Option<PodTemplate>,
+
+    /// Labels and annotations for the cluster's pods, PVCs, Services, Secrets, Jobs and other objects. A change restarts the nodes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub inherited_metadata: Option<InheritedMetadata>,
+
+    /// The other namespaces that may have PliantDatabases, PliantUsers and PliantRoles in this cluster. The first entry that
+    /// selects a namespace applies. By default there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 64))]
+    pub tenants: Vec<Tenants>,
 
     /// Additions to the pods' ServiceAccount. A change does not restart the nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]

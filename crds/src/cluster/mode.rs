@@ -5,6 +5,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Duration;
+use crate::duration::cel_seconds;
 
 /// The replication mode. Defaults to Quorum with 3 or more nodes, else OneLeader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -27,7 +28,7 @@ pub struct Failover {
     /// How long the leader must be unreachable before an automatic failover, from 3s to 24h.
     #[serde(default = "default_delay")]
     #[x_kube(
-        validation = Rule::new("duration(self) >= duration('3s') && duration(self) <= duration('24h')").message("delay must be from 3s to 24h")
+        validation = Rule::new(format!("{0} >= 3 && {0} <= 86400", cel_seconds("self"))).message("delay must be from 3s to 24h")
     )]
     pub delay: Duration,
 }

@@ -4,6 +4,7 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::duration::cel_seconds;
 use crate::{ComputeResources, Duration};
 
 /// Which processes serve clients and run tasks.
@@ -61,7 +62,7 @@ pub struct Workers {
 
     /// How long the load must stay lower before workers are removed, up to 1h.
     #[serde(default = "default_scale_down_delay")]
-    #[x_kube(validation = Rule::new("duration(self) <= duration('1h')").message("scaleDownDelay must be at most 1h"))]
+    #[x_kube(validation = Rule::new(format!("{} <= 3600", cel_seconds("self"))).message("scaleDownDelay must be at most 1h"))]
     pub scale_down_delay: Duration,
 
     /// The CPU and memory of each worker. The defaults are those of a node. Set a CPU limit if workers share machines with nodes.

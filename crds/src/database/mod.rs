@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     DatabaseBootstrap, Function, FunctionStatus, RawObject, RestoreStatus, SchemaStatus, SchemaVersion,
+    Subject,
 };
 
 /// The desired state of the database.
@@ -39,6 +40,8 @@ use crate::{
 )]
 #[x_kube(
     validation = Rule::new("self.cluster == oldSelf.cluster").message("cluster is immutable: create another PliantDatabase"),
+    validation = Rule::new("has(self.clusterNamespace) == has(oldSelf.clusterNamespace) && (!has(self.clusterNamespace) || self.clusterNamespace == oldSelf.clusterNamespace)")
+        .message("clusterNamespace is immutable: create another PliantDatabase"),
     validation = Rule::new("has(self.name) == has(oldSelf.name) && (!has(self.name) || self.name == oldSelf.name)")
         .message("name is immutable: create another PliantDatabase"),
     validation = Rule::new("has(self.slots) == has(oldSelf.slots) && (!has(self.slots) || self.slots == oldSelf.slots)")
@@ -47,9 +50,17 @@ use crate::{
         .message("shards must not exceed maxShards")
 )]
 pub struct PliantDatabaseSpec {
-    /// The PliantCluster, in the same namespace. Immutable.
+    /// The PliantCluster. Immutable.
     #[schemars(length(min = 1, max = 40), regex(pattern = r"^[a-z]([-a-z0-9]*[a-z0-9])?$"))]
     pub cluster: String,
+
+    /// The namespace of the PliantCluster, whose spec.tenants must select this namespace. Defaults to this namespace. Immutable.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(
+        length(min = 1, max = 63),
+        regex(pattern = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$")
+    )]
+    pub cluster_namespace: Option<String>,
 
     /// The name of the database. Defaults to metadata.name. Immutable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -103,6 +114,7 @@ pub struct PliantDatabaseSpec {
     pub functions: Vec<Function>,
 
     /// Restores the database from a backup if it is missing, instead of creating it empty. It never overwrites a database.
+    /// Tenants cannot set it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bootstrap: Option<DatabaseBootstrap>,
 
@@ -112,10 +124,15 @@ pub struct PliantDatabaseSpec {
 }
 
 impl PliantDatabase {
-    /// The name of the database in its cluster.
-    pub fn database_name(&self) -> &str {
-        let name = self.spec.name.as_ref().or(self.metadata.name.as_ref());
-        name.map_or("", String::as_str)
+    /// The database that it manages.
+    pub fn subject(&self) -> Subject<'_> {
+        let spec = &self.spec;
+        Subject::new(
+            &self.metadata,
+            &spec.cluster,
+            spec.cluster_namespace.as_deref(),
+            spec.name.as_deref(),
+        )
     }
 }
 
@@ -163,6 +180,10 @@ pub struct PliantDatabaseStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,
+
+    /// The name in the cluster, which applications use. A tenant's starts with its namespace and two underscores.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub database_name: Option<String>,
 
     /// The status.cluster of the PliantCluster in which the database was last seen.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -119,7 +119,7 @@ fn crds_are_kept_on_uninstall() {
 #[test]
 fn watch_namespace_grants_only_namespaced_roles() {
     let everywhere = objects(&[]);
-    assert_eq!(of_kind(&everywhere, "ClusterRole").len(), 1);
+    assert_eq!(of_kind(&everywhere, "ClusterRole").len(), 3);
     let one = objects(&["watchNamespace=shop"]);
     assert!(of_kind(&one, "ClusterRole").is_empty() && of_kind(&one, "ClusterRoleBinding").is_empty());
     let roles = of_kind(&one, "Role");

@@ -33,7 +33,7 @@ rules:
     verbs: [get, list, watch, patch]
   - apiGroups: [pliantdb.dev]
     resources: [pliantbackups]
-    verbs: [get, list, watch, create, delete]
+    verbs: [get, list, watch, create, patch, delete]
   - apiGroups: [pliantdb.dev]
     resources: [pliantrebalances]
     verbs: [list, create, patch, delete]
@@ -103,6 +103,10 @@ rules:
   # To read a Kubernetes node's zone and region, and to confirm that it is down before a forced failover.
   - apiGroups: [""]
     resources: [nodes]
+    verbs: [get]
+  # To compare a tenant's labels with spec.tenants.
+  - apiGroups: [""]
+    resources: [namespaces]
     verbs: [get]
   {{- end }}
 ---

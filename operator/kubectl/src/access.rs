@@ -18,7 +18,8 @@ use crate::cli::GLOBAL_OPTIONS;
 use crate::failure::{Failure, Kind, error_chain};
 use crate::objects;
 
-const FIELD_MANAGER: &str = "kubectl-pliant";
+/// Flux removes the fields of managers whose names start with `kubectl`.
+const FIELD_MANAGER: &str = "pliant-plugin";
 
 const MAX_CONFLICT_ATTEMPTS: usize = 10;
 

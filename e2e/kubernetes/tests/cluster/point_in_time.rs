@@ -90,7 +90,18 @@ fn one_manifest_starts_empty_and_recovers_despite_killed_pods() {
         let message = restore(name, too_early, "RestoreFailed");
         assert!(message.contains("is not recoverable"), "{message}");
     }
+    assert_eq!(
+        namespace.get("pliantdatabase", "cancelled")["status"]["restore"]["phase"],
+        "Failed"
+    );
     assert!(!cluster.curl(&["-X", "PUT"], "cancelled").success);
+    restore("before", between, "Applied");
+    let retain = r#"{"spec": {"deletionPolicy": "Retain"}}"#;
+    namespace
+        .kubectl(&["patch", "pliantdatabase/before", "--type=merge", "-p", retain])
+        .ok();
+    namespace.kubectl(&["delete", "pliantdatabase/before"]).ok();
+    restore("before", too_early, "DatabaseExists");
     restore("before", between, "Applied");
     assert_eq!(cluster.curl(&[], "before/things/ada").json(), 1);
     namespace.kubectl(&["delete", "pliantdatabases", "--all"]).ok();

@@ -41,6 +41,11 @@ pub fn await_status(namespace: &Namespace, object: &str, type_: &str, reason: &s
         .to_owned()
 }
 
+pub fn token_in(namespace: &Namespace, secret: &str) -> String {
+    let template = "go-template={{.data.token | base64decode}}";
+    namespace.kubectl(&["get", "secret", secret, "-o", template]).ok()
+}
+
 #[test]
 fn users_page_works_as_written() {
     let output = run_guide(
@@ -69,18 +74,7 @@ fn keys_are_revoked_and_deletion_policies_are_followed() {
         namespace.apply(&resource("PliantRole", "clerk", &spec)).ok();
     };
     let ready = |object: &str, reason: &str| await_status(&namespace, object, "Ready", reason);
-    let token = |user: &str| {
-        let secret = format!("{user}-credentials");
-        namespace
-            .kubectl(&[
-                "get",
-                "secret",
-                &secret,
-                "-o",
-                "go-template={{.data.token | base64decode}}",
-            ])
-            .ok()
-    };
+    let token = |user: &str| token_in(&namespace, &format!("{user}-credentials"));
     let read = |token: &str| {
         run(&mut Database::curl_command(
             &cluster.address(),
@@ -126,7 +120,18 @@ fn keys_are_revoked_and_deletion_policies_are_followed() {
     let second = token("app");
     assert!(read(&first).failed_with(401) && read(&second).success);
 
-    namespace.kubectl(&["delete", "pliantuser", "app", "kept"]).ok();
+    // A renamed resource keeps the key, even if the old one is deleted first.
+    namespace
+        .kubectl(&["delete", "pliantuser/app", "--cascade=foreground", "--wait=false"])
+        .ok();
+    let same = json!({"name": "app", "secretName": "app-credentials", "rotation": {"revision": 1}});
+    user("renamed", "Delete", same);
+    ready("pliantuser/renamed", "Applied");
+    assert!(token("app") == second && read(&second).success);
+
+    namespace
+        .kubectl(&["delete", "pliantuser", "renamed", "kept"])
+        .ok();
     assert!(read(&second).failed_with(401));
     wait_for(
         "the Secret's deletion",
@@ -152,6 +157,5 @@ fn keys_are_revoked_and_deletion_policies_are_followed() {
     namespace
         .kubectl(&["wait", "pliantuser/late", "--for=delete", "--timeout=2m"])
         .ok();
-    assert!(namespace.get("secret", "late-credentials")["metadata"]["ownerReferences"].is_null());
     read(&token("late")).ok();
 }

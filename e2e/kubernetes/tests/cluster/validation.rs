@@ -11,7 +11,7 @@ use crate::rebalancing::apply;
 fn every_rule_rejects_with_its_message() {
     let _shared = TESTBED_LOCK.read();
     let namespace = Namespace::new("refusals");
-    let cases: [(&str, Value, &str); 39] = [
+    let cases: [(&str, Value, &str); 40] = [
         ("no nodes", json!({"nodes": 0}), "spec.nodes"),
         (
             "JWTs without keys",
@@ -51,6 +51,11 @@ fn every_rule_rejects_with_its_message() {
         (
             "a failover delay that is too short",
             json!({"nodes": 3, "failover": {"policy": "Automatic", "delay": "1s"}}),
+            "delay must be from 3s to 24h",
+        ),
+        (
+            "a failover delay of more than a day",
+            json!({"nodes": 3, "failover": {"policy": "Automatic", "delay": "1d1s"}}),
             "delay must be from 3s to 24h",
         ),
         (
@@ -256,12 +261,9 @@ fn limits_are_removed_only_together_with_the_size_that_they_reached() {
     });
     namespace.apply(&Database::manifest("db", &spec)).ok();
     let observed = || namespace.get("pliantcluster", "db")["status"]["observedGeneration"].clone();
-    wait_for(
-        "the first status",
-        Duration::from_mins(1),
-        observed,
-        Value::is_number,
-    );
+    wait_for("the first status", Duration::from_mins(1), observed, |observed| {
+        observed.as_i64() > Some(0)
+    });
     // No node runs, so the operator keeps this.
     let grown = json!({"status": {"capacity": {"nodes": 6, "volumeSize": "4Gi"}}}).to_string();
     namespace

@@ -13,7 +13,7 @@ use super::apply_cache::Key;
 use super::context::Context;
 use super::error::Error;
 use super::fingerprint::fingerprint;
-use super::names;
+use super::{inheritance, names};
 use crate::controllers::cluster::validate::ValidCluster;
 use crate::metrics::Verb;
 
@@ -35,6 +35,9 @@ where
         + DeserializeOwned
         + Serialize,
 {
+    let desired = &mut desired.clone();
+    inheritance::inherit(desired.meta_mut(), &cluster.inherited);
+    let desired = &*desired;
     let (kind, name) = (K::kind(&()).into_owned(), desired.name_any());
     let api = context.api::<K>(&cluster.namespace);
     let read = match found {

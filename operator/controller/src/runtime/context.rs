@@ -38,6 +38,8 @@ pub struct Context {
     /// Limits concurrent reconciliations in FIFO order. The controller's own limit is unordered, and could starve a
     /// cluster.
     pub reconcile_slots: Semaphore,
+    /// Held while a tenant's databases are counted and another is created.
+    pub database_creation: tokio::sync::Mutex<()>,
 }
 
 impl Context {
@@ -54,6 +56,7 @@ impl Context {
             zones: ZoneCache::default(),
             is_openshift: OnceCell::new(),
             reconcile_slots: Semaphore::new(MAX_CONCURRENT_RECONCILES),
+            database_creation: tokio::sync::Mutex::default(),
         })
     }
 

@@ -1,9 +1,9 @@
 //! Code that the controllers share.
 //!
 //! - `context`, `error`: the state and errors of all reconciliations
-//! - `resource_loop`, `resources`, `ownership`: reconciling the resources that refer to a cluster
+//! - `resource_loop`, `resources`, `ownership`, `tenants`: reconciling the resources that refer to a cluster
 //! - `connection`, `credentials`: connecting to a cluster's nodes
-//! - `apply`, `apply_cache`, `fingerprint`, `names`: writing and naming objects
+//! - `apply`, `apply_cache`, `fingerprint`, `inheritance`, `names`: writing and naming objects
 //! - `backoff`, `watch_backoff`, `intervals`: retries and polling
 //! - `events`, `resource_events`, `event_recorder`: Kubernetes Events
 
@@ -17,10 +17,12 @@ pub mod error;
 pub mod event_recorder;
 pub mod events;
 pub mod fingerprint;
+pub mod inheritance;
 pub mod intervals;
 pub mod names;
 pub mod ownership;
 pub mod resource_events;
 pub mod resource_loop;
 pub mod resources;
+pub mod tenants;
 pub mod watch_backoff;

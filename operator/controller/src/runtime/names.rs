@@ -35,6 +35,8 @@ pub const MEMBER_ANNOTATION: &str = "pliantdb.dev/member";
 /// reused.
 pub const REMOVED_ANNOTATION: &str = "pliantdb.dev/removed-node";
 
+/// The ConfigMap that records which databases of a namespace's clusters were restored.
+pub const RESTORED_DATABASES: &str = "pliantdb-restored-databases";
 /// The ConfigMap with the names of the API keys that the operator has revoked in a namespace.
 pub const REVOKED_KEYS: &str = "pliantdb-revoked-api-keys";
 /// Its entry, which separates the names with commas.

@@ -1,50 +1,55 @@
 //! Which of several resources manages a database, a user or a role. Pure.
 
 use kube::ResourceExt;
-use pliant_crds::{PliantDatabase, PliantRole, PliantUser};
+use pliant_crds::{PliantDatabase, PliantRole, PliantUser, Subject};
 
 use super::resources::Namespaced;
 
 /// A resource that manages something in a cluster.
 pub trait Manager: Namespaced {
-    /// The names of the cluster and of the managed object. Both are immutable.
-    fn subject(&self) -> (&str, &str);
+    fn subject(&self) -> Subject<'_>;
 }
 
 impl Manager for PliantDatabase {
-    fn subject(&self) -> (&str, &str) {
-        (&self.spec.cluster, self.database_name())
+    fn subject(&self) -> Subject<'_> {
+        Self::subject(self)
     }
 }
 
 impl Manager for PliantUser {
-    fn subject(&self) -> (&str, &str) {
-        let name = self.spec.name.as_ref().or(self.metadata.name.as_ref());
-        (&self.spec.cluster, name.map_or("", String::as_str))
+    fn subject(&self) -> Subject<'_> {
+        Self::subject(self)
     }
 }
 
 impl Manager for PliantRole {
-    fn subject(&self) -> (&str, &str) {
-        let name = self.spec.name.as_ref().or(self.metadata.name.as_ref());
-        (&self.spec.cluster, name.map_or("", String::as_str))
+    fn subject(&self) -> Subject<'_> {
+        Self::subject(self)
     }
 }
 
 /// Whether `other` is another resource with the same subject.
 pub fn is_duplicate<K: Manager>(resource: &K, other: &K) -> bool {
-    other.meta().namespace == resource.meta().namespace
-        && other.meta().name != resource.meta().name
-        && other.subject() == resource.subject()
+    let id = |of: &K| (of.namespace(), of.name_any());
+    id(other) != id(resource) && other.subject().is_same(&resource.subject())
 }
 
 /// The name of the resource that manages the subject instead of `resource`: the oldest one. The fields that decide this
 /// are immutable, so all resources agree.
 pub fn other_owner<'a, K: Manager>(resource: &K, all: impl IntoIterator<Item = &'a K>) -> Option<String> {
-    let age = |resource: &K| (resource.creation_timestamp(), resource.name_any());
+    let age = |resource: &K| {
+        (
+            resource.creation_timestamp(),
+            resource.name_any(),
+            resource.namespace(),
+        )
+    };
     let duplicates = all.into_iter().filter(|other| is_duplicate(resource, other));
     let oldest = duplicates.map(age).min().filter(|oldest| *oldest < age(resource));
-    oldest.map(|(_, name)| name)
+    oldest.map(|(_, name, namespace)| match namespace {
+        Some(other) if resource.namespace().as_ref() != Some(&other) => format!("{other}/{name}"),
+        _ => name,
+    })
 }
 
 #[cfg(test)]

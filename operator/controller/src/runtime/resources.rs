@@ -10,7 +10,7 @@ use kube::{Resource, ResourceExt};
 use pliant_crds::PliantCluster;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::context::Context;
 use super::error::{Error, is_not_found};
@@ -58,7 +58,16 @@ pub async fn read_cluster(
     resource: &impl Namespaced,
     name: &str,
 ) -> Result<Option<PliantCluster>, Error> {
-    let cluster = read::<PliantCluster>(context, resource, name).await?;
+    cluster_in(context, &resource.namespace().unwrap_or_default(), name).await
+}
+
+pub(super) async fn cluster_in(
+    context: &Context,
+    namespace: &str,
+    name: &str,
+) -> Result<Option<PliantCluster>, Error> {
+    let cluster = context.api::<PliantCluster>(namespace).get_opt(name).await;
+    let cluster = cluster.map_err(Error::api(format!("read the PliantCluster {name}")))?;
     Ok(cluster.filter(|cluster| cluster.metadata.deletion_timestamp.is_none()))
 }
 
@@ -127,6 +136,23 @@ pub fn created_at(resource: &impl Namespaced) -> Timestamp {
         .creation_timestamp()
         .map(|Time(time)| time)
         .unwrap_or_default()
+}
+
+/// Changes labels or annotations with a merge patch, unless the object has been replaced.
+pub async fn patch_metadata<K: Namespaced>(
+    context: &Context,
+    object: &K,
+    mut metadata: Value,
+) -> Result<(), Error> {
+    let (kind, name) = (K::kind(&()), object.name_any());
+    metadata["uid"] = json!(object.uid());
+    context.metrics.record_write(Verb::Patch, &kind);
+    let api = context.api::<K>(&object.namespace().unwrap_or_default());
+    let patch = Patch::Merge(json!({"metadata": metadata}));
+    let patched = api.patch(&name, &PatchParams::default(), &patch).await;
+    patched
+        .map(drop)
+        .map_err(Error::api(format!("annotate the {kind} {name}")))
 }
 
 pub fn has_finalizer(resource: &impl Namespaced, finalizer: &str) -> bool {

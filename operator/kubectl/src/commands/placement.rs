@@ -52,7 +52,7 @@ fn text(database: &PliantDatabase, status: &PliantDatabaseStatus) -> String {
             "database",
             Some(format!(
                 "{} in {}",
-                database.database_name(),
+                database.subject().name,
                 database.spec.cluster
             )),
         ),

@@ -60,14 +60,8 @@ pub(crate) async fn run(args: &WindowsArgs, access: &Access, out: Output) -> Res
         Timestamp::now(),
         args.count,
     );
-    let headings = [
-        "OPENS",
-        "LOCAL TIME",
-        "DURATION",
-        "WINDOWS",
-        "ALLOWS",
-        "SCHEDULED",
-    ];
+    let own_zone = format!("IN {}", times::local_zone().iana_name().unwrap_or("YOUR ZONE"));
+    let headings = ["OPENS", &own_zone, "DURATION", "WINDOWS", "ALLOWS", "SCHEDULED"];
     out.results(&table(headings, views.iter().map(WindowView::row)), &views)
 }
 

@@ -142,6 +142,7 @@ async fn handle(State(store): State<Arc<Store>>, method: Method, uri: Uri, body:
         return error_response(403, "Forbidden");
     }
     if method == Method::PATCH {
+        assert!(!query.contains("fieldManager=kubectl"), "Flux would undo this");
         return store.patch(&path, &serde_json::from_slice(&body).unwrap());
     }
     if query.contains("watch=true") {

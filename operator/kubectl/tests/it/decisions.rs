@@ -107,6 +107,6 @@ fn windows_are_listed_with_their_scheduled_operations() {
     assert_eq!(operations, [json!([]), json!(["mode-7"]), json!([])]);
     let output = api.run(&["windows", "shop", "--count", "1"]);
     let heading =
-        "OPENS                     LOCAL TIME                DURATION  WINDOWS  ALLOWS      SCHEDULED\n";
+        "OPENS                     IN UTC                    DURATION  WINDOWS  ALLOWS      SCHEDULED\n";
     assert!(output.stdout.starts_with(heading), "{}", output.stdout);
 }

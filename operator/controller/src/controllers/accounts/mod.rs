@@ -2,13 +2,16 @@
 //! `Ready` condition.
 //!
 //! - `role`, `user`: applying each kind
-//! - `secret`: a user's Secret, and when its API key is replaced
+//! - `secret`, `secret_template`: a user's Secret, and when its API key is replaced
+//! - `confinement`: the roles and permissions of tenants
 //! - `keys`, `revocations`: which API keys are revoked, and the list that keeps them revoked after a restore
 
+mod confinement;
 mod keys;
 mod revocations;
 mod role;
 mod secret;
+mod secret_template;
 mod user;
 
 use std::sync::Arc;
@@ -16,8 +19,8 @@ use std::time::Duration;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::ResourceExt;
-use kube::api::ListParams;
 use pliant_crds::{AccountDeletionPolicy, PliantCluster};
+use pliantdb_core::access::TENANT_APPLY_VERSION;
 use tokio_util::sync::CancellationToken;
 
 use crate::nodes::NodeError;
@@ -26,7 +29,7 @@ use crate::runtime::context::Context;
 use crate::runtime::error::Error;
 use crate::runtime::ownership::{self, Manager};
 use crate::runtime::resource_loop::{self, KindContext};
-use crate::runtime::{intervals, resources};
+use crate::runtime::{intervals, resources, tenants};
 
 /// Only the resource that manages an account has this finalizer, and only with the deletion policy `Delete`.
 const FINALIZER: &str = "pliantdb.dev/delete-account";
@@ -70,71 +73,71 @@ impl From<NodeError> for Blocked {
     }
 }
 
-/// Handles a deletion or a conflict, or else connects to the cluster. `collection` is `"users"` or `"roles"`.
+/// Connects to the cluster of a resource that is not being deleted, unless it may not manage its account.
 async fn prepare<K: Manager>(
     context: &KindContext<K>,
     resource: &K,
     policy: AccountDeletionPolicy,
-    collection: &str,
 ) -> Result<(PliantCluster, Connection), Blocked> {
-    let (shared, (cluster_name, name)) = (&*context.shared, resource.subject());
-    let cluster = resources::read_cluster(shared, resource, cluster_name).await?;
-    if resource.meta().deletion_timestamp.is_some() {
-        let deletes =
-            policy == AccountDeletionPolicy::Delete && resources::has_finalizer(resource, FINALIZER);
-        if let Some(cluster) = cluster.filter(|_| deletes) {
-            delete(shared, resource, &cluster, collection)
-                .await
-                .map_err(|blocked| match blocked {
-                    Blocked::NotReady((_, message)) => {
-                        let message = format!(
-                            "{message}. To delete only this resource, set spec.deletionPolicy to Retain"
-                        );
-                        Blocked::NotReady(("DeletionBlocked", message))
-                    }
-                    blocked => blocked,
-                })?;
-        }
-        resources::set_finalizer(shared, resource, FINALIZER, false).await?;
-        return Err(Blocked::Released);
+    let (shared, subject) = (&*context.shared, resource.subject());
+    let admission = tenants::admit(shared, &subject).await?;
+    if let (Some(_), Err(refusal)) = (subject.tenant, &admission) {
+        return Err(refusal.clone().into());
     }
     let owner = ownership::other_owner(resource, context.cached.state().iter().map(AsRef::as_ref));
     let deletes = owner.is_none() && policy == AccountDeletionPolicy::Delete;
     resources::set_finalizer(shared, resource, FINALIZER, deletes).await?;
     if let Some(owner) = owner {
-        let message = format!(
-            "the older {} {owner} manages {name}; delete one of the two resources",
-            K::kind(&())
-        );
+        let (kind, name) = (K::kind(&()), &subject.name);
+        let message = format!("the older {kind} {owner} manages {name}; delete one of the two resources");
         return Err(("Conflict", message).into());
     }
-    let cluster = cluster.ok_or_else(|| ("ClusterNotFound", resources::cluster_not_found(cluster_name)))?;
+    let cluster = admission?.cluster;
     let connection = connection::connect(shared, &cluster).await??;
+    if subject.tenant.is_some() && connection.status.apply_version < TENANT_APPLY_VERSION {
+        let message = format!(
+            "the nodes of the PliantCluster {} are too old to keep tenants apart; ask its owner to upgrade them",
+            cluster.name_any()
+        );
+        return Err(("UpgradeRequired", message).into());
+    }
     Ok((cluster, connection))
 }
 
-async fn delete<K: Manager>(
-    context: &Context,
-    resource: &K,
-    cluster: &PliantCluster,
-    collection: &str,
-) -> Result<(), Blocked> {
-    // Not from the cache: a resource that was created a moment ago also protects the account.
-    let all = context
-        .api::<K>(&resource.namespace().unwrap_or_default())
-        .list(&ListParams::default())
-        .await;
-    let all = all.map_err(Error::api(format!("list the {}s", K::kind(&()))))?;
-    if all
-        .iter()
-        .any(|other| other.meta().deletion_timestamp.is_none() && ownership::is_duplicate(resource, other))
-    {
-        return Ok(());
+/// Whether the deletion of a resource deletes its account.
+fn deletes(resource: &impl Manager, policy: AccountDeletionPolicy) -> bool {
+    policy == AccountDeletionPolicy::Delete && resources::has_finalizer(resource, FINALIZER)
+}
+
+/// Deletes the account, unless other resources take it over. Returns those. `collection` is `"users"` or `"roles"`.
+async fn delete<K: Manager>(context: &Context, resource: &K, collection: &str) -> Result<Vec<K>, Blocked> {
+    let subject = resource.subject();
+    let Some(cluster) = tenants::cluster(context, &subject).await? else {
+        return Ok(Vec::new());
+    };
+    let mut successors = tenants::duplicates(context, resource).await?;
+    successors.retain(|other| other.meta().deletion_timestamp.is_none());
+    if successors.is_empty() {
+        let deleted = async {
+            let Connection { client, node, .. } = connection::connect(context, &cluster).await??;
+            Ok(client.delete_account(&node, collection, &subject.name).await?)
+        };
+        deleted.await.map_err(|blocked| match blocked {
+            Blocked::NotReady((_, message)) => {
+                let message =
+                    format!("{message}. To delete only this resource, set spec.deletionPolicy to Retain");
+                Blocked::NotReady(("DeletionBlocked", message))
+            }
+            blocked => blocked,
+        })?;
     }
-    let Connection { client, node, .. } = connection::connect(context, cluster).await??;
-    Ok(client
-        .delete_account(&node, collection, resource.subject().1)
-        .await?)
+    Ok(successors)
+}
+
+/// Lets the deletion of a resource finish.
+async fn release(context: &Context, resource: &impl Manager) -> Result<(), Blocked> {
+    resources::set_finalizer(context, resource, FINALIZER, false).await?;
+    Err(Blocked::Released)
 }
 
 /// The `Ready` condition and the time until the next reconciliation, or `None` if the resource is gone.

@@ -1,4 +1,4 @@
-//! The list of the API keys that the operator has revoked in a namespace. A restore deletes them before any node starts.
+//! The list of the API keys that the operator has revoked in a namespace's clusters. A restore deletes them before any node starts.
 //!
 //! Its ConfigMap has no owner, because backups outlive clusters and users. Key names are random, so one list serves all
 //! clusters, including one that is restored under another name.
@@ -6,6 +6,8 @@
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::ResourceExt;
 use kube::api::{Patch, PatchParams, PostParams};
+use pliant_crds::PliantUser;
+use pliantdb_core::ApiKeyName;
 use serde_json::json;
 
 use crate::metrics::Verb;
@@ -13,7 +15,6 @@ use crate::runtime::context::Context;
 use crate::runtime::error::{api_message, is_conflict};
 use crate::runtime::names::{REVOKED_KEYS, REVOKED_KEYS_ENTRY};
 use crate::runtime::resource_events;
-use crate::runtime::resources::Namespaced;
 
 /// The list becomes an environment variable, which Linux limits to 128 KiB.
 const MAX_KEYS: usize = 1_500;
@@ -21,9 +22,15 @@ const MAX_KEYS: usize = 1_500;
 const MAX_CONFLICTS: usize = 16;
 
 /// Adds keys that are about to be revoked. A failure must not prevent that, so it only causes an event.
-pub(super) async fn record(context: &Context, user: &impl Namespaced, keys: &[String]) {
-    let (namespace, mut conflicts) = (user.namespace().unwrap_or_default(), 0);
-    while let Err(error) = append(context, &namespace, keys).await {
+pub(super) async fn record(context: &Context, user: &PliantUser, keys: &[String]) {
+    // A name can come from the Secret, which a tenant may edit.
+    let keys = Vec::from_iter(
+        keys.iter()
+            .filter(|key| key.parse::<ApiKeyName>().is_ok())
+            .cloned(),
+    );
+    let (namespace, mut conflicts) = (user.subject().cluster_namespace, 0);
+    while let Err(error) = append(context, namespace, &keys).await {
         conflicts += 1;
         if !is_conflict(&error) || conflicts == MAX_CONFLICTS {
             let note = format!(

@@ -1,25 +1,28 @@
 //! The Secret of a `PliantUser`. Its annotations describe the current API key. Pure.
 
+use std::collections::BTreeMap;
+
 use jiff::Timestamp;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kube::{Resource, ResourceExt};
-use pliant_crds::{AccountDeletionPolicy, PliantUser, Rotation};
+use kube::ResourceExt;
+use pliant_crds::{PliantUser, Rotation};
 use pliantdb_core::protocol;
 
+use super::secret_template;
 use crate::runtime::connection::NotReady;
-use crate::runtime::ownership::Manager;
+use crate::runtime::fingerprint::fingerprint;
 use crate::runtime::resources::has_elapsed;
 
-/// `CLUSTER/USER`. Unlike an owner reference, it also marks a retained Secret.
+/// `CLUSTER/USER`, after `NAMESPACE/` if the cluster is in another.
 const USER_ANNOTATION: &str = "pliantdb.dev/user";
 const KEY_ANNOTATION: &str = "pliantdb.dev/api-key";
 const ISSUED_ANNOTATION: &str = "pliantdb.dev/issued-at";
 const REVISION_ANNOTATION: &str = "pliantdb.dev/rotation-revision";
 const TOKEN: &str = "token";
-/// The keys that the Secret has only with TLS.
-const TLS_KEYS: [&str; 2] = ["ca.crt", "quic-url"];
+/// A fingerprint of the names of the operator's keys, labels and annotations. It reveals those that must be removed.
+const FIELDS_ANNOTATION: &str = "pliantdb.dev/fields";
 
 pub(super) struct IssuedKey {
     pub(super) name: String,
@@ -71,8 +74,14 @@ pub(super) fn check_rotation(rotation: &Rotation) -> Result<(), NotReady> {
 }
 
 fn subject(user: &PliantUser) -> String {
-    let (cluster, name) = user.subject();
-    format!("{cluster}/{name}")
+    let subject = user.subject();
+    let namespace = subject.tenant.map(|_| format!("{}/", subject.cluster_namespace));
+    format!(
+        "{}{}/{}",
+        namespace.unwrap_or_default(),
+        subject.cluster,
+        subject.name
+    )
 }
 
 pub(super) fn check_owner(user: &PliantUser, live: Option<&Secret>) -> Result<(), NotReady> {
@@ -92,63 +101,59 @@ pub(super) fn build(
     urls: Vec<(&str, String)>,
     authority: Option<Vec<u8>>,
 ) -> Secret {
-    let credentials = [
-        ("username", user.subject().1.to_owned()),
-        (TOKEN, key.token.expose().to_owned()),
-    ];
-    let data = urls
-        .into_iter()
-        .chain(credentials)
-        .map(|(name, value)| (name, value.into_bytes()));
+    let (account, template) = (
+        user.subject(),
+        user.spec.secret_template.clone().unwrap_or_default(),
+    );
+    let prefix = account.tenant.map(|_| ("database-prefix", account.prefix()));
+    let credentials = [("username", account.name), (TOKEN, key.token.expose().to_owned())];
+    let data = urls.into_iter().chain(credentials).chain(prefix);
+    let data = data.map(|(name, value)| (name, value.into_bytes()));
     let data = data.chain(authority.map(|authority| ("ca.crt", authority)));
-    let annotations = [
+    let mut data = BTreeMap::from_iter(data.map(|(name, value)| (name.to_owned(), value)));
+    secret_template::extend(&mut data, &template);
+    let own = [
         (USER_ANNOTATION, subject(user)),
         (KEY_ANNOTATION, key.name.clone()),
         (ISSUED_ANNOTATION, key.issued_at.to_string()),
         (REVISION_ANNOTATION, key.revision.to_string()),
     ];
-    let is_owned = user.spec.deletion_policy == AccountDeletionPolicy::Delete;
+    let mut annotations = template.annotations;
+    annotations.extend(own.map(|(name, value)| (name.to_owned(), value)));
     Secret {
         metadata: ObjectMeta {
             name: Some(user.secret_name()),
             namespace: user.namespace(),
-            annotations: Some(annotations.map(|(name, value)| (name.to_owned(), value)).into()),
-            owner_references: user
-                .controller_owner_ref(&())
-                .filter(|_| is_owned)
-                .map(|owner| vec![owner]),
+            labels: Some(template.labels).filter(|labels| !labels.is_empty()),
+            annotations: Some(annotations),
             ..ObjectMeta::default()
         },
         data: Some(
-            data.map(|(name, value)| (name.to_owned(), ByteString(value)))
+            data.into_iter()
+                .map(|(name, value)| (name, ByteString(value)))
                 .collect(),
         ),
         ..Secret::default()
     }
 }
 
-/// Whether applying `desired` would change nothing. Other tools may add keys and annotations.
+/// Finishes a Secret for [`matches`].
+pub(super) fn seal(secret: &mut Secret) {
+    let keys = Vec::from_iter(secret.data.iter().flat_map(BTreeMap::keys));
+    let metadata = [secret.labels(), secret.annotations()].map(|entries| Vec::from_iter(entries.keys()));
+    let fields = fingerprint(&(keys, metadata));
+    secret.annotations_mut().insert(FIELDS_ANNOTATION.into(), fields);
+}
+
+/// Whether applying `desired` would change nothing. Other tools may add keys, labels and annotations.
 pub(super) fn matches(live: &Secret, desired: &Secret) -> bool {
-    let value = |secret: &Secret, key: &str| secret.data.as_ref().and_then(|data| data.get(key)).cloned();
-    let owner = |secret: &Secret| {
-        secret
-            .owner_references()
-            .iter()
-            .find(|owner| owner.kind == "PliantUser")
-            .map(|owner| owner.uid.clone())
-    };
-    let mut keys = desired
-        .data
-        .iter()
-        .flatten()
-        .map(|(key, _)| key.as_str())
-        .chain(TLS_KEYS);
-    keys.all(|key| value(live, key) == value(desired, key))
-        && desired
-            .annotations()
-            .iter()
-            .all(|(name, value)| live.annotations().get(name) == Some(value))
-        && owner(live) == owner(desired)
+    fn contains<V: PartialEq>(all: Option<&BTreeMap<String, V>>, some: Option<&BTreeMap<String, V>>) -> bool {
+        let mut some = some.into_iter().flatten();
+        some.all(|(key, value)| all.and_then(|all| all.get(key)) == Some(value))
+    }
+    contains(live.data.as_ref(), desired.data.as_ref())
+        && contains(Some(live.labels()), Some(desired.labels()))
+        && contains(Some(live.annotations()), Some(desired.annotations()))
 }
 
 #[cfg(test)]
@@ -185,8 +190,12 @@ mod tests {
             check_owner(&user, Some(&retained)).is_ok()
                 && check_owner(&user, Some(&Secret::default())).is_err()
         );
-        assert!(matches(&retained, &build(&user, &key, Vec::new(), None)));
-        user.spec.deletion_policy = AccountDeletionPolicy::Delete;
-        assert!(!matches(&retained, &build(&user, &key, Vec::new(), None)));
+        let sealed = |authority| {
+            let mut secret = build(&user, &key, Vec::new(), authority);
+            seal(&mut secret);
+            secret
+        };
+        let (plain, with_tls) = (sealed(None), sealed(Some(b"ca".to_vec())));
+        assert!(matches(&plain, &plain) && !matches(&plain, &with_tls) && !matches(&with_tls, &plain));
     }
 }

@@ -5,29 +5,35 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt;
 use kube::api::{Patch, PatchParams};
 use kube::runtime::controller::Action;
-use pliant_crds::{AccountDeletionPolicy, PliantCluster, PliantUser, PliantUserStatus};
-use pliantdb_core::UserName;
-use serde_json::json;
+use pliant_crds::{PliantCluster, PliantUser, PliantUserStatus};
+use pliantdb_core::{RoleName, UserName};
 
 use super::secret::{self, IssuedKey};
-use super::{Blocked, conclude, keys, parse, prepare, revocations};
+use super::{
+    Blocked, conclude, confinement, delete, deletes, keys, parse, prepare, release, revocations, role,
+    secret_template,
+};
+use crate::controllers::backup::jobs;
 use crate::controllers::cluster::build;
 use crate::metrics::Verb;
 use crate::runtime::connection::Connection;
 use crate::runtime::context::Context;
 use crate::runtime::error::Error;
-use crate::runtime::ownership::Manager;
 use crate::runtime::resource_loop::KindContext;
-use crate::runtime::{names, resource_events, resources};
+use crate::runtime::{inheritance, names, resource_events, resources};
 
 /// Distinguishes the operator's API keys from others of the same user.
 const KEY_PREFIX: &str = "pliant-operator.";
+/// A tool that renames a resource may delete the old one before it creates the new one.
+const SUCCESSOR_WAIT: Duration = Duration::from_secs(5);
 
 pub(super) async fn reconcile(
     cached: Arc<PliantUser>,
@@ -56,19 +62,15 @@ async fn apply(
     user: &PliantUser,
     status: &mut PliantUserStatus,
 ) -> Result<(), Blocked> {
-    let is_deleted = user.metadata.deletion_timestamp.is_some();
-    if is_deleted && user.spec.deletion_policy == AccountDeletionPolicy::Retain {
-        release_secret(&context.shared, user).await?;
+    if user.metadata.deletion_timestamp.is_some() {
+        if deletes(user, user.spec.deletion_policy) {
+            delete_user(&context.shared, user, status).await?;
+        }
+        return release(&context.shared, user).await;
     }
-    let prepared = prepare(context, user, user.spec.deletion_policy, "users").await;
+    let (cluster, connection) = prepare(context, user, user.spec.deletion_policy).await?;
     let context = &*context.shared;
-    if matches!(prepared, Err(Blocked::Released))
-        && user.spec.deletion_policy == AccountDeletionPolicy::Delete
-    {
-        revocations::record(context, user, status.api_keys.as_deref().unwrap_or_default()).await;
-    }
-    let (cluster, connection) = prepared?;
-    let name: UserName = parse("name", user.subject().1)?;
+    let name: UserName = parse("name", &user.subject().name)?;
     let secret = resources::read::<Secret>(context, user, &user.secret_name()).await?;
     secret::check_owner(user, secret.as_ref())?;
 
@@ -83,9 +85,33 @@ async fn apply(
         .revoke_keys(secret.as_ref().and_then(IssuedKey::read), status)
         .await?;
     let roles = account.set_roles().await;
+    if roles.is_err() && user.subject().tenant.is_some() && status.secret_name.is_none() {
+        // An existing user of this name would keep its roles.
+        return roles;
+    }
     let written = account.write_secret(&cluster, secret, current, status).await;
     roles.and(written)?;
+    secret_template::check(user.spec.secret_template.as_ref())?;
     Ok(secret::check_rotation(&user.spec.rotation)?)
+}
+
+/// The Secret has no owner reference, because the garbage collector would not leave it to a renamed resource.
+async fn delete_user(context: &Context, user: &PliantUser, status: &PliantUserStatus) -> Result<(), Blocked> {
+    let deleted_at = user.metadata.deletion_timestamp.as_ref().map(|Time(at)| *at);
+    let waited = Timestamp::now().duration_since(deleted_at.unwrap_or_default());
+    tokio::time::sleep(SUCCESSOR_WAIT.saturating_sub(waited.try_into().unwrap_or_default())).await;
+    let secret_of = |user: &PliantUser| (user.namespace(), user.secret_name());
+    let successors = delete(context, user, "users").await?;
+    if successors.iter().any(|other| secret_of(other) == secret_of(user)) {
+        return Ok(());
+    }
+    revocations::record(context, user, status.api_keys.as_deref().unwrap_or_default()).await;
+    match resources::read::<Secret>(context, user, &user.secret_name()).await? {
+        Some(live) if secret::check_owner(user, Some(&live)).is_ok() => {
+            Ok(jobs::delete(context, &live).await?)
+        }
+        _ => Ok(()),
+    }
 }
 
 /// A user in a reachable cluster. It may not exist yet.
@@ -134,7 +160,20 @@ impl Account<'_> {
     async fn set_roles(&self) -> Result<(), Blocked> {
         let Connection { client, node, .. } = &self.connection;
         let roles = self.user.spec.roles.iter().map(|role| parse("roles", role));
-        let roles: BTreeSet<_> = roles.collect::<Result<_, _>>()?;
+        let mut roles: Vec<RoleName> = roles.collect::<Result<_, _>>()?;
+        let subject = self.user.subject();
+        if subject.tenant.is_some() {
+            let confined = confinement::roles(&subject.prefix(), &std::mem::take(&mut roles));
+            for (name, permissions) in
+                confined.map_err(|error| ("InvalidSpec", format!("spec.roles: {error}")))?
+            {
+                if let Some(permissions) = permissions {
+                    role::set(&self.connection, &name, &permissions).await?;
+                }
+                roles.push(name);
+            }
+        }
+        let roles = BTreeSet::from_iter(roles);
         let users = client.users(node).await?;
         if !users
             .iter()
@@ -169,7 +208,11 @@ impl Account<'_> {
             }
         };
         let urls = build::client_urls(cluster, &context.settings.cluster_domain);
-        let desired = secret::build(user, &key, urls, authority);
+        let mut desired = secret::build(user, &key, urls, authority);
+        if let (None, Some(inherited)) = (user.subject().tenant, &cluster.spec.inherited_metadata) {
+            inheritance::inherit(&mut desired.metadata, inherited);
+        }
+        secret::seal(&mut desired);
         if !live.is_some_and(|live| secret::matches(&live, &desired)) {
             let written = write(context, &desired).await;
             if written.is_err() && is_new {
@@ -193,29 +236,6 @@ impl Account<'_> {
         }
         Ok(())
     }
-}
-
-/// Keeps the Secret from being garbage-collected, if the policy changed to `Retain` during the deletion.
-async fn release_secret(context: &Context, user: &PliantUser) -> Result<(), Error> {
-    let name = user.secret_name();
-    let owner = json!({"$patch": "delete", "uid": user.uid()});
-    let patch = Patch::Strategic(json!({"metadata": {"ownerReferences": [owner]}}));
-    let is_owned = |secret: Secret| {
-        secret
-            .owner_references()
-            .iter()
-            .any(|owner| Some(&owner.uid) == user.metadata.uid.as_ref())
-    };
-    if resources::read::<Secret>(context, user, &name)
-        .await?
-        .is_some_and(is_owned)
-    {
-        context.metrics.record_write(Verb::Patch, "Secret");
-        let api = context.api::<Secret>(&user.namespace().unwrap_or_default());
-        let patched = api.patch(&name, &PatchParams::default(), &patch).await;
-        patched.map_err(Error::api(format!("release the Secret {name}")))?;
-    }
-    Ok(())
 }
 
 /// The CA of the certificate that the cluster presents to clients, if its Secret has one.

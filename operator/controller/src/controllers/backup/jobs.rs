@@ -8,10 +8,10 @@ use k8s_openapi::api::core::v1::{ContainerStateTerminated, Pod};
 use kube::ResourceExt;
 use kube::api::{DeleteParams, ListParams, LogParams, PostParams, PropagationPolicy};
 
+use super::messages;
 use crate::controllers::cluster::build;
 use crate::controllers::cluster::observe::pods;
 use crate::metrics::Verb;
-use crate::nodes::single_line;
 use crate::runtime::apply::with_preconditions;
 use crate::runtime::context::Context;
 use crate::runtime::error::{Error, is_not_found};
@@ -21,17 +21,6 @@ use crate::runtime::resources::{Namespaced, created_at};
 const START_TIMEOUT: SignedDuration = SignedDuration::from_mins(10);
 /// A log comes from the kubelet, which may be unreachable.
 const LOG_TIMEOUT: Duration = Duration::from_secs(3);
-/// The flags that the image of 0.1.2 refuses, with the fields that they come from.
-const NEWER_FLAGS: [(&str, &str); 2] = [
-    (
-        "--allow-missing-databases",
-        "spec.bootstrap.backup.allowMissingDatabases",
-    ),
-    (
-        "--allow-plaintext-keys",
-        "spec.bootstrap.backup.allowPlaintextKeys",
-    ),
-];
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum JobState {
@@ -177,21 +166,10 @@ fn termination(pod: &Pod) -> Option<&ContainerStateTerminated> {
 
 /// The error at the end of the log.
 fn error_message(ended: &ContainerStateTerminated) -> String {
-    let log = ended.message.as_deref().unwrap_or_default();
-    let refused = NEWER_FLAGS
-        .into_iter()
-        .find(|(flag, _)| log.contains(&format!("unexpected argument '{flag}")));
-    if let Some((_, field)) = refused {
-        return format!("the cluster's image is too old for {field}; upgrade the cluster");
-    }
-    match log.rsplit_once("pliant-node: ") {
-        Some((_, error)) => single_line(error),
-        None => format!(
-            "exit code {} ({})",
-            ended.exit_code,
-            ended.reason.as_deref().unwrap_or("no message")
-        ),
-    }
+    messages::in_log(ended.message.as_deref().unwrap_or_default()).unwrap_or_else(|| {
+        let reason = ended.reason.as_deref().unwrap_or("no message");
+        format!("exit code {} ({reason})", ended.exit_code)
+    })
 }
 
 #[cfg(test)]

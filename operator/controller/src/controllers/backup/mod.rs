@@ -1,11 +1,15 @@
 //! The controller of `PliantBackup`. The data moves in Jobs, and every Job can be repeated without harm.
 //!
 //! - `reconcile`: the phases of a backup
+//! - `record`: the copy of a finished backup's status
 //! - `template`: the pod template that Jobs derive from
 //! - `jobs`: creating Jobs and reading their results
+//! - `messages`: their errors, in terms of the resources' fields
 
 pub(super) mod jobs;
+pub(super) mod messages;
 mod reconcile;
+mod record;
 pub(super) mod template;
 
 use std::sync::Arc;

@@ -17,7 +17,7 @@ use pliantdb_core::admin::display;
 use serde::Deserialize;
 
 use super::jobs::{self, JobState};
-use super::template;
+use super::{record, template};
 use crate::controllers::cluster::build::{self, Task};
 use crate::runtime::context::Context;
 use crate::runtime::error::{Error, FailureKind};
@@ -41,15 +41,16 @@ pub(super) async fn reconcile(
     context: Arc<KindContext<PliantBackup>>,
 ) -> Result<Action, Error> {
     let shared = &context.shared;
-    if cached.phase().is_finished() {
-        return Ok(Action::await_change());
-    }
     let backup = resources::read::<PliantBackup>(shared, &*cached, &cached.name_any()).await?;
-    let Some(backup) =
-        backup.filter(|backup| !backup.phase().is_finished() && backup.metadata.deletion_timestamp.is_none())
-    else {
+    let Some(backup) = backup.filter(|backup| backup.metadata.deletion_timestamp.is_none()) else {
         return Ok(Action::await_change());
     };
+    let finished = backup.status.clone().filter(|status| status.phase.is_finished());
+    if let Some(status) = finished.or_else(|| record::read(&backup)) {
+        resources::write_status(shared, &backup, backup.status.as_ref(), &status).await?;
+        record::write(shared, &backup, &status).await?;
+        return Ok(Action::await_change());
+    }
     let now = resources::now();
     let job = resources::read::<Job>(shared, &backup, &backup.job_name()).await?;
     let is_late = has_elapsed(&backup.spec.timeout, created_at(&backup), now);
@@ -89,6 +90,7 @@ pub(super) async fn reconcile(
     if status.phase != backup.phase() {
         publish_phase(shared, &backup, &status).await;
     }
+    record::write(shared, &backup, &status).await?;
     Ok(match status.phase {
         BackupPhase::Pending => Action::requeue(intervals::RESOURCE_REQUEUE_PENDING),
         BackupPhase::Running => Action::requeue(intervals::REQUEUE_JOB),

@@ -61,6 +61,7 @@ pub async fn job_base(
         is_volume_shared: modes.iter().any(|mode| mode.ends_with("Many")),
         writer: writer(context, cluster).await?,
         restored_at: restore.and_then(|restore| Some(restore.finished_at.as_ref()?.0)),
+        inherited: cluster.spec.inherited_metadata.clone().unwrap_or_default(),
     })
 }
 

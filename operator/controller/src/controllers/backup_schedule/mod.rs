@@ -1,12 +1,14 @@
 //! The controller of `PliantBackupSchedule`.
 //!
-//! - `planner`: which backup is due, and which have expired
+//! - `planner`: which backup is due
+//! - `retention`: which have expired
 //! - `pruning`: deleting the expired backups
 //! - `archive`: the continuous archive
 
 mod archive;
 mod planner;
 mod pruning;
+mod retention;
 
 use std::sync::Arc;
 
@@ -99,6 +101,7 @@ async fn reconcile(
             Pruning::Idle => ("False", "UpToDate", "no deletion is in progress"),
             Pruning::Running => ("False", "Pruning", "deleting expired backups"),
             Pruning::Deferred(message) => ("False", "WaitingForRestore", message.as_str()),
+            Pruning::Blocked(message) => ("True", "RestoreFailing", message.as_str()),
             Pruning::Failed(error) => ("True", "PruneFailed", error.as_str()),
         };
         let condition = resources::condition(&schedule, &before.conditions, "RetentionFailed", update, now);

@@ -4,11 +4,11 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt;
 use pliant_crds::{
-    BackupLocation, BackupPhase, BackupVolume, PliantBackup, PliantBackupSchedule,
-    PliantBackupScheduleStatus, PliantCluster,
+    BackupPhase, PliantBackup, PliantBackupSchedule, PliantBackupScheduleStatus, PliantCluster,
 };
 use pliant_maintenance::{CronSchedule, WindowError};
 
+use super::retention::{Expired, expired};
 use crate::runtime::connection::{self, NotReady};
 use crate::runtime::resources::{self, created_at, has_elapsed};
 
@@ -19,8 +19,8 @@ const FAILED_HISTORY: usize = 3;
 pub(super) struct Plan<'a> {
     /// The scheduled time to create a backup for. `status` assumes that this succeeds.
     pub(super) due: Option<Timestamp>,
-    /// Completed backups to delete from the destination, oldest first. Empty while a backup is unfinished.
-    pub(super) expired: Vec<&'a PliantBackup>,
+    /// Empty while a backup is unfinished.
+    pub(super) expired: Expired<'a>,
     /// Failed backups, whose resources can simply be deleted.
     pub(super) discarded: Vec<&'a PliantBackup>,
     pub(super) is_missed: bool,
@@ -39,7 +39,7 @@ pub(super) fn plan<'a>(
         .iter()
         .filter(|backup| backup.spec.cluster == spec.cluster)
         .collect();
-    newest_first.sort_by_key(|backup| std::cmp::Reverse((created_at(*backup), backup.name_any())));
+    newest_first.sort_by_key(|backup| std::cmp::Reverse((backup.started_at().cloned(), backup.name_any())));
     let in_phase = |phase| {
         newest_first
             .iter()
@@ -175,43 +175,6 @@ fn parse(schedule: &PliantBackupSchedule) -> Result<CronSchedule, NotReady> {
         };
         ("InvalidSpec", format!("spec.{field}: {error}"))
     })
-}
-
-/// Identifies a location, whatever its credentials.
-pub(super) fn address(location: &BackupLocation) -> (Option<&str>, Option<&str>, Option<&BackupVolume>) {
-    (
-        location.url.as_deref(),
-        location.endpoint.as_deref(),
-        location.volume.as_ref(),
-    )
-}
-
-/// Backups in an earlier destination are left alone, because the schedule no longer has its credentials.
-fn expired<'a>(
-    schedule: &PliantBackupSchedule,
-    newest_first: &[&'a PliantBackup],
-    now: Timestamp,
-) -> Vec<&'a PliantBackup> {
-    let Some(retention) = &schedule.spec.retention else {
-        return Vec::new();
-    };
-    let own = newest_first
-        .iter()
-        .filter(|backup| address(&backup.spec.destination) == address(&schedule.spec.destination));
-    let is_expired = |newer: i32, backup: &PliantBackup| {
-        retention.count.is_some_and(|count| newer >= count)
-            || retention
-                .max_age
-                .as_ref()
-                .is_some_and(|age| has_elapsed(age, created_at(backup), now))
-    };
-    let expired = (0..)
-        .zip(own)
-        .skip(1)
-        .filter(|(newer, backup)| is_expired(*newer, backup));
-    let mut expired: Vec<_> = expired.map(|(_, backup)| *backup).collect();
-    expired.reverse();
-    expired
 }
 
 #[cfg(test)]
@@ -361,7 +324,7 @@ mod tests {
             );
             let names =
                 |backups: &[&PliantBackup]| Vec::from_iter(backups.iter().map(|backup| backup.name_any()));
-            assert_eq!(names(&plan.expired), expected);
+            assert_eq!(names(&plan.expired.backups), expected);
             assert_eq!(names(&plan.discarded), ["05"]);
         }
     }
@@ -389,7 +352,7 @@ mod tests {
                 at("09T12:00"),
             );
             assert_eq!(
-                Vec::from_iter(plan.expired.iter().map(|backup| backup.name_any())),
+                Vec::from_iter(plan.expired.backups.iter().map(|backup| backup.name_any())),
                 expired
             );
             let condition = plan.status.conditions.get(2);

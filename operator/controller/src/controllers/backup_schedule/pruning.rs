@@ -2,16 +2,18 @@
 
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::Job;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::api::ListParams;
 use kube::{Resource, ResourceExt};
-use pliant_crds::{PliantBackup, PliantBackupSchedule, PliantCluster, PliantDatabase};
+use pliant_crds::{PliantBackup, PliantBackupSchedule, PliantCluster, PliantDatabase, RestorePhase};
 
-use super::planner::address;
+use super::retention::{Expired, address};
 use crate::controllers::backup::jobs::{self, JobState};
 use crate::controllers::backup::template;
 use crate::controllers::cluster::build::{self, Task};
 use crate::runtime::context::Context;
 use crate::runtime::error::Error;
+use crate::runtime::resources::Namespaced;
 use crate::runtime::{connection, resource_events, resources};
 
 /// The annotation of a prune Job with the ids of the backups that it deletes.
@@ -25,6 +27,8 @@ pub(super) enum Pruning {
     Running,
     /// It waits for a restore, as the message says.
     Deferred(String),
+    /// It waits for a restore that is failing.
+    Blocked(String),
     Failed(String),
 }
 
@@ -34,21 +38,39 @@ pub(super) async fn prune(
     schedule: &PliantBackupSchedule,
     cluster: &PliantCluster,
     backups: &[PliantBackup],
-    expired: &[&PliantBackup],
+    expired: &Expired<'_>,
 ) -> Result<Pruning, Error> {
     let id = |backup: &PliantBackup| backup.status.as_ref()?.id.clone();
     let name = format!("{}-prune", schedule.name_any());
     let Some(job) = resources::read::<Job>(context, schedule, &name).await? else {
-        if expired.is_empty() {
+        if expired.backups.is_empty() {
             return Ok(Pruning::Idle);
         }
-        if let Some(name) = restoring_cluster(context, schedule).await? {
-            return Ok(Pruning::Deferred(connection::restoring(&name).1));
+        if let Some(cluster) = restoring_cluster(context, schedule).await? {
+            let conditions = cluster.status.as_ref().map(|status| &status.conditions[..]);
+            return Ok(waiting(&cluster, conditions));
         }
-        if let Some(name) = restoring_database(context, schedule).await? {
-            return Ok(Pruning::Deferred(format!(
-                "waiting for the restore of the PliantDatabase {name}; see its status.restore"
-            )));
+        let databases = restoring_databases(context, schedule).await?;
+        // An interrupted Job must find its backup again.
+        let has_failed = |database: &PliantDatabase| {
+            database
+                .restore()
+                .is_some_and(|it| it.phase == RestorePhase::Failed)
+        };
+        if let Some(database) = databases.iter().find(|database| !has_failed(database)) {
+            return Ok(waiting(
+                database,
+                database.status.as_ref().map(|status| &status.conditions[..]),
+            ));
+        }
+        let requested = databases
+            .iter()
+            .filter_map(|database| database.spec.bootstrap.as_ref()?.backup.id.as_ref());
+        let requested = Vec::from_iter(requested);
+        let ids = expired.backups.iter().filter_map(|backup| id(backup));
+        let ids = Vec::from_iter(ids.filter(|id| !requested.contains(&id)).take(PRUNE_BATCH));
+        if ids.is_empty() {
+            return Ok(Pruning::Idle);
         }
         let ready = connection::ready_pods(context, cluster).await?;
         // A cluster without a ready node may need its backups.
@@ -59,17 +81,15 @@ pub(super) async fn prune(
             return Ok(Pruning::Idle);
         };
         let base = template::job_base(context, cluster, template, &schedule.spec.destination).await?;
-        let ids: Vec<_> = expired
-            .iter()
-            .filter_map(|backup| id(backup))
-            .take(PRUNE_BATCH)
-            .collect();
         let mut job = build::job(
             &base,
             name,
             owner,
             &schedule.spec.destination,
-            &Task::Prune { ids: &ids },
+            &Task::Prune {
+                ids: &ids,
+                archive_from: expired.archive_from,
+            },
         );
         if let Some(job) = &mut job {
             job.annotations_mut().insert(IDS_ANNOTATION.into(), ids.join(","));
@@ -107,15 +127,30 @@ pub(super) async fn prune(
     }
 }
 
+fn waiting<K: Namespaced>(restoring: &K, conditions: Option<&[Condition]>) -> Pruning {
+    let subject = format!("the restore of the {} {}", K::kind(&()), restoring.name_any());
+    if conditions
+        .unwrap_or_default()
+        .iter()
+        .any(|condition| condition.reason == "RestoreFailed")
+    {
+        Pruning::Blocked(format!(
+            "no backup is deleted while {subject} is failing; fix or cancel it"
+        ))
+    } else {
+        Pruning::Deferred(format!("waiting for {subject}; see its status.restore"))
+    }
+}
+
 /// A cluster of the namespace that is restoring from the destination. It holds no lock between its Jobs.
 async fn restoring_cluster(
     context: &Context,
     schedule: &PliantBackupSchedule,
-) -> Result<Option<String>, Error> {
+) -> Result<Option<PliantCluster>, Error> {
     let api = context.api::<PliantCluster>(&schedule.namespace().unwrap_or_default());
     let clusters = api.list(&ListParams::default()).await;
     let clusters = clusters.map_err(Error::api("list the PliantClusters"))?.items;
-    let found = clusters.iter().find(|cluster| {
+    let found = clusters.into_iter().find(|cluster| {
         let source = cluster
             .spec
             .bootstrap
@@ -123,18 +158,18 @@ async fn restoring_cluster(
             .map(|bootstrap| address(&bootstrap.backup.source));
         cluster.is_restoring() && source == Some(address(&schedule.spec.destination))
     });
-    Ok(found.map(ResourceExt::name_any))
+    Ok(found)
 }
 
-/// An interrupted Job must find its backup again.
-async fn restoring_database(
+/// The databases of the namespace with an unfinished restore from the destination.
+async fn restoring_databases(
     context: &Context,
     schedule: &PliantBackupSchedule,
-) -> Result<Option<String>, Error> {
+) -> Result<Vec<PliantDatabase>, Error> {
     let api = context.api::<PliantDatabase>(&schedule.namespace().unwrap_or_default());
     let databases = api.list(&ListParams::default()).await;
     let databases = databases.map_err(Error::api("list the PliantDatabases"))?.items;
-    let found = databases.iter().find(|database| {
+    let found = databases.into_iter().filter(|database| {
         let source = database
             .spec
             .bootstrap
@@ -142,5 +177,64 @@ async fn restoring_database(
             .map(|bootstrap| address(&bootstrap.backup.source));
         database.is_restoring() && source == Some(address(&schedule.spec.destination))
     });
-    Ok(found.map(ResourceExt::name_any))
+    Ok(found.collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::samples;
+    use crate::samples::api::Api;
+
+    #[tokio::test]
+    async fn only_a_restore_that_is_loading_holds_up_retention() {
+        let destination = json!({"url": "s3://b"});
+        let metadata = json!({"name": "a", "namespace": "store"});
+        let spec = json!({"cluster": "shop", "schedule": "@daily", "destination": destination});
+        let schedule =
+            serde_json::from_value(json!({"metadata": metadata, "spec": spec})).expect("a schedule");
+        let backup =
+            json!({"metadata": metadata, "spec": spec, "status": {"phase": "Completed", "id": "b1"}});
+        let backup = serde_json::from_value(backup).expect("a backup");
+        let expired = Expired {
+            backups: vec![&backup],
+            archive_from: None,
+        };
+        for (phase, reason, id, expected) in [
+            ("Running", "Restoring", None, "waits"),
+            ("Running", "RestoreFailed", None, "alerts"),
+            ("Failed", "RestoreFailed", None, "prunes"),
+            ("Failed", "RestoreFailed", Some("b1"), "keeps"),
+        ] {
+            let ready = json!({"type": "Ready", "status": "False", "reason": reason, "message": "", "lastTransitionTime": resources::now()});
+            let database = json!({
+                "metadata": metadata,
+                "spec": {"cluster": "shop", "bootstrap": {"backup": {"source": destination, "id": id}}},
+                "status": {"restore": {"phase": phase}, "conditions": [ready]},
+            });
+            let (api, path) = (
+                Api::default(),
+                "/apis/pliantdb.dev/v1alpha1/namespaces/store/pliantdatabases/a",
+            );
+            api.objects().by_path.insert(path.into(), database);
+            let pruning = prune(
+                &samples::context(&api),
+                &schedule,
+                &samples::cluster(),
+                &[],
+                &expired,
+            )
+            .await;
+            let found = match pruning.expect("read") {
+                Pruning::Deferred(_) => "waits",
+                Pruning::Blocked(_) => "alerts",
+                // It looks for a pod to derive its Job from.
+                _ if api.objects().reads.iter().any(|path| path.contains("/pods")) => "prunes",
+                _ => "keeps",
+            };
+            assert_eq!(found, expected);
+        }
+    }
 }

@@ -11,6 +11,7 @@ use pliantdb_core::DatabaseName;
 
 use super::layout;
 use super::reconcile::{FINALIZER, Target, node_failure};
+use super::restored::Record;
 use crate::controllers::backup::jobs;
 use crate::controllers::restore::load::{Load, LoadState};
 use crate::controllers::restore::{Report, flags};
@@ -29,9 +30,19 @@ pub(super) async fn reconcile(
     status: &mut Option<RestoreStatus>,
 ) -> Option<NotReady> {
     if let Some(bootstrap) = &database.spec.bootstrap {
-        return restore(context, database, &bootstrap.backup, target, status)
-            .await
-            .err();
+        let source = &bootstrap.backup;
+        let record = match Record::read(context, &target.cluster, &target.name).await {
+            Ok(record) => record,
+            Err(error) => return Some(retrying(error)),
+        };
+        let restored = restore(context, database, source, target, record.is(Some(source)), status).await;
+        // The next reconciliation repeats this, so a failure need not keep the database from being ready.
+        if restored.is_ok()
+            && let Err(error) = record.set(context, Some(source)).await
+        {
+            tracing::warn!(%error, "Cannot record a restore");
+        }
+        return restored.err();
     }
     match cancel(context, database).await {
         Ok(None) => {
@@ -55,6 +66,7 @@ async fn restore(
     database: &PliantDatabase,
     source: &DatabaseSource,
     target: &Target,
+    is_recorded: bool,
     status: &mut Option<RestoreStatus>,
 ) -> Result<(), NotReady> {
     let name = target.name.as_str();
@@ -72,9 +84,21 @@ async fn restore(
         "Restoring",
         format!("restoring with the Job {}; see status.restore", load.job_name()),
     );
+    let mut databases = target.connection.status.databases.iter();
+    let is_loading = databases.any(|database| database.name == target.name);
+    // A repeated Job stays `Failed` until it loads data, so that retention need not find a gap between attempts.
+    let has_failed = matches!(state, LoadState::Failed(_))
+        || status
+            .as_ref()
+            .is_some_and(|status| status.phase == RestorePhase::Failed);
+    let phase = match state {
+        LoadState::Early(_) => RestorePhase::Running,
+        _ if has_failed && !is_loading => RestorePhase::Failed,
+        _ => RestorePhase::Running,
+    };
     let running = |progress| {
         Some(RestoreStatus {
-            phase: RestorePhase::Running,
+            phase,
             progress,
             ..RestoreStatus::default()
         })
@@ -82,7 +106,7 @@ async fn restore(
     let (progress, obstacle) = match state {
         LoadState::Running(progress) => (progress, restoring),
         LoadState::Missing if exists && !database.is_restoring() => {
-            return adopt(database, &target.cluster, status);
+            return adopt(database, &target.cluster, is_recorded, status);
         }
         // Only a restore can publish a reserved name, even if its pod was killed before it could report that.
         state if exists => {
@@ -156,11 +180,12 @@ async fn reserve(target: &Target) -> Result<(), NotReady> {
         .map_err(node_failure)
 }
 
-/// Accepts an existing database only if this resource or its cluster has restored it. `Ready` would otherwise suggest that
-/// it has the requested data.
+/// Accepts an existing database only if this resource, an equal one or its cluster has restored it. `Ready` would otherwise
+/// suggest that it has the requested data.
 fn adopt(
     database: &PliantDatabase,
     cluster: &PliantCluster,
+    is_recorded: bool,
     status: &mut Option<RestoreStatus>,
 ) -> Result<(), NotReady> {
     if status.is_some() {
@@ -170,11 +195,11 @@ fn adopt(
         .restore()
         .filter(|restore| restore.phase == RestorePhase::Completed);
     let restored_at = restored.and_then(|restore| restore.finished_at.as_ref());
-    if restored_at.is_none_or(|Time(at)| *at < resources::created_at(database)) {
+    if !is_recorded && restored_at.is_none_or(|Time(at)| *at < resources::created_at(database)) {
         let message = format!(
             "the database {} exists, and spec.bootstrap never overwrites one. Restore under another name, or remove \
              spec.bootstrap to manage the existing database",
-            database.database_name()
+            database.subject().name
         );
         return Err(("DatabaseExists", message));
     }
@@ -190,7 +215,7 @@ fn adopt(
 pub(super) async fn cancel(context: &Context, database: &PliantDatabase) -> Result<Option<String>, Error> {
     let (true, Ok(name)) = (
         database.is_restoring(),
-        database.database_name().parse::<DatabaseName>(),
+        database.subject().name.parse::<DatabaseName>(),
     ) else {
         return Ok(None);
     };
@@ -252,7 +277,7 @@ mod tests {
             let (mut cluster, mut status) = (samples::cluster(), None);
             let restore = json!({"phase": phase, "finishedAt": format!("2027-01-0{day}T00:00:00Z")});
             cluster.status = serde_json::from_value(json!({"restore": restore})).expect("a status");
-            assert_eq!(adopt(&database, &cluster, &mut status).is_ok(), is_adopted);
+            assert_eq!(adopt(&database, &cluster, false, &mut status).is_ok(), is_adopted);
             assert_eq!(status.is_some(), is_adopted);
         }
     }

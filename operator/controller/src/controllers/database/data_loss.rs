@@ -12,7 +12,7 @@ const ACCEPT_ANNOTATION: &str = "pliantdb.dev/accept-data-loss";
 
 /// What has happened to a database that has existed before, and is missing or has been replaced.
 pub(super) fn detect(database: &PliantDatabase, cluster: &PliantCluster, is_missing: bool) -> Option<String> {
-    let (before, name) = (database.status.as_ref()?, database.database_name());
+    let (before, name) = (database.status.as_ref()?, database.subject().name);
     // Version 0.1.1 records no cluster id.
     let was_ready = before
         .conditions

@@ -2,6 +2,7 @@
 //!
 //! - `reconcile`: creation, placement and deletion
 //! - `bootstrap`: restoring a missing database
+//! - `restored`: the record of finished restores
 //! - `layout`: whether the database can have the spec's shards and slots
 //! - `schema`: the declared schema and its migrations
 //! - `functions`: the WebAssembly functions
@@ -13,6 +14,7 @@ mod data_loss;
 mod functions;
 mod layout;
 mod reconcile;
+mod restored;
 mod schema;
 mod status;
 #[cfg(test)]

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use futures::future::OptionFuture;
 use jiff::Timestamp;
 use kube::ResourceExt;
-use kube::api::ListParams;
 use kube::runtime::controller::Action;
 use pliant_crds::{DeletionPolicy, Mode, PliantCluster, PliantDatabase, PliantDatabaseSpec};
 use pliantdb_core::DatabaseName;
@@ -12,14 +12,14 @@ use pliantdb_core::admin::placement::{Explanation, Placement};
 use pliantdb_core::admin::shards::ShardLimits;
 
 use super::status::{Outcome, status};
-use super::{DatabaseContext, bootstrap, data_loss, functions, layout, schema};
+use super::{DatabaseContext, bootstrap, data_loss, functions, layout, restored, schema};
 use crate::controllers::cluster::status::health;
 use crate::nodes::{Layout, NodeError};
 use crate::runtime::connection::{self, Connection, NotReady};
 use crate::runtime::context::Context;
 use crate::runtime::error::Error;
-use crate::runtime::resources::{self, has_finalizer, read_cluster, set_finalizer};
-use crate::runtime::{intervals, ownership, resource_events};
+use crate::runtime::resources::{self, has_finalizer, set_finalizer};
+use crate::runtime::{intervals, ownership, resource_events, tenants};
 
 const KIND: &str = "PliantDatabase";
 /// Only the resource that manages a database has this finalizer, and only with the deletion policy `Delete` or during
@@ -32,6 +32,8 @@ pub(super) struct Target {
     pub(super) connection: Connection,
     pub(super) name: DatabaseName,
     pub(super) rule: Placement,
+    /// The limit of a tenant's namespace.
+    pub(super) max_databases: Option<i32>,
 }
 
 /// How a database compares with its spec.
@@ -131,8 +133,10 @@ async fn prepare(
     if !deletes && !database.is_restoring() {
         set_finalizer(context, database, FINALIZER, false).await?;
     }
-    if let Some(owner) = other_owner {
-        let name = database.database_name();
+    let subject = database.subject();
+    let admission = tenants::admit(context, &subject).await?;
+    if let (Some(owner), true) = (other_owner, admission.is_ok() || subject.tenant.is_none()) {
+        let name = &subject.name;
         let message =
             format!("the older {KIND} {owner} manages the database {name}; delete one of the two resources");
         return Ok(Err(Outcome::NotReady("Conflict", message)));
@@ -141,9 +145,12 @@ async fn prepare(
         Ok(desired) => desired,
         Err(message) => return Ok(Err(Outcome::NotReady("InvalidSpec", message))),
     };
-    let Some(cluster) = read_cluster(context, database, &database.spec.cluster).await? else {
-        let message = resources::cluster_not_found(&database.spec.cluster);
-        return Ok(Err(Outcome::NotReady("ClusterNotFound", message)));
+    let tenants::Admission {
+        cluster,
+        max_databases,
+    } = match admission {
+        Ok(admission) => admission,
+        Err(refusal) => return Ok(Err(refusal.into())),
     };
     Ok(match connect(context, &cluster).await? {
         Ok(connection) => Ok(Target {
@@ -151,6 +158,7 @@ async fn prepare(
             connection,
             name,
             rule,
+            max_databases,
         }),
         Err((reason, message)) => Err(Outcome::NotReady(reason, message)),
     })
@@ -167,6 +175,7 @@ pub(super) async fn apply(
         connection,
         name,
         rule,
+        max_databases,
     } = target;
     let (client, node) = (&connection.client, &connection.node);
     let (spec, mode) = (&database.spec, cluster.spec.desired_mode());
@@ -187,6 +196,16 @@ pub(super) async fn apply(
     if let Some(held) = loss.and_then(|loss| data_loss::hold(database, &loss, now)) {
         return Ok(held.into());
     }
+    let limit = max_databases.filter(|_| is_missing);
+    let creation = OptionFuture::from(limit.map(|_| context.database_creation.lock())).await;
+    if let Some(limit) = limit
+        && let Some(refusal) = check_count(context, database, cluster, limit).await?
+    {
+        return Ok(refusal.into());
+    }
+    if is_missing {
+        restored::forget(context, cluster, name).await?;
+    }
     // Only an accepted resource may delete its database. The finalizer precedes the creation, so that deleting the
     // resource cannot leave the database behind.
     if spec.deletion_policy == DeletionPolicy::Delete {
@@ -201,6 +220,7 @@ pub(super) async fn apply(
                     .await?
             }
         };
+        drop(creation);
         if is_missing {
             let note = format!("created the empty database {name}");
             resource_events::normal(context, database, "DatabaseCreated", &note).await;
@@ -227,6 +247,30 @@ pub(super) async fn apply(
     Ok(outage.map_or(outcome, |(reason, message)| Outcome::NotReady(reason, message)))
 }
 
+/// Retained databases count too, so this asks the nodes.
+async fn check_count(
+    context: &Context,
+    database: &PliantDatabase,
+    cluster: &PliantCluster,
+    limit: i32,
+) -> Result<Option<NotReady>, Error> {
+    let status = match connection::connect(context, cluster).await? {
+        Ok(connection) => connection.status,
+        Err(obstacle) => return Ok(Some(obstacle)),
+    };
+    let prefix = database.subject().prefix();
+    let names = status.databases.iter().map(|other| other.name.as_str());
+    let own = Vec::from_iter(names.filter_map(|name| name.strip_prefix(&prefix)));
+    Ok((own.len() >= usize::try_from(limit).unwrap_or(0)).then(|| {
+        let message = format!(
+            "maxDatabases of this namespace is {limit}, and it has these databases: [{}]. Delete one through a {KIND} with \
+             deletionPolicy Delete, or ask the cluster's owner to raise the limit",
+            own.join(", ")
+        );
+        ("TooManyDatabases", message)
+    }))
+}
+
 fn failed(error: NodeError) -> Outcome {
     node_failure(error).into()
 }
@@ -243,10 +287,14 @@ pub(super) fn node_failure(error: NodeError) -> NotReady {
 
 /// The name and the placement rule.
 pub fn desired(database: &PliantDatabase) -> Result<(DatabaseName, Placement), String> {
-    let name = database
-        .database_name()
+    let subject = database.subject();
+    let name = subject
+        .name
         .parse()
         .map_err(|error| format!("spec.name: {error}"))?;
+    if subject.tenant.is_some() && database.spec.bootstrap.is_some() {
+        return Err("spec.bootstrap: a tenant cannot choose a backup source; remove it, and ask the cluster's owner to restore".into());
+    }
     let replication_factor = match database.spec.replication_factor {
         None => None,
         Some(factor @ (3 | 5 | 7)) => u8::try_from(factor).ok(),
@@ -297,21 +345,19 @@ async fn check(
 async fn delete(context: &Context, database: &PliantDatabase) -> Result<Option<String>, Error> {
     let deletes =
         has_finalizer(database, FINALIZER) && database.spec.deletion_policy == DeletionPolicy::Delete;
-    let (true, Ok(name)) = (deletes, database.database_name().parse::<DatabaseName>()) else {
+    let subject = database.subject();
+    let (true, Ok(name)) = (deletes, subject.name.parse::<DatabaseName>()) else {
         return Ok(None);
     };
-    let Some(cluster) = read_cluster(context, database, &database.spec.cluster).await? else {
+    let Some(cluster) = tenants::cluster(context, &subject).await? else {
         return Ok(None);
     };
-    // Not from the cache: a resource that was created a moment ago also protects the data.
-    let api = context.api::<PliantDatabase>(&database.namespace().unwrap_or_default());
-    let all = api.list(&ListParams::default()).await;
-    let all = all.map_err(Error::api("list the PliantDatabases"))?;
-    if all.iter().any(|other| ownership::is_duplicate(database, other)) {
+    if !tenants::duplicates(context, database).await?.is_empty() {
         return Ok(None);
     }
     Ok(match connect(context, &cluster).await? {
         Ok(Connection { client, node, .. }) => {
+            restored::forget(context, &cluster, &name).await?;
             let deleted = client.delete_database(&node, &name).await;
             if deleted.is_ok() {
                 let note = format!("deleted the database {name}");

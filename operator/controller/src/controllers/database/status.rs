@@ -136,6 +136,7 @@ pub(super) fn status(
     PliantDatabaseStatus {
         observed_generation: database.metadata.generation,
         conditions,
+        database_name: Some(database.subject().name),
         restore: database.restore().cloned(),
         max_shards: match outcome {
             Outcome::Applied(_) => database.spec.max_shards,

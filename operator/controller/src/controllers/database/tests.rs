@@ -41,6 +41,7 @@ async fn target(code: u16, responses: &[Value]) -> Target {
         },
         name: "orders".parse().expect("a name"),
         rule: Placement::default(),
+        max_databases: None,
     }
 }
 

@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::Archive;
 use crate::controllers::backup::template;
-use crate::controllers::backup_schedule::planner::address;
+use crate::controllers::backup_schedule::retention::address;
 use crate::controllers::cluster::build::{self, ADMIN_PORT, Task};
 use crate::controllers::cluster::observe::pods;
 use crate::metrics::Verb;

@@ -5,7 +5,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use pliant_crds::{ArchiveGap, PliantBackupSchedule, PliantBackupScheduleStatus, RecoverableRange};
 
 use super::Archive;
-use crate::nodes::{ArchiverReport, single_line};
+use crate::controllers::backup::messages::with_fields;
+use crate::nodes::ArchiverReport;
 use crate::runtime::resources;
 
 const CONDITION: &str = "Archiving";
@@ -48,7 +49,7 @@ pub(in crate::controllers::backup_schedule) fn add(
             ..
         }) => {
             (status.recoverable, status.last_gap) = (before.recoverable, before.last_gap);
-            ("ArchiveFailed", single_line(&error))
+            ("ArchiveFailed", with_fields(&error))
         }
         Archive::Reported(report) => {
             status.recoverable = report.recoverable.as_ref().and_then(whole_seconds);
@@ -89,7 +90,7 @@ fn assess(
         .and_then(|settings| settings.interval.seconds().ok());
     let limit = LAG_SECONDS + 2 * interval.unwrap_or_default();
     match &report.error {
-        Some(error) => ("ArchiveFailed", single_line(error)),
+        Some(error) => ("ArchiveFailed", with_fields(error)),
         None if !has_range => (
             "TakingBase",
             "no time is recoverable until every database has a base backup".into(),

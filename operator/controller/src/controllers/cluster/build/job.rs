@@ -15,12 +15,13 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use pliant_crds::{BackupLocation, RESERVED_LABEL_PREFIXES};
+use pliant_crds::{BackupLocation, InheritedMetadata, RESERVED_LABEL_PREFIXES};
 
 use super::pod::{self, ADMIN_VOLUME, CONFIG_VOLUME, MASTER_KEY_VOLUME, NODES_VOLUME, TLS_VOLUME};
 use super::task::{BACKUP_FOLDER, Task, arguments, environment};
 use super::{names, selector};
 use crate::runtime::fingerprint::fingerprint;
+use crate::runtime::inheritance::inherit;
 
 const BACKUP_VOLUME: &str = "pliantdb-backups";
 /// The label of the pods that mount a PVC with backups. Its value is a fingerprint of the name, which may be too long.
@@ -68,6 +69,8 @@ pub struct JobBase {
     pub writer: Option<String>,
     /// When the cluster's restore completed, if it was restored.
     pub restored_at: Option<Timestamp>,
+    /// The template already has it for the pods.
+    pub inherited: InheritedMetadata,
 }
 
 /// `None` only if the template has no container.
@@ -151,13 +154,15 @@ fn metadata(
     labels: BTreeMap<String, String>,
     owner: OwnerReference,
 ) -> ObjectMeta {
-    ObjectMeta {
+    let mut metadata = ObjectMeta {
         name: Some(name),
         namespace: Some(base.namespace.clone()),
         labels: Some(labels),
         owner_references: Some(vec![owner]),
         ..ObjectMeta::default()
-    }
+    };
+    inherit(&mut metadata, &base.inherited);
+    metadata
 }
 
 fn pod_template(
@@ -304,8 +309,13 @@ mod tests {
     use crate::samples;
 
     fn pod(additions: Value, location: Value, secret_keys: &[&str]) -> Value {
-        pod_of(&Task::Prune { ids: &[] }, additions, location, secret_keys)
+        pod_of(&PRUNE, additions, location, secret_keys)
     }
+
+    const PRUNE: Task<'_> = Task::Prune {
+        ids: &[],
+        archive_from: None,
+    };
 
     fn pod_of(task: &Task<'_>, additions: Value, location: Value, secret_keys: &[&str]) -> Value {
         let mut cluster = samples::valid_cluster();
@@ -316,6 +326,7 @@ mod tests {
             writer: Some("store/shop@lease".into()),
             restored_at: Some(Timestamp::UNIX_EPOCH),
             template: pod::template(&cluster, &cluster.groups[0], "config"),
+            inherited: cluster.inherited,
             cluster: cluster.name,
             namespace: cluster.namespace,
             domain: cluster.domain,
@@ -346,7 +357,7 @@ mod tests {
             (&restore, json!({}), "100m"),
             (&restore, json!({"cpu": "2"}), "100m"),
             (&restore, json!({"cpu": "50m"}), "50m"),
-            (&Task::Prune { ids: &[] }, json!({}), "10m"),
+            (&PRUNE, json!({}), "10m"),
         ] {
             let node = json!({"name": "node", "resources": {"limits": limits}});
             let node = serde_json::from_value(node).expect("a container");
@@ -424,7 +435,7 @@ mod tests {
                 },
                 [true, false],
             ),
-            (Task::Prune { ids: &[] }, [false, false]),
+            (PRUNE, [false, false]),
             (Task::Seed { selection, pvc: "a" }, [false, true]),
             (Task::Load { selection, nodes }, [true, true]),
         ] {

@@ -37,7 +37,7 @@ pub use task::Task;
 
 use super::plan::release::Release;
 use super::validate::{Group, ValidCluster};
-use crate::runtime::names;
+use crate::runtime::{inheritance, names};
 
 /// The port of HTTP and WebSocket.
 pub const HTTP_PORT: i32 = 6480;
@@ -89,6 +89,12 @@ pub fn metadata(cluster: &ValidCluster, name: String) -> ObjectMeta {
         owner_references: Some(vec![cluster.owner.clone()]),
         ..ObjectMeta::default()
     }
+}
+
+/// For an object that is created once. `runtime::apply` does this for all others.
+pub fn inheriting(cluster: &ValidCluster, mut metadata: ObjectMeta) -> ObjectMeta {
+    inheritance::inherit(&mut metadata, &cluster.inherited);
+    metadata
 }
 
 fn selector(labels: BTreeMap<String, String>) -> LabelSelector {

@@ -51,12 +51,11 @@ pub enum Task<'a> {
     },
     Prune {
         ids: &'a [String],
+        /// The backup before which the archive is deleted, instead of the oldest.
+        archive_from: Option<&'a str>,
     },
     /// Writes the accounts and the database names to a PVC. It restores a backup of format 1 in full.
-    Seed {
-        selection: &'a [String],
-        pvc: &'a str,
-    },
+    Seed { selection: &'a [String], pvc: &'a str },
     /// Restores databases into a running cluster.
     Load {
         selection: &'a [String],
@@ -114,9 +113,9 @@ pub(super) fn arguments(base: &JobBase, location: &BackupLocation, task: &Task<'
                     .map(|size| format!("--max-backlog={size}")),
             ),
         ),
-        Task::Prune { ids } => (
+        Task::Prune { ids, archive_from } => (
             vec!["prune".into(), from, format!("--backup={}", ids.join(","))],
-            Vec::new(),
+            Vec::from_iter(archive_from.map(|id| format!("--archive-from={id}"))),
         ),
         Task::Seed { selection, .. } => (
             vec![

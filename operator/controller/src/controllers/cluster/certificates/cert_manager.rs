@@ -69,6 +69,8 @@ struct Condition {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct SecretTemplate {
     labels: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    annotations: BTreeMap<String, String>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -212,7 +214,10 @@ fn certificate(cluster: &ValidCluster, issuer: &IssuerRef, subject: &Subject) ->
     let spec = CertificateSpec {
         secret_name: names::issued(&subject.secret),
         secret_template: SecretTemplate {
-            labels: names::labels(&cluster.name),
+            labels: (cluster.inherited.labels.clone().into_iter())
+                .chain(names::labels(&cluster.name))
+                .collect(),
+            annotations: cluster.inherited.annotations.clone(),
         },
         issuer_ref: issuer.clone(),
         dns_names: subject.names.dns.clone(),

@@ -7,13 +7,14 @@ use serde_json::json;
 use super::authority::Authority;
 use super::content::{self, Content};
 use super::renewal::Credentials;
-use crate::controllers::cluster::build::metadata;
+use crate::controllers::cluster::build::{inheriting, metadata};
 use crate::controllers::cluster::validate::ValidCluster;
 use crate::metrics::Verb;
 use crate::runtime::apply::check_owner;
 use crate::runtime::context::Context;
 use crate::runtime::credentials::secret;
 use crate::runtime::error::Error;
+use crate::runtime::inheritance;
 
 /// A Secret as last read, which may not exist.
 pub struct ManagedSecret {
@@ -58,7 +59,7 @@ impl ManagedSecret {
         metadata.annotations = content.annotations();
         let Some(live) = &self.live else {
             let secret = Secret {
-                metadata,
+                metadata: inheriting(cluster, metadata),
                 type_: Some(content::TYPE.into()),
                 data: Some(content.values()),
                 ..Secret::default()
@@ -72,7 +73,7 @@ impl ManagedSecret {
         // This also adopts a Secret that an earlier cluster of the same name left behind.
         let mut owners = live.metadata.owner_references.iter().flatten();
         if owners.any(|owner| owner.uid == cluster.uid) && content.is_in(live) {
-            return Ok(());
+            return inheritance::update(context, live, &cluster.inherited).await;
         }
         metadata.resource_version = live.metadata.resource_version.clone();
         let patch = Patch::Merge(json!({"metadata": metadata, "data": content.data}));

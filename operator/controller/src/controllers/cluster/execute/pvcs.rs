@@ -18,7 +18,7 @@ use crate::nodes::NodeReport;
 use crate::runtime::apply::with_preconditions;
 use crate::runtime::context::Context;
 use crate::runtime::error::{Error, api_message, is_conflict, is_not_found, is_refusal};
-use crate::runtime::{events, names};
+use crate::runtime::{events, inheritance, names};
 
 /// Raises the requests of PVCs to the group's size. Returns the reason if the API server refuses.
 pub async fn grow(
@@ -153,6 +153,9 @@ pub async fn annotate(
         .pvcs()
         .filter(|pvc| pvc.metadata.deletion_timestamp.is_none())
     {
+        if let Err(error) = inheritance::update(context, pvc, &cluster.inherited).await {
+            tracing::warn!(%error, "Cannot update the inherited metadata of a PVC");
+        }
         let missing = missing_annotations(pvc, &cluster.name, observed, restore);
         if missing.is_empty() {
             continue;

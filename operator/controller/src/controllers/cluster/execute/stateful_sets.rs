@@ -235,6 +235,7 @@ async fn apply_stateful_set(
         // The claim template is immutable, and a group can come back with another class while it is being retired.
         storage_class_name: live.map_or(group.storage_class_name.as_deref(), volumes::template_class),
         template: record.release.template.clone(),
+        live,
     };
     let desired = build::stateful_set(valid, nodes);
     if let Some(applied) = apply(context, valid, live.map(|live| &live.metadata), &desired).await? {

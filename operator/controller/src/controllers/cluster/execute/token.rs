@@ -10,7 +10,7 @@ use crate::metrics::Verb;
 use crate::runtime::apply::check_owner;
 use crate::runtime::context::Context;
 use crate::runtime::error::{Error, is_conflict};
-use crate::runtime::names;
+use crate::runtime::{inheritance, names};
 
 /// Ensures that the admin Secret has a token. `live` is the Secret as last read. An existing token is kept, regardless
 /// of who created it.
@@ -43,7 +43,10 @@ pub async fn ensure(context: &Context, cluster: &ValidCluster, live: Option<&Sec
         .and_then(|data| data.get(TOKEN_KEY))
         .is_some_and(|token| !token.0.is_empty())
     {
-        return Ok(());
+        return match check_owner(cluster, "Secret", &live.metadata) {
+            Ok(()) => inheritance::update(context, live, &cluster.inherited).await,
+            Err(_) => Ok(()),
+        };
     }
     check_owner(cluster, "Secret", &live.metadata)?;
     context.metrics.record_write(Verb::Patch, "Secret");

@@ -37,6 +37,7 @@ pub(super) async fn stateful_set(
                 claim_size: &volumes::template_size(live)?,
                 storage_class_name: volumes::template_class(live),
                 template,
+                live: Some(live),
             };
             let mut stopped = build::stateful_set(valid, params);
             stopped

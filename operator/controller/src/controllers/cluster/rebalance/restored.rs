@@ -62,7 +62,7 @@ pub async fn prepare_join(
     for name in status.databases.iter().map(|database| &database.name) {
         let owner = resources
             .iter()
-            .find(|resource| resource.database_name() == name.as_str());
+            .find(|resource| resource.subject().name == name.as_str());
         let declared = owner.and_then(|owner| owner.spec.placement.as_ref()?.filter.as_ref());
         let failed = |source| Error::Node {
             action: format!("checking the placement filter of database {name}"),
@@ -82,7 +82,7 @@ pub async fn prepare_join(
     Ok(None)
 }
 
-/// The PliantDatabases that manage a database of the cluster.
+/// The PliantDatabases of its own namespace that manage a database of the cluster. No tenant may hold up its restore.
 ///
 /// # Errors
 /// When they cannot be listed.
@@ -97,7 +97,10 @@ pub async fn declared_databases(
         Err(error) => return Err(Error::api("list the PliantDatabases")(error)),
     };
     let owners = resources.iter().filter(|resource| {
-        resource.spec.cluster == cluster.name_any() && ownership::other_owner(*resource, &resources).is_none()
+        let subject = resource.subject();
+        subject.tenant.is_none()
+            && subject.cluster == cluster.name_any()
+            && ownership::other_owner(*resource, &resources).is_none()
     });
     Ok(owners.cloned().collect())
 }

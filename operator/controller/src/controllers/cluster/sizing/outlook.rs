@@ -59,7 +59,7 @@ impl Size {
                 disk_percent: count(limits.target_disk_percent),
                 cpu_percent: count(limits.target_cpu_percent),
                 // No history is long enough for a value that cannot be parsed.
-                scale_in_after: limits.scale_in_seconds().unwrap_or(u32::MAX.into()),
+                scale_in_after: limits.scale_in_after.seconds().unwrap_or(u32::MAX.into()),
             },
             status,
             nodes,

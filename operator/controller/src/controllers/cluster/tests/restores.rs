@@ -100,11 +100,7 @@ async fn no_node_starts_until_the_seed_is_recorded() {
     for (api, type_, expected) in [
         (lost_report, "Progressing", "with the Job"),
         (truncated, "Degraded", "malformed"),
-        (
-            old_image,
-            "Degraded",
-            "too old for spec.bootstrap.backup.allowMissingDatabases",
-        ),
+        (old_image, "Degraded", "too old for allowMissingDatabases"),
     ] {
         settle(&api).await;
         let (_, message) = condition(&api, type_);

@@ -13,8 +13,8 @@ use k8s_openapi::api::core::v1::ResourceRequirements;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::{Resource, ResourceExt};
 use pliant_crds::{
-    ComputeResources, Encryption, Failover, Issuer, IssuerRef, Jwt, MAX_NAME_LENGTH, Mode, NodeGroup,
-    PliantCluster, PliantClusterSpec, PodTemplate, Promotion, Quantity, Retention, Roles,
+    ComputeResources, Encryption, Failover, InheritedMetadata, Issuer, IssuerRef, Jwt, MAX_NAME_LENGTH, Mode,
+    NodeGroup, PliantCluster, PliantClusterSpec, PodTemplate, Promotion, Quantity, Retention, Roles,
     ServiceAccountTemplate, Services, Tls, Workers,
 };
 
@@ -70,6 +70,7 @@ pub struct ValidCluster {
     /// The schemaless fields of `pod_template`, parsed.
     pub pod_additions: PodAdditions,
     pub service_account: ServiceAccountTemplate,
+    pub inherited: InheritedMetadata,
     pub encryption: Option<Encryption>,
     pub jwt: Option<Jwt>,
     pub trusted_proxies: Vec<String>,
@@ -182,7 +183,17 @@ pub fn validate(cluster: &PliantCluster, settings: &Settings) -> Result<ValidClu
     let mut errors = Errors::default();
     let spec = &cluster.spec;
     let name = cluster.metadata.name.clone().unwrap_or_default();
-    let pod_template = spec.pod_template.clone().unwrap_or_default();
+    let inherited = spec.inherited_metadata.clone().unwrap_or_default();
+    let mut pod_template = spec.pod_template.clone().unwrap_or_default();
+    pod_template.labels = inherited
+        .labels
+        .clone()
+        .into_iter()
+        .chain(pod_template.labels)
+        .collect();
+    pod_template.annotations = (inherited.annotations.clone().into_iter())
+        .chain(pod_template.annotations)
+        .collect();
 
     check_node_groups(&name, spec, &mut errors);
     if let Err(error) = spec.failover.delay.seconds() {
@@ -272,6 +283,7 @@ pub fn validate(cluster: &PliantCluster, settings: &Settings) -> Result<ValidClu
             .termination_grace_period_seconds
             .unwrap_or(DEFAULT_TERMINATION_GRACE_PERIOD_SECONDS),
         pod_template,
+        inherited,
         pod_additions,
         service_account: spec.service_account.clone().unwrap_or_default(),
         encryption: spec.encryption.clone(),
@@ -460,6 +472,10 @@ fn spec_fingerprint(
     let base = match spec.trusted_proxies.as_slice() {
         [] => base,
         proxies => fingerprint(&(base, proxies)),
+    };
+    let base = match &spec.inherited_metadata {
+        None => base,
+        Some(inherited) => fingerprint(&(base, inherited)),
     };
     match (&spec.encryption, &spec.jwt, has_metrics_port(spec)) {
         (None, None, false) => base,
