@@ -7,6 +7,7 @@ use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::metadata_rules::{label_value, valid_keys};
 use crate::{Duration, Subject};
 
 /// The desired state of the user.
@@ -116,13 +117,14 @@ impl PliantUser {
 pub struct SecretTemplate {
     /// Its labels.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    #[schemars(extend("maxProperties" = 32))]
+    #[schemars(extend("maxProperties" = 32, "additionalProperties" = label_value()))]
+    #[x_kube(validation = valid_keys())]
     pub labels: BTreeMap<String, String>,
 
     /// Its annotations. The prefix pliantdb.dev/ is reserved.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 32))]
-    #[x_kube(validation = Rule::new("self.all(key, !key.startsWith('pliantdb.dev/'))")
+    #[x_kube(validation = valid_keys(), validation = Rule::new("self.all(key, !key.startsWith('pliantdb.dev/'))")
         .message("annotations that start with pliantdb.dev/ are reserved for the operator"))]
     pub annotations: BTreeMap<String, String>,
 
@@ -130,6 +132,8 @@ pub struct SecretTemplate {
     /// "$(url)/v1/$(database-prefix)orders".
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 32, "additionalProperties" = {"type": "string", "maxLength": 4096}))]
+    #[x_kube(validation = Rule::new("self.all(key, key.matches('^[.]?[-_A-Za-z0-9][-._A-Za-z0-9]{0,200}$'))")
+        .message("a key must have only letters, digits and -_."))]
     pub data: BTreeMap<String, String>,
 }
 

@@ -139,7 +139,8 @@ pub struct BackupRetention {
     pub max_age: Option<Duration>,
 
     /// How far back a restore must reach, such as 30d. The backups in that time and the last one before it are kept. Without
-    /// count and maxAge, older ones are deleted. The archive before that backup is deleted, even if older backups remain.
+    /// count and maxAge, older ones are deleted. Each deletion also frees the archive before that backup, even if older
+    /// backups remain.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery_window: Option<Duration>,
 }

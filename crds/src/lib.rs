@@ -12,6 +12,7 @@ mod backup_schedule;
 mod cluster;
 mod database;
 mod duration;
+mod metadata_rules;
 mod quantity;
 mod raw_object;
 mod rebalance;

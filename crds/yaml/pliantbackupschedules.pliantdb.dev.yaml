@@ -89,11 +89,11 @@ spec:
                       much.
                     maxLength: 18
                     minLength: 2
-                    pattern: ^([0-9]{1,5}h)?([0-9]{1,5}m)?([0-9]{1,5}s)?$
+                    pattern: ^([1-9][0-9]{0,3}d)?([0-9]{1,5}h)?([0-9]{1,5}m)?([0-9]{1,5}s)?$
                     type: string
                     x-kubernetes-validations:
                     - message: interval must be between 1s and 5m
-                      rule: duration(self) >= duration('1s') && duration(self) <= duration('5m')
+                      rule: "(duration(self.replace('d', 'h')).getSeconds() + (self.contains('d') ? 82800 * int(self.find('^[0-9]+')) : 0)) >= 1 && (duration(self.replace('d', 'h')).getSeconds() + (self.contains('d') ? 82800 * int(self.find('^[0-9]+')) : 0)) <= 300"
                   maxBacklog:
                     description: >-
                       The size of unarchived writes that the nodes keep for each database. Beyond it,
@@ -112,7 +112,7 @@ spec:
                   after a scheduled time.
                 maxLength: 18
                 minLength: 2
-                pattern: ^([0-9]{1,5}h)?([0-9]{1,5}m)?([0-9]{1,5}s)?$
+                pattern: ^([1-9][0-9]{0,3}d)?([0-9]{1,5}h)?([0-9]{1,5}m)?([0-9]{1,5}s)?$
                 type: string
               destination:
                 description: Where the backups are stored.
@@ -199,16 +199,27 @@ spec:
                     nullable: true
                     type: integer
                   maxAge:
-                    description: How long to keep a backup, such as 720h.
+                    description: How long to keep a backup, such as 30d.
                     maxLength: 18
                     minLength: 2
                     nullable: true
-                    pattern: ^([0-9]{1,5}h)?([0-9]{1,5}m)?([0-9]{1,5}s)?$
+                    pattern: ^([1-9][0-9]{0,3}d)?([0-9]{1,5}h)?([0-9]{1,5}m)?([0-9]{1,5}s)?$
+                    type: string
+                  recoveryWindow:
+                    description: >-
+                      How far back a restore must reach, such as 30d. The backups in that time and
+                      the last one before it are kept. Without count and maxAge, older ones are deleted.
+                      Each deletion also frees the archive before that backup, even if older backups
+                      remain.
+                    maxLength: 18
+                    minLength: 2
+                    nullable: true
+                    pattern: ^([1-9][0-9]{0,3}d)?([0-9]{1,5}h)?([0-9]{1,5}m)?([0-9]{1,5}s)?$
                     type: string
                 type: object
                 x-kubernetes-validations:
-                - message: set count, maxAge or both
-                  rule: has(self.count) || has(self.maxAge)
+                - message: set recoveryWindow, count or maxAge
+                  rule: has(self.count) || has(self.maxAge) || has(self.recoveryWindow)
               schedule:
                 description: >-
                   Five cron fields (minute, hour, day of the month, month, day of the week), such
@@ -236,7 +247,7 @@ spec:
                 description: A backup fails if it has not completed after this long.
                 maxLength: 18
                 minLength: 2
-                pattern: ^([0-9]{1,5}h)?([0-9]{1,5}m)?([0-9]{1,5}s)?$
+                pattern: ^([1-9][0-9]{0,3}d)?([0-9]{1,5}h)?([0-9]{1,5}m)?([0-9]{1,5}s)?$
                 type: string
               verify:
                 description: >-
@@ -252,6 +263,8 @@ spec:
             - message: "cluster is immutable: create another PliantBackupSchedule"
               rule: self.cluster == oldSelf.cluster
           status:
+            default:
+              observedGeneration: -1
             description: The observed state of the schedule.
             nullable: true
             properties:

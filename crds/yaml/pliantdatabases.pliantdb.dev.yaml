@@ -60,7 +60,7 @@ spec:
               bootstrap:
                 description: >-
                   Restores the database from a backup if it is missing, instead of creating it
-                  empty. It never overwrites a database.
+                  empty. It never overwrites a database. Tenants cannot set it.
                 nullable: true
                 properties:
                   backup:
@@ -190,10 +190,19 @@ spec:
                 - backup
                 type: object
               cluster:
-                description: The PliantCluster, in the same namespace. Immutable.
+                description: The PliantCluster. Immutable.
                 maxLength: 40
                 minLength: 1
                 pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?$
+                type: string
+              clusterNamespace:
+                description: >-
+                  The namespace of the PliantCluster, whose spec.tenants must select this
+                  namespace. Defaults to this namespace. Immutable.
+                maxLength: 63
+                minLength: 1
+                nullable: true
+                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                 type: string
               deletionPolicy:
                 default: Retain
@@ -330,6 +339,10 @@ spec:
             x-kubernetes-validations:
             - message: "cluster is immutable: create another PliantDatabase"
               rule: self.cluster == oldSelf.cluster
+            - message: "clusterNamespace is immutable: create another PliantDatabase"
+              rule: >-
+                has(self.clusterNamespace) == has(oldSelf.clusterNamespace) &&
+                (!has(self.clusterNamespace) || self.clusterNamespace == oldSelf.clusterNamespace)
             - message: "name is immutable: create another PliantDatabase"
               rule: >-
                 has(self.name) == has(oldSelf.name) && (!has(self.name) || self.name ==
@@ -341,6 +354,8 @@ spec:
             - message: shards must not exceed maxShards
               rule: "!has(self.shards) || !has(self.maxShards) || self.shards <= self.maxShards"
           status:
+            default:
+              observedGeneration: -1
             description: The observed state of the database.
             nullable: true
             properties:
@@ -401,6 +416,12 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              databaseName:
+                description: >-
+                  The name in the cluster, which applications use. A tenant's starts with its
+                  namespace and two underscores.
+                nullable: true
+                type: string
               functions:
                 description: The functions that this resource has deployed.
                 items:
@@ -494,10 +515,11 @@ spec:
                     nullable: true
                     type: string
                   phase:
-                    description: Pending, Running, Completed or Skipped. The conditions report errors.
+                    description: Pending, Running, Failed, Completed or Skipped. The conditions report errors.
                     enum:
                     - Pending
                     - Running
+                    - Failed
                     - Completed
                     - Skipped
                     type: string

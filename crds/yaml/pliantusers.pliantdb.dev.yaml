@@ -50,10 +50,19 @@ spec:
             description: The desired state of the user.
             properties:
               cluster:
-                description: The PliantCluster, in the same namespace. Immutable.
+                description: The PliantCluster. Immutable.
                 maxLength: 40
                 minLength: 1
                 pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?$
+                type: string
+              clusterNamespace:
+                description: >-
+                  The namespace of the PliantCluster, whose spec.tenants must select this
+                  namespace. Defaults to this namespace. Immutable.
+                maxLength: 63
+                minLength: 1
+                nullable: true
+                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                 type: string
               deletionPolicy:
                 description: >-
@@ -73,7 +82,7 @@ spec:
                 pattern: ^[A-Za-z0-9][A-Za-z0-9._-]*$
                 type: string
               roles:
-                description: "The user's roles: administrator, writer, reader, or the names of other roles in the cluster."
+                description: "The user's roles: administrator, writer, reader, or the names of other roles in the cluster. A tenant names the roles of its namespace, and its writer and reader reach only its own databases."
                 items:
                   maxLength: 63
                   minLength: 1
@@ -95,16 +104,16 @@ spec:
                       Secret. 0s revokes it at once.
                     maxLength: 18
                     minLength: 2
-                    pattern: ^([0-9]{1,5}h)?([0-9]{1,5}m)?([0-9]{1,5}s)?$
+                    pattern: ^([1-9][0-9]{0,3}d)?([0-9]{1,5}h)?([0-9]{1,5}m)?([0-9]{1,5}s)?$
                     type: string
                   interval:
                     description: >-
-                      The age at which the key is replaced, such as 720h. It must be at least 2m
+                      The age at which the key is replaced, such as 30d. It must be at least 2m
                       longer than gracePeriod.
                     maxLength: 18
                     minLength: 2
                     nullable: true
-                    pattern: ^([0-9]{1,5}h)?([0-9]{1,5}m)?([0-9]{1,5}s)?$
+                    pattern: ^([1-9][0-9]{0,3}d)?([0-9]{1,5}h)?([0-9]{1,5}m)?([0-9]{1,5}s)?$
                     type: string
                   revision:
                     default: 0
@@ -121,6 +130,53 @@ spec:
                 nullable: true
                 pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
                 type: string
+              secretTemplate:
+                description: Additions to the Secret.
+                nullable: true
+                properties:
+                  annotations:
+                    additionalProperties:
+                      type: string
+                    description: Its annotations. The prefix pliantdb.dev/ is reserved.
+                    maxProperties: 32
+                    type: object
+                    x-kubernetes-validations:
+                    - message: >-
+                        a key must be a name of up to 63 letters, digits and -_. with an optional
+                        prefix, such as example.com/team
+                      rule: >-
+                        self.all(key, size(key) <= 253 &&
+                        key.matches('^([a-z0-9]([-a-z0-9]*[a-z0-9])?([.][a-z0-9]([-a-z0-9]*[a-z0-9])?)*/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
+                    - message: annotations that start with pliantdb.dev/ are reserved for the operator
+                      rule: self.all(key, !key.startsWith('pliantdb.dev/'))
+                  data:
+                    additionalProperties:
+                      maxLength: 4096
+                      type: string
+                    description: >-
+                      Further keys. In their values, $(KEY) stands for a standard key of the Secret,
+                      as in "$(url)/v1/$(database-prefix)orders".
+                    maxProperties: 32
+                    type: object
+                    x-kubernetes-validations:
+                    - message: a key must have only letters, digits and -_.
+                      rule: self.all(key, key.matches('^[.]?[-_A-Za-z0-9][-._A-Za-z0-9]{0,200}$'))
+                  labels:
+                    additionalProperties:
+                      maxLength: 63
+                      pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$
+                      type: string
+                    description: Its labels.
+                    maxProperties: 32
+                    type: object
+                    x-kubernetes-validations:
+                    - message: >-
+                        a key must be a name of up to 63 letters, digits and -_. with an optional
+                        prefix, such as example.com/team
+                      rule: >-
+                        self.all(key, size(key) <= 253 &&
+                        key.matches('^([a-z0-9]([-a-z0-9]*[a-z0-9])?([.][a-z0-9]([-a-z0-9]*[a-z0-9])?)*/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
+                type: object
             required:
             - cluster
             - deletionPolicy
@@ -129,6 +185,10 @@ spec:
             x-kubernetes-validations:
             - message: "cluster is immutable: create another PliantUser"
               rule: self.cluster == oldSelf.cluster
+            - message: "clusterNamespace is immutable: create another PliantUser"
+              rule: >-
+                has(self.clusterNamespace) == has(oldSelf.clusterNamespace) &&
+                (!has(self.clusterNamespace) || self.clusterNamespace == oldSelf.clusterNamespace)
             - message: "name is immutable: create another PliantUser"
               rule: >-
                 has(self.name) == has(oldSelf.name) && (!has(self.name) || self.name ==
@@ -138,6 +198,8 @@ spec:
                 has(self.secretName) == has(oldSelf.secretName) && (!has(self.secretName) ||
                 self.secretName == oldSelf.secretName)
           status:
+            default:
+              observedGeneration: -1
             description: The observed state of the user.
             nullable: true
             properties:

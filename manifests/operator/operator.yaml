@@ -17,7 +17,7 @@ automountServiceAccountToken: false
 
 ---
 # Source: pliant-operator/templates/aggregated-roles.yaml
-# Extends the built-in roles view, edit and admin. None of them may write a status, which the operator trusts.
+# Extends the built-in roles view, edit and admin. None of them may write the status subresources.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -123,7 +123,7 @@ rules:
   - apiGroups: [batch]
     resources: [jobs]
     verbs: [get, create, delete]
-  # The operator never deletes a ServiceAccount, Service, Secret or Certificate. With
+  # The operator never deletes a ServiceAccount, Service or Certificate, and only the Secrets of users. With
   # OwnerReferencesPermissionEnforcement, it needs the delete verb to adopt those of an earlier cluster.
   - apiGroups: [""]
     resources: [serviceaccounts, services]

@@ -1,5 +1,5 @@
 {{- if empty .Values.watchNamespace }}
-# Extends the built-in roles view, edit and admin. None of them may write a status, which the operator trusts.
+# Extends the built-in roles view, edit and admin. None of them may write the status subresources.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:

@@ -61,7 +61,7 @@ rules:
   - apiGroups: [batch]
     resources: [jobs]
     verbs: [get, create, delete]
-  # The operator never deletes a ServiceAccount, Service, Secret or Certificate. With
+  # The operator never deletes a ServiceAccount, Service or Certificate, and only the Secrets of users. With
   # OwnerReferencesPermissionEnforcement, it needs the delete verb to adopt those of an earlier cluster.
   - apiGroups: [""]
     resources: [serviceaccounts, services]

@@ -123,8 +123,8 @@ pub struct Inputs {
     #[arg(long, env = "PLIANT_MAX_IN_FLIGHT", value_name = "NUMBER")]
     pub max_in_flight: Option<usize>,
 
-    /// How long a new connection may take to send its first headers. An idle one stays for 620s, or only
-    /// this long at the connection limit [default: 30s]
+    /// How long a new connection may take to send its first headers. An idle one stays for 620s, or up to
+    /// twice this long at the connection limit [default: 30s]
     #[arg(long, env = "PLIANT_HEADER_TIMEOUT", value_name = "DURATION")]
     pub header_timeout: Option<String>,
 

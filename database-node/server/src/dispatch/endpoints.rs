@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use pliantdb_core::access::{Action, Need, Resource, administrator, tenant};
+use pliantdb_core::access::{Action, Need, Resource, administrator, anonymous, tenant};
 use pliantdb_core::protocol::DatabaseHandle;
 use pliantdb_core::{ApiName, Body, Consistency, DatabaseName, Error, Position, Rejection, Response};
 use pliantdb_query::definition::Method;
@@ -181,6 +181,7 @@ impl Dispatcher {
             .route_method(version, request.method, &request.path)?
             .ok_or(NotCalled::Unknown)?;
         authorize(caller, &user, database, endpoint)?;
+        let user = as_seen_by(endpoint, caller, user, database);
         endpoint.check_usable()?;
         if endpoint.is_write() && request.is_read_only {
             return Err(NotCalled::ReadOnlyRequest);
@@ -336,6 +337,20 @@ fn authorize(
     } else {
         caller.check_need(&call)
     }
+}
+
+/// A tenant is not signed in to the public endpoints of others.
+fn as_seen_by(endpoint: &Endpoint, caller: &Caller, user: User, database: &DatabaseName) -> User {
+    let is_public = endpoint.definition().access.anonymous;
+    if is_public && user.roles.contains(&tenant()) && !caller.may(&Need::Any(database)) {
+        return User {
+            id: None,
+            roles: vec![anonymous()],
+            anonymous: true,
+            claims: serde_json::Map::new(),
+        };
+    }
+    user
 }
 
 /// An API key without a user is a service. Services and tenants reach only the databases that their roles name.

@@ -41,7 +41,7 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 pub(crate) const MAX_AGE: Duration = Duration::from_secs(300);
 
 /// A load balancer must be the one that closes an idle connection, or it responds with 502. Google's wait for 600 s.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(620);
+pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(620);
 
 /// How many bytes the kernel queues for a slow reader. By default it takes megabytes, which count against the memory limit.
 #[cfg(target_os = "linux")]
@@ -77,6 +77,8 @@ pub(crate) struct Limits {
     pub(crate) connections: usize,
     /// How long a connection may take for its first request's headers, and may be idle while others wait for its permit.
     pub(crate) header_timeout: Duration,
+    /// How long it may be idle otherwise, if that is longer.
+    pub(crate) idle_timeout: Duration,
     /// How long a response may wait for a client that is stalled or disconnected. Only Linux enforces it.
     #[cfg_attr(not(target_os = "linux"), allow(dead_code))]
     pub(crate) send_timeout: Duration,
@@ -104,7 +106,7 @@ pub(crate) async fn serve(
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new())
         // It starts when the previous response ends.
-        .header_read_timeout(IDLE_TIMEOUT.max(limits.header_timeout))
+        .header_read_timeout(limits.idle_timeout.max(limits.header_timeout))
         // Kept small, because every client can fill its buffer with incomplete headers.
         .max_buf_size(16 * 1024);
     loop {
@@ -265,6 +267,7 @@ mod tests {
         let limits = Limits {
             connections: 1,
             header_timeout: MAX_AGE,
+            idle_timeout: IDLE_TIMEOUT,
             send_timeout: MAX_AGE,
             linger: Duration::ZERO,
             max_age,
@@ -286,6 +289,7 @@ mod tests {
             let limits = Limits {
                 connections,
                 header_timeout: Duration::from_millis(500),
+                idle_timeout: IDLE_TIMEOUT,
                 send_timeout: MAX_AGE,
                 linger: Duration::ZERO,
                 max_age: MAX_AGE,

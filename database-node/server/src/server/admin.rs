@@ -45,6 +45,8 @@ impl Admin {
         let limits = Limits {
             connections: MAX_ADMIN_CONNECTIONS,
             header_timeout: settings.header_timeout,
+            // The probes need a free permit.
+            idle_timeout: Duration::ZERO,
             send_timeout: settings.request_timeout,
             linger: Duration::ZERO,
             max_age: Duration::MAX,

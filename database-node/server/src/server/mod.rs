@@ -452,6 +452,7 @@ impl Server {
         let limits = Limits {
             connections,
             header_timeout: settings.header_timeout,
+            idle_timeout: connections::IDLE_TIMEOUT,
             send_timeout: settings.request_timeout,
             linger: running.linger(),
             max_age: connections::MAX_AGE,
@@ -461,6 +462,7 @@ impl Server {
             let routes = http::metrics(Arc::clone(&app), metrics_address.ip().is_loopback());
             let limits = Limits {
                 connections: MAX_METRICS_CONNECTIONS,
+                idle_timeout: limits.header_timeout,
                 ..limits
             };
             spawn_background(connections::serve(

@@ -138,7 +138,7 @@ spec:
                 description: The backup fails if it has not completed this long after its creation.
                 maxLength: 18
                 minLength: 2
-                pattern: ^([0-9]{1,5}h)?([0-9]{1,5}m)?([0-9]{1,5}s)?$
+                pattern: ^([1-9][0-9]{0,3}d)?([0-9]{1,5}h)?([0-9]{1,5}m)?([0-9]{1,5}s)?$
                 type: string
               verify:
                 description: >-

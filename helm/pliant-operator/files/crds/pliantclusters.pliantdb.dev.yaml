@@ -82,15 +82,13 @@ spec:
                     description: >-
                       For how long fewer nodes must have sufficed before any is removed, such as 12h
                       or 7d. At most 30d.
-                    maxLength: 8
+                    maxLength: 18
+                    minLength: 2
+                    pattern: ^([1-9][0-9]{0,3}d)?([0-9]{1,5}h)?([0-9]{1,5}m)?([0-9]{1,5}s)?$
                     type: string
                     x-kubernetes-validations:
-                    - message: >-
-                        scaleInAfter must be a number of minutes, hours or days up to 30d, such as 12h
-                        or 7d
-                      rule: >-
-                        self.matches('^([1-9]|[12][0-9]|30)d$') ||
-                        (self.matches('^[1-9][0-9]{0,4}[mh]$') && duration(self) <= duration('720h'))
+                    - message: scaleInAfter must be from 1m to 30d, such as 12h or 7d
+                      rule: "(duration(self.replace('d', 'h')).getSeconds() + (self.contains('d') ? 82800 * int(self.find('^[0-9]+')) : 0)) >= 60 && (duration(self.replace('d', 'h')).getSeconds() + (self.contains('d') ? 82800 * int(self.find('^[0-9]+')) : 0)) <= 2592000"
                   targetCpuPercent:
                     default: 60
                     description: >-
@@ -275,11 +273,11 @@ spec:
                       to 24h.
                     maxLength: 18
                     minLength: 2
-                    pattern: ^([0-9]{1,5}h)?([0-9]{1,5}m)?([0-9]{1,5}s)?$
+                    pattern: ^([1-9][0-9]{0,3}d)?([0-9]{1,5}h)?([0-9]{1,5}m)?([0-9]{1,5}s)?$
                     type: string
                     x-kubernetes-validations:
                     - message: delay must be from 3s to 24h
-                      rule: duration(self) >= duration('3s') && duration(self) <= duration('24h')
+                      rule: "(duration(self.replace('d', 'h')).getSeconds() + (self.contains('d') ? 82800 * int(self.find('^[0-9]+')) : 0)) >= 3 && (duration(self.replace('d', 'h')).getSeconds() + (self.contains('d') ? 82800 * int(self.find('^[0-9]+')) : 0)) <= 86400"
                   policy:
                     default: Manual
                     description: "Manual: an administrator promotes a node with `kubectl pliant promote`. Automatic: the other nodes choose a new leader after the delay, and acknowledged writes that the old leader had not yet replicated are lost."
@@ -301,6 +299,53 @@ spec:
                 nullable: true
                 pattern: ^[^\s]+$
                 type: string
+              inheritedMetadata:
+                description: >-
+                  Labels and annotations for the cluster's pods, PVCs, Services, Secrets, Jobs
+                  and other objects. A change restarts the nodes.
+                nullable: true
+                properties:
+                  annotations:
+                    additionalProperties:
+                      type: string
+                    description: The annotations. The prefixes app.kubernetes.io/ and pliantdb.dev/ are reserved.
+                    maxProperties: 32
+                    type: object
+                    x-kubernetes-validations:
+                    - message: >-
+                        a key must be a name of up to 63 letters, digits and -_. with an optional
+                        prefix, such as example.com/team
+                      rule: >-
+                        self.all(key, size(key) <= 253 &&
+                        key.matches('^([a-z0-9]([-a-z0-9]*[a-z0-9])?([.][a-z0-9]([-a-z0-9]*[a-z0-9])?)*/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
+                    - message: >-
+                        annotations that start with app.kubernetes.io/ or pliantdb.dev/ are reserved
+                        for the operator
+                      rule: >-
+                        self.all(key, !key.startsWith('app.kubernetes.io/') &&
+                        !key.startsWith('pliantdb.dev/'))
+                  labels:
+                    additionalProperties:
+                      maxLength: 63
+                      pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$
+                      type: string
+                    description: The labels. The prefixes app.kubernetes.io/ and pliantdb.dev/ are reserved.
+                    maxProperties: 32
+                    type: object
+                    x-kubernetes-validations:
+                    - message: >-
+                        a key must be a name of up to 63 letters, digits and -_. with an optional
+                        prefix, such as example.com/team
+                      rule: >-
+                        self.all(key, size(key) <= 253 &&
+                        key.matches('^([a-z0-9]([-a-z0-9]*[a-z0-9])?([.][a-z0-9]([-a-z0-9]*[a-z0-9])?)*/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
+                    - message: >-
+                        labels that start with app.kubernetes.io/ or pliantdb.dev/ are reserved for the
+                        operator
+                      rule: >-
+                        self.all(key, !key.startsWith('app.kubernetes.io/') &&
+                        !key.startsWith('pliantdb.dev/'))
+                type: object
               jwt:
                 description: Accepts JWTs from an identity provider. A change restarts the nodes.
                 nullable: true
@@ -530,7 +575,7 @@ spec:
                           description: How long the window stays open, in whole minutes, such as 3h.
                           maxLength: 18
                           minLength: 2
-                          pattern: ^([0-9]{1,5}h)?([0-9]{1,5}m)?([0-9]{1,5}s)?$
+                          pattern: ^([1-9][0-9]{0,3}d)?([0-9]{1,5}h)?([0-9]{1,5}m)?([0-9]{1,5}s)?$
                           type: string
                         name:
                           description: The name of the window.
@@ -548,7 +593,7 @@ spec:
                           maxLength: 18
                           minLength: 2
                           nullable: true
-                          pattern: ^([0-9]{1,5}h)?([0-9]{1,5}m)?([0-9]{1,5}s)?$
+                          pattern: ^([1-9][0-9]{0,3}d)?([0-9]{1,5}h)?([0-9]{1,5}m)?([0-9]{1,5}s)?$
                           type: string
                         timeZone:
                           default: UTC
@@ -563,11 +608,9 @@ spec:
                       type: object
                       x-kubernetes-validations:
                       - message: duration must be from 1m to 168h
-                        rule: >-
-                          duration(self.duration) >= duration('1m') && duration(self.duration) <=
-                          duration('168h')
+                        rule: "(duration(self.duration.replace('d', 'h')).getSeconds() + (self.duration.contains('d') ? 82800 * int(self.duration.find('^[0-9]+')) : 0)) >= 60 && (duration(self.duration.replace('d', 'h')).getSeconds() + (self.duration.contains('d') ? 82800 * int(self.duration.find('^[0-9]+')) : 0)) <= 604800"
                       - message: startCutoff must be shorter than duration, or no operation could ever start
-                        rule: "!has(self.startCutoff) || duration(self.startCutoff) < duration(self.duration)"
+                        rule: "!has(self.startCutoff) || (duration(self.startCutoff.replace('d', 'h')).getSeconds() + (self.startCutoff.contains('d') ? 82800 * int(self.startCutoff.find('^[0-9]+')) : 0)) < (duration(self.duration.replace('d', 'h')).getSeconds() + (self.duration.contains('d') ? 82800 * int(self.duration.find('^[0-9]+')) : 0))"
                     maxItems: 32
                     type: array
                     x-kubernetes-list-map-keys:
@@ -2029,11 +2072,11 @@ spec:
                       nodes. At least 10s.
                     maxLength: 18
                     minLength: 2
-                    pattern: ^([0-9]{1,5}h)?([0-9]{1,5}m)?([0-9]{1,5}s)?$
+                    pattern: ^([1-9][0-9]{0,3}d)?([0-9]{1,5}h)?([0-9]{1,5}m)?([0-9]{1,5}s)?$
                     type: string
                     x-kubernetes-validations:
                     - message: repairDelay must be at least 10s
-                      rule: duration(self) >= duration('10s')
+                      rule: "(duration(self.replace('d', 'h')).getSeconds() + (self.contains('d') ? 82800 * int(self.find('^[0-9]+')) : 0)) >= 10"
                   shardSize:
                     default: 1Gi
                     description: >-
@@ -2382,6 +2425,70 @@ spec:
                     (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)
                 - message: "maxSize cannot be less than size: raise maxSize, or remove it"
                   rule: "!has(self.maxSize) || !quantity(self.maxSize).isLessThan(quantity(self.size))"
+              tenants:
+                description: >-
+                  The other namespaces that may have PliantDatabases, PliantUsers and PliantRoles
+                  in this cluster. The first entry that selects a namespace applies. By default
+                  there are none.
+                items:
+                  description: Namespaces that may use the cluster, and their limits.
+                  properties:
+                    maxDatabases:
+                      description: >-
+                        The most databases of each namespace, including retained ones. By default there
+                        is no limit.
+                      format: int32
+                      minimum: 0.0
+                      nullable: true
+                      type: integer
+                    namespaceSelector:
+                      description: Selects namespaces by their labels. An empty selector selects all.
+                      properties:
+                        matchExpressions:
+                          description: >-
+                            matchExpressions is a list of label selector requirements. The requirements are
+                            ANDed.
+                          items:
+                            description: >-
+                              A label selector requirement is a selector that contains values, a key, and an
+                              operator that relates the key and values.
+                            properties:
+                              key:
+                                description: key is the label key that the selector applies to.
+                                type: string
+                              operator:
+                                description: >-
+                                  operator represents a key's relationship to a set of values. Valid operators
+                                  are In, NotIn, Exists and DoesNotExist.
+                                type: string
+                              values:
+                                description: >-
+                                  values is an array of string values. If the operator is In or NotIn, the values
+                                  array must be non-empty. If the operator is Exists or DoesNotExist, the values
+                                  array must be empty. This array is replaced during a strategic merge patch.
+                                items:
+                                  type: string
+                                type: array
+                            required:
+                            - key
+                            - operator
+                            type: object
+                          type: array
+                        matchLabels:
+                          additionalProperties:
+                            type: string
+                          description: >-
+                            matchLabels is a map of {key,value} pairs. A single {key,value} in the
+                            matchLabels map is equivalent to an element of matchExpressions, whose key field is
+                            "key", the operator is "In", and the values array contains only "value". The
+                            requirements are ANDed.
+                          type: object
+                      type: object
+                  required:
+                  - namespaceSelector
+                  type: object
+                maxItems: 64
+                type: array
               tls:
                 description: >-
                   The TLS certificate for client connections. If unset, HTTP and WebSocket are
@@ -2545,11 +2652,11 @@ spec:
                     description: How long the load must stay lower before workers are removed, up to 1h.
                     maxLength: 18
                     minLength: 2
-                    pattern: ^([0-9]{1,5}h)?([0-9]{1,5}m)?([0-9]{1,5}s)?$
+                    pattern: ^([1-9][0-9]{0,3}d)?([0-9]{1,5}h)?([0-9]{1,5}m)?([0-9]{1,5}s)?$
                     type: string
                     x-kubernetes-validations:
                     - message: scaleDownDelay must be at most 1h
-                      rule: duration(self) <= duration('1h')
+                      rule: "(duration(self.replace('d', 'h')).getSeconds() + (self.contains('d') ? 82800 * int(self.find('^[0-9]+')) : 0)) <= 3600"
                 type: object
                 x-kubernetes-validations:
                 - message: set either replicas for a fixed number of workers, or min and max
@@ -2590,6 +2697,8 @@ spec:
             - message: "failover.policy Automatic needs at least 3 nodes: two nodes cannot tell a failed peer from a network partition"
               rule: "!has(self.failover) || !has(self.failover.policy) || self.failover.policy != 'Automatic' || [self.nodes, has(self.nodeGroups) ? self.nodeGroups.map(group, group.nodes).sum() : 1].max() >= 3"
           status:
+            default:
+              observedGeneration: -1
             description: The observed state of the cluster.
             nullable: true
             properties:
@@ -3215,10 +3324,11 @@ spec:
                     nullable: true
                     type: string
                   phase:
-                    description: Pending, Running, Completed or Skipped. The conditions report errors.
+                    description: Pending, Running, Failed, Completed or Skipped. The conditions report errors.
                     enum:
                     - Pending
                     - Running
+                    - Failed
                     - Completed
                     - Skipped
                     type: string

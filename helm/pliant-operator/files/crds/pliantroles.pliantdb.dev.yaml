@@ -38,10 +38,19 @@ spec:
             description: The desired state of the role.
             properties:
               cluster:
-                description: The PliantCluster, in the same namespace. Immutable.
+                description: The PliantCluster. Immutable.
                 maxLength: 40
                 minLength: 1
                 pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?$
+                type: string
+              clusterNamespace:
+                description: >-
+                  The namespace of the PliantCluster, whose spec.tenants must select this
+                  namespace. Defaults to this namespace. Immutable.
+                maxLength: 63
+                minLength: 1
+                nullable: true
+                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                 type: string
               deletionPolicy:
                 description: >-
@@ -63,7 +72,7 @@ spec:
               permissions:
                 description: >-
                   Permissions in the form ACTIONS on RESOURCE, such as "read,write on collection
-                  shop/orders".
+                  shop/orders". A tenant names the databases of its namespace, without their prefix.
                 items:
                   maxLength: 1024
                   minLength: 1
@@ -78,11 +87,17 @@ spec:
             x-kubernetes-validations:
             - message: "cluster is immutable: create another PliantRole"
               rule: self.cluster == oldSelf.cluster
+            - message: "clusterNamespace is immutable: create another PliantRole"
+              rule: >-
+                has(self.clusterNamespace) == has(oldSelf.clusterNamespace) &&
+                (!has(self.clusterNamespace) || self.clusterNamespace == oldSelf.clusterNamespace)
             - message: "name is immutable: create another PliantRole"
               rule: >-
                 has(self.name) == has(oldSelf.name) && (!has(self.name) || self.name ==
                 oldSelf.name)
           status:
+            default:
+              observedGeneration: -1
             description: The observed state of the role.
             nullable: true
             properties:
@@ -142,6 +157,12 @@ spec:
                 format: int64
                 nullable: true
                 type: integer
+              roleName:
+                description: >-
+                  The name in the cluster, which schemas use. A tenant's starts with its
+                  namespace and two underscores.
+                nullable: true
+                type: string
             type: object
         required:
         - spec

@@ -4,7 +4,7 @@
 //! - `resource_loop`, `resources`, `ownership`, `tenants`: reconciling the resources that refer to a cluster
 //! - `connection`, `credentials`: connecting to a cluster's nodes
 //! - `apply`, `apply_cache`, `fingerprint`, `inheritance`, `names`: writing and naming objects
-//! - `backoff`, `watch_backoff`, `intervals`: retries and polling
+//! - `backoff`, `tolerant_watch`, `watch_backoff`, `intervals`: watches, retries and polling
 //! - `events`, `resource_events`, `event_recorder`: Kubernetes Events
 
 pub mod apply;
@@ -25,4 +25,5 @@ pub mod resource_events;
 pub mod resource_loop;
 pub mod resources;
 pub mod tenants;
+pub mod tolerant_watch;
 pub mod watch_backoff;

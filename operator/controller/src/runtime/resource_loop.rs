@@ -3,17 +3,16 @@
 use std::sync::Arc;
 
 use futures::StreamExt;
-use kube::api::ListParams;
 use kube::runtime::controller::{self, Action};
 use kube::runtime::reflector::{self, Store};
-use kube::runtime::{Controller, PredicateConfig, WatchStreamExt, predicates, watcher};
+use kube::runtime::{Controller, PredicateConfig, WatchStreamExt, predicates};
 use tokio_util::sync::CancellationToken;
 
 use super::context::Context;
 use super::error::{Error, api_message};
-use super::intervals;
 use super::resources::Namespaced;
 use super::watch_backoff::WatchBackoff;
+use super::{intervals, tolerant_watch};
 
 /// How many resources of one kind are reconciled at once.
 const CONCURRENCY: u16 = 8;
@@ -41,12 +40,7 @@ pub async fn run<K, S, F>(
         return;
     }
     let (cached, writer) = reflector::store();
-    // With pages, the controller would see resources before the cache has them, and skip them.
-    let unpaged = watcher::Config {
-        page_size: None,
-        ..watcher::Config::default()
-    };
-    let specs = watcher(shared.watched::<K>(), unpaged)
+    let specs = tolerant_watch::watch::<K>(&shared)
         .modify(|resource| {
             resource.meta_mut().managed_fields = None;
             resource.meta_mut().annotations = None;
@@ -86,9 +80,8 @@ pub async fn run<K, S, F>(
 }
 
 async fn await_crd<K: Namespaced>(context: &Context) {
-    let api = context.watched::<K>();
     let mut is_logged = false;
-    while let Err(error) = api.list_metadata(&ListParams::default().limit(1)).await {
+    while let Err(error) = tolerant_watch::check_access::<K>(context).await {
         if !std::mem::replace(&mut is_logged, true) {
             let (kind, error) = (K::kind(&()), api_message(&error));
             tracing::warn!(%kind, error, "Cannot list resources; waiting for their CRD and RBAC rules");

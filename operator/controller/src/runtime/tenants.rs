@@ -64,11 +64,17 @@ pub async fn admit(context: &Context, subject: &Subject<'_>) -> Result<Result<Ad
     Ok(Err(("NotAdmitted", message)))
 }
 
-/// The other resources with the same subject, in the resource's namespace and in that of its cluster. Not from the cache,
+/// The other resources with the same subject, in the namespaces of its cluster and of its tenant. Not from the cache,
 /// because one that was created a moment ago also keeps the subject from being deleted.
 pub async fn duplicates<K: Manager>(context: &Context, resource: &K) -> Result<Vec<K>, Error> {
     let (subject, mut found) = (resource.subject(), Vec::new());
-    for namespace in subject.tenant.into_iter().chain([subject.cluster_namespace]) {
+    let tenant = subject
+        .name
+        .split_once(TENANT_SEPARATOR)
+        .map(|(tenant, _)| tenant);
+    let tenant =
+        tenant.filter(|tenant| *tenant != subject.cluster_namespace && context.settings.namespace.is_none());
+    for namespace in tenant.into_iter().chain([subject.cluster_namespace]) {
         let all = context.api::<K>(namespace).list(&ListParams::default()).await;
         found.extend(all.map_err(Error::api(format!("list the {}s", K::kind(&()))))?);
     }
@@ -94,6 +100,24 @@ mod tests {
     use super::*;
     use crate::samples;
     use crate::samples::api::Api;
+
+    #[tokio::test]
+    async fn owner_and_tenant_see_each_others_resource() {
+        let api = Api::default();
+        let both = [("store", "a__old"), ("a", "old")].map(|(namespace, name)| {
+            let spec = json!({"cluster": "shop", "clusterNamespace": "store", "name": name});
+            let database = json!({"metadata": {"name": "x", "namespace": namespace}, "spec": spec});
+            let path = format!("/apis/pliantdb.dev/v1alpha1/namespaces/{namespace}/pliantdatabases/x");
+            api.objects().by_path.insert(path, database.clone());
+            serde_json::from_value::<PliantDatabase>(database).expect("a PliantDatabase")
+        });
+        for (one, other) in [(0, 1), (1, 0)] {
+            let found = duplicates(&samples::context(&api), &both[one])
+                .await
+                .expect("listed");
+            assert_eq!(found, std::slice::from_ref(&both[other]));
+        }
+    }
 
     #[tokio::test]
     async fn only_selected_namespaces_are_admitted_with_the_limit_of_their_first_entry() {

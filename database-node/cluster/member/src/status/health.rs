@@ -129,7 +129,8 @@ impl ObservedGroup<'_> {
             Some(report) => report.halted.is_none() && !report.config.members.voters.is_empty(),
             None if self.reports.is_empty()
                 && self.record.settled != Epoch::default()
-                && !self.record.initial_members.voters.contains(&replica)
+                && (self.record.forced.is_some()
+                    || !self.record.initial_members.voters.contains(&replica))
                 && self
                     .contacts
                     .get(&node)

@@ -120,6 +120,7 @@ async fn check_outage_and_rotation(source: fn(&str) -> Source) {
     let limits = crate::protocol::connections::Limits {
         connections: 4,
         header_timeout: RELOAD_INTERVAL,
+        idle_timeout: RELOAD_INTERVAL,
         send_timeout: RELOAD_INTERVAL,
         linger: Duration::ZERO,
         max_age: RELOAD_INTERVAL,

@@ -38,7 +38,14 @@ fn send(node: &Node, credentials: &str, method: &str, path: &str, body: &str) ->
 fn rule_admits_a_tenant_only_to_its_own_databases() {
     let data = tempfile::tempdir().unwrap();
     let (node, root) = start(data.path());
-    ok(send(&node, &root, "POST", "/v1/default/_schema/apply", NOTES));
+    let members = "  members: {from: notes, access: {anonymous: true, rule: \"!user.anonymous\"}}";
+    ok(send(
+        &node,
+        &root,
+        "POST",
+        "/v1/default/_schema/apply",
+        &format!("{NOTES}{members}"),
+    ));
     let put =
         |path: &str, body: Value| assert!(send(&node, &root, "PUT", path, &body.to_string()).status < 300);
     put("/v1/_roles/pliantdb.tenant", json!({"permissions": []}));
@@ -56,7 +63,13 @@ fn rule_admits_a_tenant_only_to_its_own_databases() {
         (json!(["pliantdb.tenant", "own"]), 200),
     ] {
         put("/v1/_users/app", json!({ "roles": roles }));
-        assert_eq!(send(&node, &key, "GET", "/mine", "").status, status, "{roles}");
+        for path in ["/mine", "/members"] {
+            assert_eq!(
+                send(&node, &key, "GET", path, "").status,
+                status,
+                "{path} {roles}"
+            );
+        }
     }
 }
 

@@ -30,8 +30,6 @@ use crate::runtime::error::Error;
 use crate::runtime::resource_loop::KindContext;
 use crate::runtime::{inheritance, names, resource_events, resources};
 
-/// Distinguishes the operator's API keys from others of the same user.
-const KEY_PREFIX: &str = "pliant-operator.";
 /// A tool that renames a resource may delete the old one before it creates the new one.
 const SUCCESSOR_WAIT: Duration = Duration::from_secs(5);
 
@@ -135,7 +133,7 @@ impl Account<'_> {
         let live = live.filter(|key| key.user.as_ref() == Some(&self.name));
         let live = Vec::from_iter(
             live.map(|key| key.name.to_string())
-                .filter(|key| key.starts_with(KEY_PREFIX)),
+                .filter(|key| key.starts_with(revocations::KEY_PREFIX)),
         );
         let valid = keys::valid(status.api_keys.as_deref(), &live, issued.as_ref(), rotation, now);
         // Only this resource's keys are listed. In a restored copy, the others may still be valid in the original.
@@ -198,7 +196,7 @@ impl Account<'_> {
         let key = match current {
             Some(key) => key,
             None => {
-                let name = format!("{KEY_PREFIX}{:016x}", rand::random::<u64>());
+                let name = format!("{}{:016x}", revocations::key_prefix(user), rand::random::<u64>());
                 IssuedKey {
                     token: client.create_api_key(node, &name, &self.name).await?,
                     name,

@@ -25,7 +25,7 @@ fn request(backup: &PliantBackup) -> String {
 
 pub(super) fn read(backup: &PliantBackup) -> Option<PliantBackupStatus> {
     let record: Record = serde_json::from_str(backup.annotations().get(ANNOTATION)?).ok()?;
-    (record.request == request(backup)).then_some(record.status)
+    (record.request == request(backup) && record.status.phase.is_finished()).then_some(record.status)
 }
 
 /// Does nothing while the backup is unfinished, or if it has a record.

@@ -5,7 +5,10 @@ use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::api::ListParams;
 use kube::{Resource, ResourceExt};
-use pliant_crds::{PliantBackup, PliantBackupSchedule, PliantCluster, PliantDatabase, RestorePhase};
+use pliant_crds::{
+    BackupPhase, DatabaseSource, PliantBackup, PliantBackupSchedule, PliantCluster, PliantDatabase,
+    RestorePhase,
+};
 
 use super::retention::{Expired, address};
 use crate::controllers::backup::jobs::{self, JobState};
@@ -63,12 +66,19 @@ pub(super) async fn prune(
                 database.status.as_ref().map(|status| &status.conditions[..]),
             ));
         }
-        let requested = databases
-            .iter()
-            .filter_map(|database| database.spec.bootstrap.as_ref()?.backup.id.as_ref());
-        let requested = Vec::from_iter(requested);
+        let sources = Vec::from_iter(
+            databases
+                .iter()
+                .filter_map(|it| Some(&it.spec.bootstrap.as_ref()?.backup)),
+        );
+        let requested = Vec::from_iter(sources.iter().filter_map(|source| base_of(source, backups)));
+        let is_archive_needed = sources.iter().any(|source| source.time.is_some())
+            || is_archive_shared(context, schedule).await?;
         let ids = expired.backups.iter().filter_map(|backup| id(backup));
-        let ids = Vec::from_iter(ids.filter(|id| !requested.contains(&id)).take(PRUNE_BATCH));
+        let ids = Vec::from_iter(
+            ids.filter(|id| !requested.contains(&id.as_str()))
+                .take(PRUNE_BATCH),
+        );
         if ids.is_empty() {
             return Ok(Pruning::Idle);
         }
@@ -88,7 +98,7 @@ pub(super) async fn prune(
             &schedule.spec.destination,
             &Task::Prune {
                 ids: &ids,
-                archive_from: expired.archive_from,
+                archive_from: expired.archive_from.filter(|_| !is_archive_needed),
             },
         );
         if let Some(job) = &mut job {
@@ -125,6 +135,48 @@ pub(super) async fn prune(
             Ok(Pruning::Running)
         }
     }
+}
+
+/// The id of the backup that a restore names, or else of the last one before its time.
+fn base_of<'a>(source: &'a DatabaseSource, backups: &'a [PliantBackup]) -> Option<&'a str> {
+    let Some(time) = source
+        .time
+        .as_ref()
+        .and_then(|time| time.parse::<Timestamp>().ok())
+    else {
+        return source.id.as_deref();
+    };
+    let completed = backups
+        .iter()
+        .filter(|backup| backup.phase() == BackupPhase::Completed);
+    let ends = completed.filter_map(|backup| {
+        let status = backup.status.as_ref()?;
+        Some((status.finished_at.as_ref()?.0, status.id.as_deref()?))
+    });
+    ends.filter(|(end, _)| *end <= time).max().map(|(_, id)| id)
+}
+
+/// Whether another schedule may own the archive, or has a longer recovery window in it.
+async fn is_archive_shared(context: &Context, schedule: &PliantBackupSchedule) -> Result<bool, Error> {
+    let window = |of: &PliantBackupSchedule| {
+        of.spec
+            .retention
+            .as_ref()?
+            .recovery_window
+            .as_ref()?
+            .seconds()
+            .ok()
+    };
+    let api = context.api::<PliantBackupSchedule>(&schedule.namespace().unwrap_or_default());
+    let all = api.list(&ListParams::default()).await;
+    Ok(all
+        .map_err(Error::api("list the PliantBackupSchedules"))?
+        .iter()
+        .any(|other| {
+            other.metadata.name != schedule.metadata.name
+                && address(&other.spec.destination) == address(&schedule.spec.destination)
+                && (other.spec.archive().is_some() || window(other) > window(schedule))
+        }))
 }
 
 fn waiting<K: Namespaced>(restoring: &K, conditions: Option<&[Condition]>) -> Pruning {
@@ -195,23 +247,29 @@ mod tests {
         let spec = json!({"cluster": "shop", "schedule": "@daily", "destination": destination});
         let schedule =
             serde_json::from_value(json!({"metadata": metadata, "spec": spec})).expect("a schedule");
-        let backup =
-            json!({"metadata": metadata, "spec": spec, "status": {"phase": "Completed", "id": "b1"}});
+        let backup = json!({"metadata": metadata, "spec": spec, "status": {"phase": "Completed", "id": "b1", "finishedAt": "2026-12-01T00:00:00Z"}});
         let backup = serde_json::from_value(backup).expect("a backup");
         let expired = Expired {
             backups: vec![&backup],
             archive_from: None,
         };
-        for (phase, reason, id, expected) in [
-            ("Running", "Restoring", None, "waits"),
-            ("Running", "RestoreFailed", None, "alerts"),
-            ("Failed", "RestoreFailed", None, "prunes"),
-            ("Failed", "RestoreFailed", Some("b1"), "keeps"),
+        for (phase, reason, id, time, expected) in [
+            ("Running", "Restoring", None, None, "waits"),
+            ("Running", "RestoreFailed", None, None, "alerts"),
+            ("Failed", "RestoreFailed", None, None, "prunes"),
+            ("Failed", "RestoreFailed", Some("b1"), None, "keeps"),
+            (
+                "Failed",
+                "RestoreFailed",
+                None,
+                Some("2026-12-02T00:00:00Z"),
+                "keeps",
+            ),
         ] {
             let ready = json!({"type": "Ready", "status": "False", "reason": reason, "message": "", "lastTransitionTime": resources::now()});
             let database = json!({
                 "metadata": metadata,
-                "spec": {"cluster": "shop", "bootstrap": {"backup": {"source": destination, "id": id}}},
+                "spec": {"cluster": "shop", "bootstrap": {"backup": {"source": destination, "id": id, "time": time}}},
                 "status": {"restore": {"phase": phase}, "conditions": [ready]},
             });
             let (api, path) = (
@@ -223,7 +281,7 @@ mod tests {
                 &samples::context(&api),
                 &schedule,
                 &samples::cluster(),
-                &[],
+                std::slice::from_ref(&backup),
                 &expired,
             )
             .await;

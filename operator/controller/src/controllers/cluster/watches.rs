@@ -9,7 +9,6 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{ConfigMap, Pod, Service, ServiceAccount};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::ResourceExt;
-use kube::api::ListParams;
 use kube::runtime::controller::Action;
 use kube::runtime::reflector::{self, ObjectRef};
 use kube::runtime::{Controller, PredicateConfig, WatchStreamExt, predicates, watcher};
@@ -20,7 +19,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::{reconcile, record_failure};
 use crate::runtime::context::Context;
 use crate::runtime::error::{Error, api_message};
-use crate::runtime::{intervals, names, watch_backoff};
+use crate::runtime::{intervals, names, tolerant_watch, watch_backoff};
 
 /// The page size of the initial list of owned objects. A whole page is held in memory.
 const PAGE_SIZE: u32 = 25;
@@ -37,14 +36,8 @@ pub async fn run(
             .labels(&names::managed_selector())
             .page_size(PAGE_SIZE)
     };
-    // Unpaged: the store publishes a relist only after its last page, and the controller skips clusters that are not in
-    // the store.
-    let all = watcher::Config {
-        page_size: None,
-        ..watcher::Config::default()
-    };
     let (clusters, writer) = reflector::store();
-    let specs = watcher(context.watched::<PliantCluster>(), all)
+    let specs = tolerant_watch::watch::<PliantCluster>(&context)
         // Each reconciliation rereads its cluster, so the large fields need not be cached.
         .modify(|cluster| {
             cluster.metadata.managed_fields = None;
@@ -96,8 +89,7 @@ pub async fn run(
 /// Sets `ready` once PliantClusters can be listed, which needs the CRD and RBAC rules. The controller's store cannot be
 /// used for this: it wakes only one waiter (kube-runtime 5.0), and that is the controller.
 async fn watch_readiness(context: Arc<Context>, ready: Arc<AtomicBool>) {
-    let clusters = context.watched::<PliantCluster>();
-    while let Err(error) = clusters.list_metadata(&ListParams::default().limit(1)).await {
+    while let Err(error) = tolerant_watch::check_access::<PliantCluster>(&context).await {
         tracing::warn!(
             error = api_message(&error),
             "Cannot list PliantClusters; retrying"

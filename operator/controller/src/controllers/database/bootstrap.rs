@@ -36,10 +36,16 @@ pub(super) async fn reconcile(
             Err(error) => return Some(retrying(error)),
         };
         let restored = restore(context, database, source, target, record.is(Some(source)), status).await;
+        // A later change of the spec changes no data, so the first record stays until the database is restored again.
+        let written = match &restored {
+            Ok(()) if record.is(None) => record.set(context, Some(source)).await,
+            Err(_) if status.as_ref().is_some_and(RestoreStatus::is_unfinished) => {
+                record.set(context, None).await
+            }
+            _ => Ok(()),
+        };
         // The next reconciliation repeats this, so a failure need not keep the database from being ready.
-        if restored.is_ok()
-            && let Err(error) = record.set(context, Some(source)).await
-        {
+        if let Err(error) = written {
             tracing::warn!(%error, "Cannot record a restore");
         }
         return restored.err();

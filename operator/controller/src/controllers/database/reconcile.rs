@@ -295,6 +295,17 @@ pub fn desired(database: &PliantDatabase) -> Result<(DatabaseName, Placement), S
     if subject.tenant.is_some() && database.spec.bootstrap.is_some() {
         return Err("spec.bootstrap: a tenant cannot choose a backup source; remove it, and ask the cluster's owner to restore".into());
     }
+    let has_filter = database
+        .spec
+        .placement
+        .as_ref()
+        .is_some_and(|given| given.filter.is_some());
+    if subject.tenant.is_some() && has_filter {
+        return Err(
+            "spec.placement.filter: a tenant's filter could block changes of the whole cluster; use prefer"
+                .into(),
+        );
+    }
     let replication_factor = match database.spec.replication_factor {
         None => None,
         Some(factor @ (3 | 5 | 7)) => u8::try_from(factor).ok(),

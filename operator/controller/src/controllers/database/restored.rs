@@ -29,16 +29,15 @@ impl<'a> Record<'a> {
         cluster: &'a PliantCluster,
         name: &DatabaseName,
     ) -> Result<Self, Error> {
+        let id = cluster
+            .status
+            .as_ref()
+            .and_then(|status| status.cluster.as_deref());
         Ok(Self {
             cluster,
-            key: format!("{}.{name}", cluster.name_any()),
+            key: format!("{}.{name}", id.unwrap_or_default()),
             list: resources::read(context, cluster, RESTORED_DATABASES).await?,
         })
-    }
-
-    fn value(&self, source: Option<&DatabaseSource>) -> Option<String> {
-        let id = self.cluster.status.as_ref().map(|status| &status.cluster);
-        source.map(|source| fingerprint(&(id, source)))
     }
 
     /// `None` stands for a database that was not restored.
@@ -47,7 +46,7 @@ impl<'a> Record<'a> {
             .list
             .as_ref()
             .and_then(|list| list.data.as_ref()?.get(&self.key));
-        stored == self.value(source).as_ref()
+        stored == source.map(fingerprint).as_ref()
     }
 
     pub(super) async fn set(&self, context: &Context, source: Option<&DatabaseSource>) -> Result<(), Error> {
@@ -55,7 +54,7 @@ impl<'a> Record<'a> {
             return Ok(());
         }
         let api = context.api::<ConfigMap>(&self.cluster.namespace().unwrap_or_default());
-        let (key, value) = (self.key.clone(), self.value(source));
+        let (key, value) = (self.key.clone(), source.map(fingerprint));
         let written = if self.list.is_some() {
             context.metrics.record_write(Verb::Patch, "ConfigMap");
             let patch = Patch::Merge(json!({"data": {key: value}}));
