@@ -76,7 +76,7 @@ fn every_rule_rejects_with_its_message() {
         (
             "a scale-in delay beyond the history",
             json!({"mode": "Quorum", "nodes": 3, "autoscaling": {"maxNodes": 6, "scaleInAfter": "31d"}}),
-            "up to 30d",
+            "from 1m to 30d",
         ),
         (
             "a window for added nodes",
