@@ -134,6 +134,17 @@ pub struct BackupLocation {
     pub replaces: Vec<String>,
 }
 
+impl BackupLocation {
+    /// Identifies the location, whatever its credentials.
+    pub fn address(&self) -> (Option<&str>, Option<&str>, Option<&BackupVolume>) {
+        (
+            self.url.as_deref(),
+            self.endpoint.as_deref(),
+            self.volume.as_ref(),
+        )
+    }
+}
+
 /// A directory on a volume.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]

@@ -11,6 +11,9 @@ use crate::{BackupLocation, Duration, PliantBackupStatus, Quantity};
 /// The label with which a schedule marks its backups. Retention applies only to those.
 pub const SCHEDULE_LABEL: &str = "pliantdb.dev/schedule";
 
+/// The entry of [`PliantBackupSchedule::job_template`] with the Job, as JSON.
+pub const JOB_TEMPLATE_KEY: &str = "job.json";
+
 /// When and where to back up.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, CustomResource, KubeSchema)]
 #[serde(rename_all = "camelCase")]
@@ -76,6 +79,12 @@ pub struct PliantBackupScheduleSpec {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub verify: bool,
 
+    /// When a Job tests a restore of the cluster's latest state, in the notation of schedule. It decrypts and decodes all that
+    /// the restore needs from the backups and the archive, and stores nothing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 256))]
+    pub verify_schedule: Option<String>,
+
     /// Archives every write to the destination, for point-in-time recovery. Only one schedule of a cluster can do so.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub continuous: Option<Continuous>,
@@ -83,6 +92,13 @@ pub struct PliantBackupScheduleSpec {
     /// If true, no backup is created or deleted. Continuous archiving is unaffected.
     #[serde(default)]
     pub suspend: bool,
+}
+
+impl PliantBackupSchedule {
+    /// The name of the ConfigMap with a Job that can reach the destination.
+    pub fn job_template(&self) -> String {
+        format!("{}-backup-job", self.metadata.name.as_deref().unwrap_or_default())
+    }
 }
 
 impl PliantBackupScheduleSpec {
@@ -175,6 +191,10 @@ pub struct PliantBackupScheduleStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_success: Option<PliantBackupStatus>,
 
+    /// The result of the last test of spec.verifySchedule.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_verification: Option<Verification>,
+
     /// The newest unbroken range of times to which the whole cluster can be restored, as the archiver last reported it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recoverable: Option<RecoverableRange>,
@@ -186,6 +206,18 @@ pub struct PliantBackupScheduleStatus {
     /// The latest break in the archive.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_gap: Option<ArchiveGap>,
+}
+
+/// The test of a restore.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Verification {
+    /// When it ended.
+    pub finished_at: Time,
+    /// Whether the data can be restored.
+    pub succeeded: bool,
+    /// The tested state, or the error.
+    pub message: String,
 }
 
 /// A range of recoverable times, including both ends.

@@ -28,8 +28,8 @@ pub use backup::{
     BackupLocation, BackupPhase, BackupVolume, PliantBackup, PliantBackupSpec, PliantBackupStatus,
 };
 pub use backup_schedule::{
-    ArchiveGap, BackupRetention, Continuous, PliantBackupSchedule, PliantBackupScheduleSpec,
-    PliantBackupScheduleStatus, RecoverableRange, SCHEDULE_LABEL,
+    ArchiveGap, BackupRetention, Continuous, JOB_TEMPLATE_KEY, PliantBackupSchedule,
+    PliantBackupScheduleSpec, PliantBackupScheduleStatus, RecoverableRange, SCHEDULE_LABEL, Verification,
 };
 pub use cluster::autoscaling::{Autoscaling, CapacitySummary, NextChange};
 pub use cluster::inherited_metadata::InheritedMetadata;
@@ -38,7 +38,7 @@ pub use cluster::maintenance::{
     Apply, ApplyPolicy, Decision, Exclusion, Maintenance, MaintenanceWindow, OperationKind,
 };
 pub use cluster::mode::{Failover, FailoverPolicy, ForceMode, Mode, Promotion};
-pub use cluster::node_features::{Encryption, Jwt, MetricsPort};
+pub use cluster::node_features::{Encryption, Jwt, KeyReference, MetricsPort};
 pub use cluster::node_group::NodeGroup;
 pub use cluster::pod_template::{PodTemplate, RESERVED_LABEL_PREFIXES, RESERVED_VARIABLES};
 pub use cluster::resources::ComputeResources;

@@ -21,6 +21,39 @@ pub struct Encryption {
     #[serde(default = "default_key")]
     #[schemars(length(min = 1, max = 253), regex(pattern = r"^[-._a-zA-Z0-9]+$"))]
     pub key: String,
+
+    /// Earlier master keys. To rotate, move the current key here and name a new one. The nodes restart one at a time, and
+    /// rewrite no data. Keep a key here for as long as its backups must be restorable.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 16))]
+    pub previous_keys: Vec<KeyReference>,
+}
+
+/// A master key in a Secret.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct KeyReference {
+    /// A Secret in the cluster's namespace.
+    #[schemars(
+        length(min = 1, max = 253),
+        regex(pattern = r"^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$")
+    )]
+    pub secret_name: String,
+
+    /// The key of the Secret that holds the master key.
+    #[serde(default = "default_key")]
+    #[schemars(length(min = 1, max = 253), regex(pattern = r"^[-._a-zA-Z0-9]+$"))]
+    pub key: String,
+}
+
+impl Encryption {
+    /// The current key.
+    pub fn current(&self) -> KeyReference {
+        KeyReference {
+            secret_name: self.secret_name.clone(),
+            key: self.key.clone(),
+        }
+    }
 }
 
 fn default_key() -> String {

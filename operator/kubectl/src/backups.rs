@@ -33,6 +33,27 @@ pub(crate) async fn schedules(access: &Access, cluster: &str) -> Result<Vec<Plia
     Ok(schedules)
 }
 
+/// The schedule with the `wanted` name, or else the only one.
+pub(crate) fn choose<'a>(
+    schedules: &'a [PliantBackupSchedule],
+    cluster: &str,
+    wanted: Option<&str>,
+) -> Result<&'a PliantBackupSchedule, Failure> {
+    let matching = schedules
+        .iter()
+        .filter(|schedule| wanted.is_none_or(|name| name == schedule.name_any()));
+    match Vec::from_iter(matching)[..] {
+        [only] => Ok(only),
+        _ if schedules.is_empty() => Err(Failure::usage(format!(
+            "{cluster} has no PliantBackupSchedule; create one"
+        ))),
+        _ => Err(Failure::usage(format!(
+            "pass --schedule with one of the schedules of {cluster}: {}",
+            Vec::from_iter(schedules.iter().map(ResourceExt::name_any)).join(", ")
+        ))),
+    }
+}
+
 pub(crate) async fn read(access: &Access, cluster: &str) -> Result<Vec<ScheduleView>, Failure> {
     Ok(schedules(access, cluster)
         .await?

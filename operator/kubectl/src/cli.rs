@@ -9,7 +9,7 @@ use clap::{Parser, Subcommand};
 use crate::access::AccessArgs;
 use crate::commands::{
     backup, cancel, capacity, dashboard, decision, logs, placement, promote, rebalance, report, restart,
-    shards, shell, status, switch, windows,
+    shards, shell, status, store, switch, windows,
 };
 use crate::failure::{EXIT_CODES, Failure};
 use crate::output::{Format, Output};
@@ -72,6 +72,8 @@ enum Command {
     Cancel(decision::OperationArgs),
     /// Back up a cluster now, or show the times that it can be restored to
     Backup(backup::BackupArgs),
+    /// List the backups and the archive in the destination of a schedule, or delete backups from it
+    Backups(store::StoreArgs),
     /// Open the dashboard in a browser
     #[command(after_help = dashboard::ABOUT)]
     Dashboard(dashboard::DashboardArgs),
@@ -123,6 +125,7 @@ async fn run(command: Command, access: AccessArgs, format: Format) -> Result<(),
         Command::Defer(args) => decision::defer(&args, &access, out).await,
         Command::Cancel(args) => cancel::run(&args, &access, out).await,
         Command::Backup(args) => backup::run(&args, &access, out).await,
+        Command::Backups(args) => store::run(&args, &access, format).await,
         Command::Dashboard(args) => dashboard::run(args, access, out).await,
         Command::Shell(args) => shell::run(&args, &access).await,
         Command::Tasks(command) => shell::tasks(command, &access, format).await,

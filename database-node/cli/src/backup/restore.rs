@@ -398,8 +398,9 @@ fn check_encrypted(cluster: &Description, source: &Source) -> Result<(), Failure
 }
 
 fn check_master_key(source: &Source, own: Option<&dyn KeyVault>) -> Result<(), Failure> {
-    let problem = match (&source.report.master_key, own.map(|key| key.key_id())) {
-        (Some(needed), Some(own)) if *needed != own => {
+    let problem = match (&source.report.master_key, own) {
+        (Some(needed), Some(own)) if *needed != own.key_id() && own.previous(needed).is_none() => {
+            let own = own.key_id();
             format!(
                 "needs the master key {needed}, but the configured key is {own}; configure the original key"
             )

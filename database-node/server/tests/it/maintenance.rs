@@ -52,6 +52,45 @@ fn contains(path: &Path, text: &str) -> bool {
 }
 
 #[test]
+fn previous_master_key_opens_a_directory_once_and_its_backups_later() {
+    let root = tempfile::tempdir().unwrap();
+    let path = |name: &str| root.path().join(name).to_str().unwrap().to_owned();
+    let (data, backups, restored) = (path("data"), path("backups"), path("restored"));
+    let [oldest, old, new] = ["a1", "b2", "c3"].map(|digits| key_file(root.path().join(digits), digits));
+    let succeeds = |arguments: &[&str], key: &str, previous: &str| {
+        let mut command = command();
+        command.args(arguments).env("PLIANT_MASTER_KEY_FILE", key);
+        command
+            .env("PLIANT_PREVIOUS_MASTER_KEY_FILES", previous)
+            .output()
+            .unwrap()
+            .status
+            .success()
+    };
+    let node = Node::start_with(Path::new(&data), &["--master-key-file", &old]);
+    assert_eq!(node.put("/v1/default/people/ada", "1815").status, 201);
+    stop(node);
+    assert!(succeeds(&["backup", "--data", &data, "--to", &backups], &old, ""));
+
+    let (check, both) = (["check-data", "--data", &data], format!("{oldest}:{old}"));
+    assert!(!succeeds(&check, &new, &oldest) && succeeds(&check, &new, &both));
+    assert!(succeeds(&check, &new, "") && !succeeds(&check, &old, ""));
+
+    let restore = [
+        "restore",
+        "--from",
+        &backups,
+        "--data",
+        &restored,
+        "--check-master-key",
+    ];
+    assert!(!succeeds(&restore, &new, &oldest) && succeeds(&restore, &new, &both));
+    assert!(succeeds(&["check-data", "--data", &restored], &new, &both));
+    let node = Node::start_with(Path::new(&restored), &["--master-key-file", &new]);
+    assert_eq!(node.get("/v1/default/people/ada").body, "1815");
+}
+
+#[test]
 fn encrypted_backup_restore_rotate_and_dump() {
     let root = tempfile::tempdir().unwrap();
     let path = |name: &str| root.path().join(name).to_str().unwrap().to_owned();

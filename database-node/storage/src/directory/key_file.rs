@@ -78,6 +78,12 @@ fn read(path: &Path, vault: &dyn KeyVault) -> Result<SecretKey, StorageError> {
     let header = Header::read(path)?;
     let given = vault.key_id();
     if header.master_key != given {
+        if let Some(previous) = vault.previous(&header.master_key) {
+            let key = read(path, previous)?;
+            write(path, vault, &key)?;
+            tracing::info!(from = header.master_key, to = given, "Rotated the master key");
+            return Ok(key);
+        }
         return Err(EncryptionError::WrongKey {
             path: path.to_owned(),
             needed: header.master_key,

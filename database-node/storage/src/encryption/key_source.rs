@@ -8,6 +8,9 @@ use super::{KeyVault, MasterKey, MasterKeyError};
 /// The environment variable that can hold the master key.
 pub const VARIABLE: &str = "PLIANT_MASTER_KEY";
 
+/// The environment variable that lists the files of earlier master keys, separated by colons.
+const PREVIOUS_VARIABLE: &str = "PLIANT_PREVIOUS_MASTER_KEY_FILES";
+
 /// The configured master key cannot be loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum KeySourceError {
@@ -19,13 +22,17 @@ pub enum KeySourceError {
     Conflict(PathBuf),
 }
 
-/// Loads the master key from `file` or from [`VARIABLE`]. Returns `None` if neither is set.
+/// Loads the master key from `file` or from [`VARIABLE`], with its predecessors. Returns `None` if neither is set.
 pub fn master_key(file: Option<&Path>) -> Result<Option<Arc<dyn KeyVault>>, KeySourceError> {
-    let key = match (file, std::env::var_os(VARIABLE)) {
+    let mut key = match (file, std::env::var_os(VARIABLE)) {
         (None, None) => return Ok(None),
         (Some(file), Some(_)) => return Err(KeySourceError::Conflict(file.to_owned())),
         (Some(file), None) => MasterKey::from_file(file)?,
         (None, Some(_)) => MasterKey::from_variable(VARIABLE)?,
     };
+    let files = std::env::var_os(PREVIOUS_VARIABLE).filter(|files| !files.is_empty());
+    for file in files.iter().flat_map(std::env::split_paths) {
+        key.previous.push(MasterKey::from_file(&file)?);
+    }
     Ok(Some(Arc::new(key)))
 }

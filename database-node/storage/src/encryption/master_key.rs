@@ -31,6 +31,12 @@ pub trait KeyVault: Send + Sync {
     /// # Errors
     /// [`VaultError`] if the vault fails or refuses, or if `wrapped` is corrupt or from another key.
     fn unwrap(&self, wrapped: &[u8]) -> Result<Zeroizing<Vec<u8>>, VaultError>;
+
+    /// The earlier master key with this id, if it is still available. It opens older backups, and a data directory that
+    /// it opens is rotated to this key.
+    fn previous(&self, _key_id: &str) -> Option<&dyn KeyVault> {
+        None
+    }
 }
 
 /// A [`KeyVault`] error message: one line, without secrets.
@@ -41,6 +47,7 @@ pub struct VaultError(pub String);
 /// A master key in memory. It is wiped when dropped, and never printed.
 pub struct MasterKey {
     key: SecretKey,
+    pub(super) previous: Vec<Self>,
 }
 
 impl std::fmt::Debug for MasterKey {
@@ -130,7 +137,10 @@ impl MasterKey {
             bytes.extend(pair.and_then(|pair| u8::from_str_radix(pair, 16).ok()));
         }
         match SecretKey::take(&mut bytes) {
-            Some(key) if digits.len() == 2 * KEY_LEN => Ok(Self { key }),
+            Some(key) if digits.len() == 2 * KEY_LEN => Ok(Self {
+                key,
+                previous: Vec::new(),
+            }),
             _ => Err(MasterKeyError::Malformed { place: source() }),
         }
     }
@@ -145,6 +155,10 @@ impl KeyVault for MasterKey {
         let hash = hash.finish();
         let digits = hash.as_ref().iter().take(8).map(|byte| format!("{byte:02x}"));
         format!("local-{}", digits.collect::<String>())
+    }
+
+    fn previous(&self, key_id: &str) -> Option<&dyn KeyVault> {
+        Some(self.previous.iter().find(|key| key.key_id() == key_id)?)
     }
 
     fn wrap(&self, secret: &[u8]) -> Result<Vec<u8>, VaultError> {

@@ -18,6 +18,7 @@ mod healing;
 mod hibernation;
 mod idle;
 mod inherited_metadata;
+mod key_rotation;
 mod maintenance_windows;
 mod mode_switch;
 mod monitoring;

@@ -129,23 +129,16 @@ async fn destination(args: &BackupArgs, access: &Access) -> Result<BackupLocatio
             replaces: Vec::new(),
         });
     }
-    let mut schedules = backups::schedules(access, &args.name).await?;
-    let names: Vec<_> = schedules.iter().map(ResourceExt::name_any).collect();
-    schedules.retain(|schedule| {
-        args.schedule
-            .as_ref()
-            .is_none_or(|name| *name == schedule.name_any())
-    });
-    match (schedules.as_slice(), &args.name) {
-        ([only], _) => Ok(only.spec.destination.clone()),
-        (_, cluster) if names.is_empty() => Err(Failure::usage(format!(
+    let (cluster, schedules) = (&args.name, backups::schedules(access, &args.name).await?);
+    if schedules.is_empty() {
+        return Err(Failure::usage(format!(
             "{cluster} has no PliantBackupSchedule; pass --to or --volume"
-        ))),
-        (_, cluster) => Err(Failure::usage(format!(
-            "pass --schedule with one of the schedules of {cluster}: {}",
-            names.join(", ")
-        ))),
+        )));
     }
+    Ok(backups::choose(&schedules, cluster, args.schedule.as_deref())?
+        .spec
+        .destination
+        .clone())
 }
 
 /// Prints each change of the progress, and returns the finished backup.

@@ -5,7 +5,7 @@
 //! - `decision`, `cancel`: approving, deferring and cancelling pending operations
 //! - `rebalance`, `placement`, `shards`: replica placement and movement
 //! - `capacity`: disk use, load and the next change of the size
-//! - `backup`: taking a backup
+//! - `backup`, `store`: taking backups, and listing and deleting stored ones
 //! - `restart`, `shell`, `logs`, `report`: node operations and diagnostics
 //! - `dashboard`: a loopback proxy for a node's dashboard
 
@@ -23,5 +23,6 @@ pub(crate) mod restart;
 pub(crate) mod shards;
 pub(crate) mod shell;
 pub(crate) mod status;
+pub(crate) mod store;
 pub(crate) mod switch;
 pub(crate) mod windows;

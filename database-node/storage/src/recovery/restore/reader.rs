@@ -93,9 +93,9 @@ impl<'a> Reader<'a> {
         };
         for wrapped in plan.keys() {
             if let Err(missing) = reader.key(wrapped) {
-                reader
-                    .keys
-                    .push((wrapped, BackupKey::open(vault.ok_or(missing)?, wrapped)?));
+                let vault = vault.ok_or(missing)?;
+                let vault = vault.previous(&wrapped.master_key).unwrap_or(vault);
+                reader.keys.push((wrapped, BackupKey::open(vault, wrapped)?));
             }
         }
         Ok(reader)

@@ -4,11 +4,15 @@
 //! - `retention`: which have expired
 //! - `pruning`: deleting the expired backups
 //! - `archive`: the continuous archive
+//! - `verification`: testing a restore
+//! - `job_template`: building the Jobs
 
 mod archive;
+mod job_template;
 mod planner;
 mod pruning;
 mod retention;
+mod verification;
 
 use std::sync::Arc;
 
@@ -84,6 +88,20 @@ async fn reconcile(
         None => Ok(Pruning::Idle),
     };
     let pruning = pruning.unwrap_or_else(|error| Pruning::Failed(error.to_string()));
+    let mut is_verifying = false;
+    if let Some(cluster) = &cluster {
+        let (is_due, last) = (plan.is_verification_due, &mut plan.status.last_verification);
+        is_verifying = match verification::reconcile(context, &schedule, cluster, is_due, last, now).await {
+            Ok(has_job) => has_job,
+            Err(error) => {
+                resource_events::warning(context, &schedule, "VerificationDelayed", &error.to_string()).await;
+                false
+            }
+        };
+        if let Err(error) = job_template::publish(context, &schedule, cluster).await {
+            tracing::warn!(%error, "Cannot publish the Job of a schedule");
+        }
+    }
     // A backup would make a running prune leave its files, and could need its volume on another Kubernetes node.
     let due = plan.due.filter(|_| !matches!(pruning, Pruning::Running));
     // A failure here must not keep the status from reporting the missed backup.
@@ -124,6 +142,7 @@ async fn reconcile(
     }
 
     let is_busy = plan.due.is_some()
+        || is_verifying
         || matches!(pruning, Pruning::Running)
         || backups.iter().any(|backup| !backup.phase().is_finished());
     let longest = if is_busy {

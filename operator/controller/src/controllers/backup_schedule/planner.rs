@@ -24,6 +24,7 @@ pub(super) struct Plan<'a> {
     /// Failed backups, whose resources can simply be deleted.
     pub(super) discarded: Vec<&'a PliantBackup>,
     pub(super) is_missed: bool,
+    pub(super) is_verification_due: bool,
     pub(super) status: PliantBackupScheduleStatus,
 }
 
@@ -51,7 +52,12 @@ pub(super) fn plan<'a>(
         .chain(before.last_success.clone())
         .max_by_key(|status| status.id.clone());
 
-    let cron = parse(schedule);
+    let cron = parse("schedule", &spec.schedule, &spec.time_zone);
+    let verify_cron = spec
+        .verify_schedule
+        .as_ref()
+        .map(|text| parse("verifySchedule", text, &spec.time_zone));
+    let last_verification = before.last_verification.clone().filter(|_| verify_cron.is_some());
     let paused = match cluster {
         _ if spec.suspend => Some(("Suspended", "spec.suspend is true".to_owned())),
         Some(cluster) if cluster.spec.hibernated => Some(connection::hibernated(&spec.cluster)),
@@ -102,6 +108,24 @@ pub(super) fn plan<'a>(
         }
     });
 
+    let unverified = match (&verify_cron, &last_verification) {
+        (Some(Err(invalid)), _) => Some(invalid.clone()),
+        (_, Some(last)) if !last.succeeded => Some((
+            "VerificationFailed",
+            format!("the test of a restore failed: {}", last.message),
+        )),
+        _ => None,
+    };
+    let missed = missed.or(unverified.filter(|_| paused.is_none()));
+    let verified_at = last_verification
+        .as_ref()
+        .map_or(created_at(schedule), |last| last.finished_at.0);
+    let is_verification_due = running.is_some()
+        && last_success.is_some()
+        && verify_cron
+            .and_then(|cron| cron.ok()?.last_between(verified_at, now))
+            .is_some();
+
     let ready = match &not_ready {
         Some((reason, message)) => ("False", *reason, message.as_str()),
         None => ("True", "Scheduled", "backups are created on schedule"),
@@ -132,6 +156,7 @@ pub(super) fn plan<'a>(
             .unwrap_or_default(),
         discarded: in_phase(BackupPhase::Failed).skip(FAILED_HISTORY).collect(),
         is_missed: missed.is_some(),
+        is_verification_due,
         status: PliantBackupScheduleStatus {
             observed_generation: schedule.metadata.generation,
             conditions: conditions.collect(),
@@ -139,6 +164,7 @@ pub(super) fn plan<'a>(
             last_schedule_time: due.map(Time).or(before.last_schedule_time),
             next_schedule_time: running.and_then(|cron| cron.after(now)).map(Time),
             last_success,
+            last_verification,
             ..PliantBackupScheduleStatus::default()
         },
     }
@@ -159,19 +185,19 @@ fn describe_foreign(newest_first: &[&PliantBackup]) -> Option<String> {
     let newest = newest_first.first()?;
     Some(format!(
         "retention keeps the backups of earlier clusters named {} ({} in total). If data is missing, restore the newest \
-         with spec.bootstrap.backup.id: {}. To discard them, run pliant-node prune and delete their PliantBackups",
+         with spec.bootstrap.backup.id: {}. To discard them, run kubectl pliant backups with --delete",
         newest.spec.cluster,
         newest_first.len(),
         newest.status.as_ref()?.id.as_ref()?,
     ))
 }
 
-fn parse(schedule: &PliantBackupSchedule) -> Result<CronSchedule, NotReady> {
-    CronSchedule::new(&schedule.spec.schedule, &schedule.spec.time_zone).map_err(|error| {
+fn parse(field: &str, cron: &str, zone: &str) -> Result<CronSchedule, NotReady> {
+    CronSchedule::new(cron, zone).map_err(|error| {
         let field = if matches!(error, WindowError::TimeZone(_)) {
             "timeZone"
         } else {
-            "schedule"
+            field
         };
         ("InvalidSpec", format!("spec.{field}: {error}"))
     })
@@ -270,6 +296,23 @@ mod tests {
                 (reason, reason != "OnSchedule"),
                 "{now}"
             );
+        }
+    }
+
+    #[test]
+    fn verification_is_due_until_it_has_a_result_and_its_failure_is_reported() {
+        let (mut schedule, done) = (
+            schedule(json!({"verifySchedule": "0 1 * * *"})),
+            [backup(2, "Completed", "s3://b")],
+        );
+        assert!(!plan(&schedule, &[], Some(&awake()), at("02T01:30")).is_verification_due);
+        assert!(plan(&schedule, &done, Some(&awake()), at("02T01:30")).is_verification_due);
+        for (succeeded, reason) in [(true, "OnSchedule"), (false, "VerificationFailed")] {
+            let last = json!({"finishedAt": at("02T01:20"), "succeeded": succeeded, "message": ""});
+            schedule.status.get_or_insert_default().last_verification =
+                serde_json::from_value(last).expect("a result");
+            let plan = plan(&schedule, &done, Some(&awake()), at("02T01:30"));
+            assert_eq!((reasons(&plan)[1], plan.is_verification_due), (reason, false));
         }
     }
 

@@ -3,21 +3,21 @@
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use kube::ResourceExt;
 use kube::api::ListParams;
-use kube::{Resource, ResourceExt};
 use pliant_crds::{
     BackupPhase, DatabaseSource, PliantBackup, PliantBackupSchedule, PliantCluster, PliantDatabase,
     RestorePhase,
 };
 
-use super::retention::{Expired, address};
+use super::job_template;
+use super::retention::Expired;
 use crate::controllers::backup::jobs::{self, JobState};
-use crate::controllers::backup::template;
-use crate::controllers::cluster::build::{self, Task};
+use crate::controllers::cluster::build::Task;
 use crate::runtime::context::Context;
 use crate::runtime::error::Error;
 use crate::runtime::resources::Namespaced;
-use crate::runtime::{connection, resource_events, resources};
+use crate::runtime::{resource_events, resources};
 
 /// The annotation of a prune Job with the ids of the backups that it deletes.
 const IDS_ANNOTATION: &str = "pliantdb.dev/backups";
@@ -82,29 +82,16 @@ pub(super) async fn prune(
         if ids.is_empty() {
             return Ok(Pruning::Idle);
         }
-        let ready = connection::ready_pods(context, cluster).await?;
+        let task = Task::Prune {
+            ids: &ids,
+            archive_from: expired.archive_from.filter(|_| !is_archive_needed),
+        };
         // A cluster without a ready node may need its backups.
-        let (Some(template), Some(owner)) = (
-            template::running(context, cluster, &ready).await?,
-            schedule.controller_owner_ref(&()),
-        ) else {
+        let Some(mut job) = job_template::job(context, schedule, cluster, name, &task).await? else {
             return Ok(Pruning::Idle);
         };
-        let base = template::job_base(context, cluster, template, &schedule.spec.destination).await?;
-        let mut job = build::job(
-            &base,
-            name,
-            owner,
-            &schedule.spec.destination,
-            &Task::Prune {
-                ids: &ids,
-                archive_from: expired.archive_from.filter(|_| !is_archive_needed),
-            },
-        );
-        if let Some(job) = &mut job {
-            job.annotations_mut().insert(IDS_ANNOTATION.into(), ids.join(","));
-        }
-        return jobs::create(context, job).await.map(|()| Pruning::Running);
+        job.annotations_mut().insert(IDS_ANNOTATION.into(), ids.join(","));
+        return jobs::create(context, Some(job)).await.map(|()| Pruning::Running);
     };
     if !jobs::is_owned_by(&job, schedule) {
         return Ok(Pruning::Failed(format!(
@@ -174,7 +161,7 @@ async fn is_archive_shared(context: &Context, schedule: &PliantBackupSchedule) -
         .iter()
         .any(|other| {
             other.metadata.name != schedule.metadata.name
-                && address(&other.spec.destination) == address(&schedule.spec.destination)
+                && other.spec.destination.address() == schedule.spec.destination.address()
                 && (other.spec.archive().is_some() || window(other) > window(schedule))
         }))
 }
@@ -207,8 +194,8 @@ async fn restoring_cluster(
             .spec
             .bootstrap
             .as_ref()
-            .map(|bootstrap| address(&bootstrap.backup.source));
-        cluster.is_restoring() && source == Some(address(&schedule.spec.destination))
+            .map(|bootstrap| bootstrap.backup.source.address());
+        cluster.is_restoring() && source == Some(schedule.spec.destination.address())
     });
     Ok(found)
 }
@@ -226,8 +213,8 @@ async fn restoring_databases(
             .spec
             .bootstrap
             .as_ref()
-            .map(|bootstrap| address(&bootstrap.backup.source));
-        database.is_restoring() && source == Some(address(&schedule.spec.destination))
+            .map(|bootstrap| bootstrap.backup.source.address());
+        database.is_restoring() && source == Some(schedule.spec.destination.address())
     });
     Ok(found.collect())
 }

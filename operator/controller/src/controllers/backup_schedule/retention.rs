@@ -2,7 +2,7 @@
 
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use pliant_crds::{BackupLocation, BackupVolume, Duration, PliantBackup, PliantBackupSchedule};
+use pliant_crds::{Duration, PliantBackup, PliantBackupSchedule};
 
 use crate::runtime::resources::has_elapsed;
 
@@ -12,15 +12,6 @@ pub(super) struct Expired<'a> {
     pub(super) backups: Vec<&'a PliantBackup>,
     /// The id of the backup that a restore to the start of the recovery window needs.
     pub(super) archive_from: Option<&'a str>,
-}
-
-/// Identifies a location, whatever its credentials.
-pub(super) fn address(location: &BackupLocation) -> (Option<&str>, Option<&str>, Option<&BackupVolume>) {
-    (
-        location.url.as_deref(),
-        location.endpoint.as_deref(),
-        location.volume.as_ref(),
-    )
 }
 
 /// `newest_first` are completed. Backups in an earlier destination are left alone, because the schedule no longer has its
@@ -34,7 +25,7 @@ pub(super) fn expired<'a>(
         return Expired::default();
     };
     let mut own = newest_first.to_vec();
-    own.retain(|backup| address(&backup.spec.destination) == address(&schedule.spec.destination));
+    own.retain(|backup| backup.spec.destination.address() == schedule.spec.destination.address());
     let is_older =
         |time: Option<&Time>, age: &Duration| time.is_some_and(|Time(time)| has_elapsed(age, *time, now));
     // A backup has the state of some time before its end.

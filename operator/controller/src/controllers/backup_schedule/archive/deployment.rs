@@ -11,7 +11,6 @@ use serde_json::json;
 
 use super::Archive;
 use crate::controllers::backup::template;
-use crate::controllers::backup_schedule::retention::address;
 use crate::controllers::cluster::build::{self, ADMIN_PORT, Task};
 use crate::controllers::cluster::observe::pods;
 use crate::metrics::Verb;
@@ -79,7 +78,7 @@ pub(super) async fn desired(
             (SPEC_ANNOTATION.to_owned(), fingerprint(&desired.spec)),
             (
                 DESTINATION_ANNOTATION.to_owned(),
-                fingerprint(&address(destination)),
+                fingerprint(&destination.address()),
             ),
         ];
         desired.annotations_mut().extend(annotations);
@@ -136,7 +135,7 @@ pub(super) fn is_scaled_up(live: &Deployment) -> bool {
 }
 
 pub(super) fn has_destination(live: &Deployment, destination: &BackupLocation) -> bool {
-    live.annotations().get(DESTINATION_ANNOTATION) == Some(&fingerprint(&address(destination)))
+    live.annotations().get(DESTINATION_ANNOTATION) == Some(&fingerprint(&destination.address()))
 }
 
 pub(super) fn conflict(other: &Deployment) -> NotReady {

@@ -68,7 +68,7 @@ fn make_stateless(spec: &mut PodSpec, cluster: &ValidCluster, component: Compone
     let affinity = spec.affinity.get_or_insert_default();
     affinity.pod_anti_affinity = None;
     scheduling::prefer_separate_hosts(affinity, names::stateless_labels(&cluster.name, component));
-    pod::remove_volumes(spec, &[pod::MASTER_KEY_VOLUME]);
+    pod::remove_volumes(spec, &[super::master_key::VOLUME]);
     let volumes = spec.volumes.get_or_insert_default();
     volumes.retain(|volume| volume.name != CONFIG_VOLUME);
     // The data directory holds only a self-signed certificate. A sidecar may mount either volume.

@@ -17,9 +17,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference}
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use pliant_crds::{BackupLocation, InheritedMetadata, RESERVED_LABEL_PREFIXES};
 
-use super::pod::{self, ADMIN_VOLUME, CONFIG_VOLUME, MASTER_KEY_VOLUME, NODES_VOLUME, TLS_VOLUME};
+use super::pod::{self, ADMIN_VOLUME, CONFIG_VOLUME, NODES_VOLUME, TLS_VOLUME};
 use super::task::{BACKUP_FOLDER, Task, arguments, environment};
-use super::{names, selector};
+use super::{master_key, names, selector};
 use crate::runtime::fingerprint::fingerprint;
 use crate::runtime::inheritance::inherit;
 
@@ -251,8 +251,8 @@ fn set_volumes(spec: &mut PodSpec, location: &BackupLocation, task: &Task<'_>) {
             .volumes
             .get_or_insert_default()
             .push(claim(names::DATA_VOLUME, pvc)),
-        Task::Load { .. } => pod::remove_volumes(spec, &[names::DATA_VOLUME]),
-        _ => pod::remove_volumes(spec, &[names::DATA_VOLUME, MASTER_KEY_VOLUME]),
+        Task::Load { .. } | Task::Verify { .. } => pod::remove_volumes(spec, &[names::DATA_VOLUME]),
+        _ => pod::remove_volumes(spec, &[names::DATA_VOLUME, master_key::VOLUME]),
     }
     let volumes = spec.volumes.get_or_insert_default();
     // Without the nodes' private key.
@@ -289,7 +289,7 @@ fn resources(node: &Container, task: &Task<'_>) -> ResourceRequirements {
     limits.extend(cpu.map(|limit| ("cpu".to_owned(), limit.clone())));
     // A busy Kubernetes node shares its CPU in proportion to the requests. Only backups and retention can wait.
     let wanted = match task {
-        Task::Backup { .. } | Task::Prune { .. } => 10,
+        Task::Backup { .. } | Task::Prune { .. } | Task::Verify { .. } => 10,
         Task::Archive { .. } | Task::Seed { .. } | Task::Load { .. } => 100,
     };
     let limit = cpu.and_then(|limit| pliant_crds::Quantity(limit.0.clone()).milli().ok());
@@ -442,7 +442,7 @@ mod tests {
             let pod = pod_of(&task, json!({}), json!({"volume": {"claimName": "b"}}), &[]);
             let volumes = pod["spec"]["volumes"].as_array().expect("a list");
             let is_mounted = |name: &str| volumes.iter().any(|volume| volume["name"] == name);
-            assert_eq!([ADMIN_VOLUME, MASTER_KEY_VOLUME].map(is_mounted), expected);
+            assert_eq!([ADMIN_VOLUME, master_key::VOLUME].map(is_mounted), expected);
             let terms =
                 &pod["spec"]["affinity"]["podAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"];
             for labels in [

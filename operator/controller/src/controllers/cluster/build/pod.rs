@@ -10,8 +10,8 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use super::super::validate::{ClientCertificate, Group};
 use super::{
-    ADMIN_PORT, HTTP_PORT, METRICS_PORT, NODES_PORT, QUIC_PORT, ValidCluster, arguments, config_map, names,
-    scheduling, security,
+    ADMIN_PORT, HTTP_PORT, METRICS_PORT, NODES_PORT, QUIC_PORT, ValidCluster, arguments, config_map,
+    master_key, names, scheduling, security,
 };
 use crate::runtime::names::{REGION_LABEL, ZONE_LABEL};
 
@@ -36,9 +36,6 @@ const NODES_FOLDER: &str = "/etc/pliantdb/nodes";
 pub(super) const NODES_CERTIFICATE_FILE: &str = "/etc/pliantdb/nodes/tls.crt";
 pub(super) const NODES_KEY_FILE: &str = "/etc/pliantdb/nodes/tls.key";
 pub(super) const NODES_AUTHORITY_FILE: &str = "/etc/pliantdb/nodes/ca.crt";
-
-pub(super) const MASTER_KEY_VOLUME: &str = "pliantdb-master-key";
-const MASTER_KEY_FOLDER: &str = "/etc/pliantdb/encryption";
 
 /// The volumes that the operator adds, or may add later.
 pub const RESERVED_VOLUMES: [&str; 5] = [
@@ -193,17 +190,12 @@ fn environment(cluster: &ValidCluster, group: &Group) -> Vec<EnvVar> {
         .filter(|name| added.iter().all(|added| added.name != *name));
     own.into_iter()
         .chain(certificate)
-        .chain(master_key_variable(cluster))
+        .chain(cluster.encryption.iter().flat_map(master_key::variables))
         .chain(feature_variables(cluster))
         .chain(cluster.role_plan.has_storage_nodes.then(storage_role))
         .chain(defaults.map(|name| variable(name, "true".into())))
         .chain(added.iter().cloned())
         .collect()
-}
-
-fn master_key_variable(cluster: &ValidCluster) -> Option<EnvVar> {
-    let file = || variable("PLIANT_MASTER_KEY_FILE", format!("{MASTER_KEY_FOLDER}/key"));
-    cluster.encryption.is_some().then(file)
 }
 
 /// The variables of `spec.jwt` and `spec.metrics`, which also apply to servers and workers.
@@ -302,7 +294,7 @@ fn mounts(cluster: &ValidCluster) -> Vec<VolumeMount> {
     let key = cluster
         .encryption
         .as_ref()
-        .map(|_| mount(MASTER_KEY_VOLUME, MASTER_KEY_FOLDER, true));
+        .map(|_| mount(master_key::VOLUME, master_key::FOLDER, true));
     let added = cluster.pod_additions.volume_mounts.iter().cloned();
     always.into_iter().chain(tls).chain(key).chain(added).collect()
 }
@@ -332,11 +324,7 @@ fn volumes(cluster: &ValidCluster, config: &str) -> Vec<Volume> {
     ];
     let tls = cluster.client_certificate.secret(&cluster.name);
     let tls = tls.map(|name| secret(TLS_VOLUME, name));
-    let key = cluster.encryption.as_ref().map(|encryption| {
-        let mut volume = secret(MASTER_KEY_VOLUME, encryption.secret_name.clone());
-        project(&mut volume, &encryption.key, "key");
-        volume
-    });
+    let key = cluster.encryption.as_ref().map(master_key::volume);
     let added = cluster.pod_additions.volumes.iter().cloned();
     always.into_iter().chain(tls).chain(key).chain(added).collect()
 }

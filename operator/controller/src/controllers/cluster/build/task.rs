@@ -54,6 +54,8 @@ pub enum Task<'a> {
         /// The backup before which the archive is deleted, instead of the oldest.
         archive_from: Option<&'a str>,
     },
+    /// Reads all that a restore of a cluster's latest state needs.
+    Verify { cluster_id: &'a str },
     /// Writes the accounts and the database names to a PVC. It restores a backup of format 1 in full.
     Seed { selection: &'a [String], pvc: &'a str },
     /// Restores databases into a running cluster.
@@ -65,7 +67,7 @@ pub enum Task<'a> {
 
 impl Task<'_> {
     pub(super) fn calls_nodes(&self) -> bool {
-        !matches!(self, Self::Prune { .. } | Self::Seed { .. })
+        !matches!(self, Self::Prune { .. } | Self::Verify { .. } | Self::Seed { .. })
     }
 }
 
@@ -117,6 +119,16 @@ pub(super) fn arguments(base: &JobBase, location: &BackupLocation, task: &Task<'
             vec!["prune".into(), from, format!("--backup={}", ids.join(","))],
             Vec::from_iter(archive_from.map(|id| format!("--archive-from={id}"))),
         ),
+        Task::Verify { cluster_id } => (
+            vec![
+                "restore".into(),
+                from,
+                "--verify".into(),
+                format!("--cluster={cluster_id}"),
+                report,
+            ],
+            Vec::new(),
+        ),
         Task::Seed { selection, .. } => (
             vec![
                 "restore".into(),
@@ -146,7 +158,7 @@ pub(super) fn environment(
             variable("PLIANT_TOKEN_FILE", pod::TOKEN_FILE.into()),
             variable("PLIANT_ADMIN_AUTHORITY", pod::NODES_AUTHORITY_FILE.into()),
         ],
-        Task::Prune { .. } => Vec::new(),
+        Task::Prune { .. } | Task::Verify { .. } => Vec::new(),
         // Older images ignore these variables, but would refuse the flags.
         Task::Seed { .. } => vec![
             variable("PLIANT_REPORT_FILE", "/dev/termination-log".into()),

@@ -8,6 +8,7 @@ use kube::api::{Patch, PatchParams};
 use pliant_crds::{PliantCluster, Quantity, RestoreStatus};
 use serde_json::json;
 
+use crate::controllers::cluster::build::master_key_of;
 use crate::controllers::cluster::observe::fetch::{NodeSet, Observed};
 use crate::controllers::cluster::observe::master_key::DIGEST_ANNOTATION;
 use crate::controllers::cluster::observe::pods;
@@ -128,7 +129,8 @@ fn missing_annotations(
     if let Some(pod) = serving.find(|pod| names::pvc(&pod.name_any()) == pvc.name_any()) {
         // Serving proves only that the volume has the key that the node read when it started.
         let times = pods::started_at(pod).zip(observed.master_key.written_at);
-        let has_current_key = times.is_some_and(|(started, written)| started > written);
+        let has_current_key = times.is_some_and(|(started, written)| started > written)
+            && master_key_of(pod).is_none_or(|own| Some(own) == observed.master_key.reference);
         let digest = observed.master_key.digest.clone().filter(|_| has_current_key);
         missing.extend(digest.map(|digest| (DIGEST_ANNOTATION.to_owned(), digest)));
         let is_complete = !restore.is_some_and(RestoreStatus::is_unfinished);
@@ -136,7 +138,10 @@ fn missing_annotations(
             missing.insert(names::MEMBER_ANNOTATION.to_owned(), "true".to_owned());
         }
     }
-    missing.retain(|key, _| !pvc.annotations().contains_key(key));
+    missing.retain(|key, value| {
+        let recorded = pvc.annotations().get(key);
+        recorded.is_none_or(|recorded| key == DIGEST_ANNOTATION && recorded != value)
+    });
     missing
 }
 

@@ -43,7 +43,6 @@ impl<'a> Reconciliation<'a> {
         let (mut observed, credentials) =
             tokio::try_join!(fetch(context, cluster), AdminCredentials::read(context, cluster))?;
         let namespace = cluster.namespace().unwrap_or_default();
-        observed.master_key = master_key::observe(context, cluster, &observed).await?;
         let nodes = Nodes::find(context, cluster, observed.pods(), &credentials);
         if let Some(nodes) = &nodes {
             let cluster_id = cluster
@@ -52,6 +51,7 @@ impl<'a> Reconciliation<'a> {
                 .and_then(|status| status.cluster.as_deref());
             observed.nodes = nodes.reports(cluster_id).await;
         }
+        observed.master_key = master_key::observe(context, cluster, &observed).await?;
         let capacity = sizing::observe(cluster, &observed, nodes.as_ref()).await;
         let sizing = sizing::reconcile(cluster, &mut observed, capacity.as_ref(), Timestamp::now());
         observed.diagnosis = diagnosis::diagnose(context, &namespace, &observed, Timestamp::now()).await;

@@ -127,3 +127,42 @@ async fn digest_is_recorded_only_for_a_node_that_started_after_the_secret_was_wr
         );
     }
 }
+
+#[tokio::test]
+async fn previous_key_is_needed_until_the_node_has_restarted_with_the_new_one() {
+    let api = api(&cluster(true));
+    let (context, pod) = (samples::context(&api), format!("{CORE}/pods/shop-0"));
+    for (name, key) in [
+        ("old", "a1".repeat(32)),
+        ("new", "b2".repeat(32)),
+        ("short", "c3".into()),
+    ] {
+        let metadata = json!({"name": name, "creationTimestamp": "2020-01-01T00:00:00Z"});
+        let secret = json!({"metadata": metadata, "data": {"key": STANDARD.encode(key)}});
+        put(&api, &format!("{CORE}/secrets/{name}"), secret);
+    }
+    let restart = || {
+        put_serving_pod(&api, "2020-01-02T00:00:00Z");
+        let spec = get(&api, &format!("{SETS}/shop"))["spec"]["template"]["spec"].take();
+        edit(&api, &pod, |pod| pod["spec"] = spec.clone());
+    };
+    let is_refused = async |current: &str, previous: &[&str]| {
+        let previous = Vec::from_iter(previous.iter().map(|name| json!({ "secretName": name })));
+        set_spec(
+            &api,
+            "encryption",
+            json!({"secretName": current, "previousKeys": previous}),
+        );
+        run_reconcile(&context, &cluster(true)).await;
+        condition(&api, "Degraded").0 == "MasterKeyChanged"
+    };
+    assert!(!is_refused("old", &[]).await);
+    put_pvc(&api, &json!({}));
+    restart();
+    assert!(!is_refused("old", &[]).await);
+    assert!(is_refused("short", &["old"]).await && is_refused("new", &["old", "missing"]).await);
+    assert!(!is_refused("new", &["old"]).await && is_refused("new", &[]).await);
+    restart();
+    assert!(!is_refused("new", &["old"]).await && !is_refused("new", &[]).await);
+    assert!(is_refused("old", &[]).await);
+}
