@@ -11,7 +11,7 @@ use crate::{BackupLocation, Duration, PliantBackupStatus, Quantity};
 /// The label with which a schedule marks its backups. Retention applies only to those.
 pub const SCHEDULE_LABEL: &str = "pliantdb.dev/schedule";
 
-/// The entry of [`PliantBackupSchedule::job_template`] with the Job, as JSON.
+/// The entry of [`PliantBackupSchedule::job_template`] with the destination and its Job, as a JSON array.
 pub const JOB_TEMPLATE_KEY: &str = "job.json";
 
 /// When and where to back up.

@@ -27,7 +27,7 @@ impl Input<'_> {
     }
 
     /// The largest shard of a disk cannot wait if the disk will fill, and by the next window will have lost the space for its
-    /// split. This stays true while the repack's copy takes that space, so that its plan keeps its permit.
+    /// split. A running repack's copy counts as used, and no longer as needed.
     pub(crate) fn urgent_splits(&self) -> impl Iterator<Item = DatabaseName> {
         let urgent = self.largest_volumes().filter(|volume| {
             let (status, used) = (self.status, volume.disk.used_bytes);

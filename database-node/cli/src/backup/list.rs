@@ -44,12 +44,17 @@ pub(crate) fn list(args: &ListArgs, out: Output) -> Result<(), Failure> {
 
 fn backup_line(backup: &BackupEntry) -> String {
     let (id, origin) = (&backup.id, backup.origin.as_deref().unwrap_or("unknown"));
+    let key = backup
+        .master_key
+        .as_ref()
+        .map(|key| format!(", master key {key}"));
     match &backup.error {
         Some(error) => format!("backup {id}: {error}"),
         None => format!(
-            "backup {id}: {}, {}, origin {origin}",
+            "backup {id}: {}, {}, origin {origin}{}",
             backup.time,
-            display::bytes(backup.bytes)
+            display::bytes(backup.bytes),
+            key.unwrap_or_default()
         ),
     }
 }

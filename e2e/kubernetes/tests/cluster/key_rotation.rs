@@ -87,7 +87,7 @@ fn rotated_cluster_restores_verifies_and_deletes_its_backups() {
     schedule("@yearly");
     let stored = plugin(&["backups", "db"]).json();
     let time = |value: &Value| serde_json::from_value::<jiff::Timestamp>(value.clone()).expect("a time");
-    assert_eq!(stored["backups"][0]["id"], manual, "{stored}");
+    assert_eq!(stored["backups"][0]["backup"], manual, "{stored}");
     assert!(
         time(&stored["archives"][0]["recoverable"][0]["from"]) >= time(&stored["backups"][1]["time"]),
         "{stored}"

@@ -50,8 +50,8 @@ pub struct BackupEntry {
     /// Why its manifest or catalog cannot be read.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    #[serde(skip)]
-    pub(super) master_key: Option<String>,
+    #[serde(rename = "masterKey", skip_serializing_if = "Option::is_none")]
+    pub master_key: Option<String>,
     #[serde(skip)]
     pub(super) bases: BTreeMap<DatabaseId, BaseEntry>,
 }

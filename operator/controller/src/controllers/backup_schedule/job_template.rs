@@ -68,7 +68,13 @@ pub(super) async fn publish(
             owner_references: job.metadata.owner_references.clone(),
             ..ObjectMeta::default()
         },
-        data: Some([(JOB_TEMPLATE_KEY.to_owned(), json!(job).to_string())].into()),
+        data: Some(
+            [(
+                JOB_TEMPLATE_KEY.to_owned(),
+                json!([schedule.spec.destination, job]).to_string(),
+            )]
+            .into(),
+        ),
         ..ConfigMap::default()
     };
     inheritance::inherit(

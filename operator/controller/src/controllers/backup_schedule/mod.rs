@@ -83,11 +83,6 @@ async fn reconcile(
         &plan.status,
     );
 
-    let pruning = match &cluster {
-        Some(cluster) => prune(context, &schedule, cluster, &backups, &plan.expired).await,
-        None => Ok(Pruning::Idle),
-    };
-    let pruning = pruning.unwrap_or_else(|error| Pruning::Failed(error.to_string()));
     let mut is_verifying = false;
     if let Some(cluster) = &cluster {
         let (is_due, last) = (plan.is_verification_due, &mut plan.status.last_verification);
@@ -102,6 +97,15 @@ async fn reconcile(
             tracing::warn!(%error, "Cannot publish the Job of a schedule");
         }
     }
+    if is_verifying {
+        // Its lock would make a prune leave all files.
+        plan.expired.backups.clear();
+    }
+    let pruning = match &cluster {
+        Some(cluster) => prune(context, &schedule, cluster, &backups, &plan.expired).await,
+        None => Ok(Pruning::Idle),
+    };
+    let pruning = pruning.unwrap_or_else(|error| Pruning::Failed(error.to_string()));
     // A backup would make a running prune leave its files, and could need its volume on another Kubernetes node.
     let due = plan.due.filter(|_| !matches!(pruning, Pruning::Running));
     // A failure here must not keep the status from reporting the missed backup.

@@ -120,11 +120,12 @@ pub(super) fn plan<'a>(
     let verified_at = last_verification
         .as_ref()
         .map_or(created_at(schedule), |last| last.finished_at.0);
-    let is_verification_due = running.is_some()
-        && last_success.is_some()
-        && verify_cron
-            .and_then(|cron| cron.ok()?.last_between(verified_at, now))
-            .is_some();
+    // A restore is refused for a while after a database is created, so a failed test is repeated.
+    let is_retry_due = last_verification.as_ref().is_some_and(|last| !last.succeeded)
+        && has_elapsed(&spec.deadline, verified_at, now);
+    let scheduled = verify_cron.and_then(|cron| cron.ok()?.last_between(verified_at, now));
+    let is_verification_due =
+        running.is_some() && last_success.is_some() && (is_retry_due || scheduled.is_some());
 
     let ready = match &not_ready {
         Some((reason, message)) => ("False", *reason, message.as_str()),
@@ -311,6 +312,10 @@ mod tests {
             let last = json!({"finishedAt": at("02T01:20"), "succeeded": succeeded, "message": ""});
             schedule.status.get_or_insert_default().last_verification =
                 serde_json::from_value(last).expect("a result");
+            assert_eq!(
+                plan(&schedule, &done, Some(&awake()), at("02T02:20")).is_verification_due,
+                !succeeded
+            );
             let plan = plan(&schedule, &done, Some(&awake()), at("02T01:30"));
             assert_eq!((reasons(&plan)[1], plan.is_verification_due), (reason, false));
         }

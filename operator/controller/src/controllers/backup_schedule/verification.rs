@@ -11,7 +11,7 @@ use crate::controllers::backup::jobs::{self, JobState};
 use crate::controllers::cluster::build::Task;
 use crate::controllers::restore::Report;
 use crate::runtime::context::Context;
-use crate::runtime::error::Error;
+use crate::runtime::error::{Error, FailureKind};
 use crate::runtime::{resource_events, resources};
 
 /// Starts a test that `is_due`, or records its result in `last`. Returns whether there was a Job.
@@ -34,10 +34,24 @@ pub(super) async fn reconcile(
     let name = format!("{}-verify", schedule.name_any());
     let Some(job) = resources::read::<Job>(context, schedule, &name).await? else {
         let job = job_template::job(context, schedule, cluster, name, &Task::Verify { cluster_id }).await?;
-        return jobs::create(context, job).await.map(|()| true);
+        match jobs::create(context, job).await {
+            Err(error) if error.failure().kind == FailureKind::Refused => {
+                *last = Some(ended(Err(error.to_string()), now))
+            }
+            created => created?,
+        }
+        return Ok(true);
     };
     let result = if jobs::is_owned_by(&job, schedule) {
         let result = match jobs::state(context, &job, now).await? {
+            JobState::Running(_)
+                if resources::has_elapsed(&schedule.spec.timeout, resources::created_at(&job), now) =>
+            {
+                Err(format!(
+                    "not completed within spec.timeout ({})",
+                    schedule.spec.timeout
+                ))
+            }
             JobState::Running(_) => return Ok(true),
             JobState::Succeeded(report) => {
                 let report = serde_json::from_str::<Report>(&report.unwrap_or_default());
@@ -53,10 +67,14 @@ pub(super) async fn reconcile(
     if let Ok(state) = &result {
         resource_events::normal(context, schedule, "RestoreVerified", &format!("verified {state}")).await;
     }
-    *last = Some(Verification {
+    *last = Some(ended(result, now));
+    Ok(true)
+}
+
+fn ended(result: Result<String, String>, now: Timestamp) -> Verification {
+    Verification {
         finished_at: Time(now),
         succeeded: result.is_ok(),
         message: result.unwrap_or_else(|error| error),
-    });
-    Ok(true)
+    }
 }

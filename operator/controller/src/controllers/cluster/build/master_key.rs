@@ -1,7 +1,7 @@
 //! How a pod gets its master keys.
 
 use k8s_openapi::api::core::v1::{
-    EnvVar, KeyToPath, Pod, ProjectedVolumeSource, SecretProjection, SecretVolumeSource, Volume,
+    EnvVar, KeyToPath, PodSpec, ProjectedVolumeSource, SecretProjection, SecretVolumeSource, Volume,
     VolumeProjection,
 };
 use pliant_crds::{Encryption, KeyReference};
@@ -69,8 +69,8 @@ pub(super) fn volume(encryption: &Encryption) -> Volume {
 }
 
 /// The current key of a pod, which may be older than the spec.
-pub fn master_key_of(pod: &Pod) -> Option<KeyReference> {
-    let mut volumes = pod.spec.as_ref()?.volumes.as_ref()?.iter();
+pub fn master_key_of(pod: Option<&PodSpec>) -> Option<KeyReference> {
+    let mut volumes = pod?.volumes.as_ref()?.iter();
     let volume = volumes.find(|volume| volume.name == VOLUME)?;
     let (name, items) = match &volume.secret {
         Some(secret) => (secret.secret_name.as_ref()?, &secret.items),

@@ -130,7 +130,7 @@ fn missing_annotations(
         // Serving proves only that the volume has the key that the node read when it started.
         let times = pods::started_at(pod).zip(observed.master_key.written_at);
         let has_current_key = times.is_some_and(|(started, written)| started > written)
-            && master_key_of(pod).is_none_or(|own| Some(own) == observed.master_key.reference);
+            && master_key_of(pod.spec.as_ref()).is_none_or(|own| Some(own) == observed.master_key.reference);
         let digest = observed.master_key.digest.clone().filter(|_| has_current_key);
         missing.extend(digest.map(|digest| (DIGEST_ANNOTATION.to_owned(), digest)));
         let is_complete = !restore.is_some_and(RestoreStatus::is_unfinished);

@@ -25,7 +25,11 @@ pub(super) async fn stateful_set(
     let working =
         rollout::old_pods(set).filter(|pod| pods::is_running(pod) && pods::failure_message(pod).is_none());
     let oldest = working.min_by_key(|pod| pod.creation_timestamp());
-    let Some(pod) = oldest else { return Ok(None) };
+    // Other nodes may have rotated their volumes to the new master key.
+    let new_key = build::master_key_of(live.spec.as_ref().and_then(|spec| spec.template.spec.as_ref()));
+    let Some(pod) = oldest.filter(|pod| build::master_key_of(pod.spec.as_ref()) == new_key) else {
+        return Ok(None);
+    };
     Ok(revisions::node_template(context, pod)
         .await?
         .and_then(|template| {

@@ -10,16 +10,16 @@ use kube::ResourceExt;
 use pliant_crds::{KeyReference, PliantCluster};
 
 use super::fetch::Observed;
-use crate::controllers::cluster::plan;
+use crate::controllers::cluster::build::master_key_of;
 use crate::runtime::context::Context;
-use crate::runtime::credentials;
 use crate::runtime::error::Error;
+use crate::runtime::{credentials, names};
 
 /// The annotation of a PVC with the digest of its master key.
 pub const DIGEST_ANNOTATION: &str = "pliantdb.dev/master-key-digest";
 
 /// From this apply version, all nodes accept previous keys.
-const ROTATION_APPLY_VERSION: u16 = 14;
+const ROTATION_APPLY_VERSION: i32 = 14;
 
 /// The state of `spec.encryption`.
 #[derive(Clone, Debug, Default)]
@@ -57,8 +57,8 @@ pub(super) async fn observe(
     let current = encryption.current();
     let (digest, written_at) = read(&current).await?;
     let mut keys = vec![(&current, digest.clone())];
-    let can_rotate = plan::cluster_status(&observed.nodes)
-        .is_none_or(|status| status.apply_version >= ROTATION_APPLY_VERSION);
+    let version = cluster.status.as_ref().and_then(|status| status.apply_version);
+    let can_rotate = version.is_none_or(|version| version >= ROTATION_APPLY_VERSION);
     for previous in &encryption.previous_keys {
         keys.push((previous, read(previous).await?.0));
     }
@@ -67,13 +67,20 @@ pub(super) async fn observe(
         .find(|(_, digest)| digest.is_none())
         .map(|(key, _)| *key);
     let accepted = &keys[..if can_rotate { keys.len() } else { 1 }];
+    let is_dropped = |needed: &String| accepted.iter().all(|(_, digest)| digest.as_ref() != Some(needed));
+    // A node rotates its volume when it starts, and the PVC records that only once the node serves.
+    let mut rotated = Vec::new();
+    for pod in observed.pods() {
+        let own = master_key_of(pod.spec.as_ref()).filter(|own| keys.iter().all(|(key, _)| *key != own));
+        if let Some(own) = own
+            && read(&own).await?.0.as_ref().is_some_and(is_dropped)
+        {
+            rotated.push(names::pvc(&pod.name_any()));
+        }
+    }
     let others = observed.pvcs().filter(|pvc| {
-        let is_lost = |recorded| {
-            unusable.is_some()
-                || accepted
-                    .iter()
-                    .all(|(_, digest)| digest.as_ref() != Some(recorded))
-        };
+        let is_lost =
+            |recorded| unusable.is_some() || is_dropped(recorded) || rotated.contains(&pvc.name_any());
         pvc.metadata.deletion_timestamp.is_none()
             && pvc.annotations().get(DIGEST_ANNOTATION).is_some_and(is_lost)
     });
@@ -81,6 +88,7 @@ pub(super) async fn observe(
     let conflict = (!others.is_empty()).then(|| {
         let KeyReference { secret_name, key } = unusable.unwrap_or(&current);
         let (problem, fix) = match unusable {
+            Some(key) if *key != current => ("is missing or invalid", "put it back, or remove it from spec.encryption.previousKeys"),
             Some(_) => ("is missing or is not 64 hexadecimal digits", "put the key back"),
             None if can_rotate => ("has changed", "put the previous key back, or list it in spec.encryption.previousKeys"),
             None => ("has changed", "put the previous key back; upgrade the nodes before you rotate it"),

@@ -163,6 +163,10 @@ async fn previous_key_is_needed_until_the_node_has_restarted_with_the_new_one() 
     assert!(is_refused("short", &["old"]).await && is_refused("new", &["old", "missing"]).await);
     assert!(!is_refused("new", &["old"]).await && is_refused("new", &[]).await);
     restart();
+    assert!(
+        is_refused("old", &[]).await,
+        "the node may have rotated its volume"
+    );
     assert!(!is_refused("new", &["old"]).await && !is_refused("new", &[]).await);
     assert!(is_refused("old", &[]).await);
 }
