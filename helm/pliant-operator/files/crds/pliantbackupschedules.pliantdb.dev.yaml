@@ -254,6 +254,15 @@ spec:
                   If true, each backup is read back and its checksums are verified. A damaged
                   backup fails, and expires no other.
                 type: boolean
+              verifySchedule:
+                description: >-
+                  When a Job tests a restore of the cluster's latest state, in the notation of
+                  schedule. It decrypts and decodes all that the restore needs from the backups and
+                  the archive, and stores nothing.
+                maxLength: 256
+                minLength: 1
+                nullable: true
+                type: string
             required:
             - cluster
             - destination
@@ -420,6 +429,25 @@ spec:
                     type: boolean
                 required:
                 - phase
+                type: object
+              lastVerification:
+                description: The result of the last test of spec.verifySchedule.
+                nullable: true
+                properties:
+                  finishedAt:
+                    description: When it ended.
+                    format: date-time
+                    type: string
+                  message:
+                    description: The tested state, or the error.
+                    type: string
+                  succeeded:
+                    description: Whether the data can be restored.
+                    type: boolean
+                required:
+                - finishedAt
+                - message
+                - succeeded
                 type: object
               nextScheduleTime:
                 description: The next scheduled time.

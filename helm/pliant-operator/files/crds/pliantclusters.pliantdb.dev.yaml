@@ -251,6 +251,32 @@ spec:
                     minLength: 1
                     pattern: ^[-._a-zA-Z0-9]+$
                     type: string
+                  previousKeys:
+                    description: >-
+                      Earlier master keys. To rotate, move the current key here and name a new one.
+                      The nodes restart one at a time, and rewrite no data. Keep a key here for as long
+                      as its backups must be restorable.
+                    items:
+                      description: A master key in a Secret.
+                      properties:
+                        key:
+                          default: key
+                          description: The key of the Secret that holds the master key.
+                          maxLength: 253
+                          minLength: 1
+                          pattern: ^[-._a-zA-Z0-9]+$
+                          type: string
+                        secretName:
+                          description: A Secret in the cluster's namespace.
+                          maxLength: 253
+                          minLength: 1
+                          pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                          type: string
+                      required:
+                      - secretName
+                      type: object
+                    maxItems: 16
+                    type: array
                   secretName:
                     description: "A Secret in the cluster's namespace. Keep a copy elsewhere: neither the volumes nor the backups can be read without it."
                     maxLength: 253

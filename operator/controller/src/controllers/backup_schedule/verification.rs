@@ -36,7 +36,7 @@ pub(super) async fn reconcile(
         let job = job_template::job(context, schedule, cluster, name, &Task::Verify { cluster_id }).await?;
         match jobs::create(context, job).await {
             Err(error) if error.failure().kind == FailureKind::Refused => {
-                *last = Some(ended(Err(error.to_string()), now))
+                *last = Some(ended(Err(error.to_string()), now));
             }
             created => created?,
         }
