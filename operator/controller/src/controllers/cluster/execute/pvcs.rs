@@ -140,7 +140,9 @@ fn missing_annotations(
     }
     missing.retain(|key, value| {
         let recorded = pvc.annotations().get(key);
-        recorded.is_none_or(|recorded| key == DIGEST_ANNOTATION && recorded != value)
+        // A rotation replaces the digest, which is then that of a previous key.
+        let may_change = key == DIGEST_ANNOTATION && observed.master_key.conflict.is_none();
+        recorded.is_none_or(|recorded| may_change && recorded != value)
     });
     missing
 }
