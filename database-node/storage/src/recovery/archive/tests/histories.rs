@@ -143,7 +143,7 @@ fn owner_keeps_writing_under_a_new_name_and_only_that_name_succeeds_it() {
     for name in ["prod/db@old", "prod/db@staging"] {
         let refused = restored(name).unwrap_err().to_string();
         assert!(
-            refused.contains("prod/db@new") && refused.contains("destination.replaces"),
+            refused.contains("prod/db@new") && refused.contains("--replaces"),
             "{refused}"
         );
     }
