@@ -61,7 +61,8 @@ pub async fn read_cluster(
     cluster_in(context, &resource.namespace().unwrap_or_default(), name).await
 }
 
-pub(super) async fn cluster_in(
+/// Reads a cluster from the API server. `None` if it is missing or being deleted.
+pub async fn cluster_in(
     context: &Context,
     namespace: &str,
     name: &str,

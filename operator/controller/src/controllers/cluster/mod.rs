@@ -52,6 +52,7 @@ use crate::runtime::backoff::{ActiveBackoff, FailureKey};
 use crate::runtime::context::Context;
 use crate::runtime::credentials::AdminCredentials;
 use crate::runtime::error::Error;
+use crate::runtime::resources;
 
 pub use requeue::record_failure;
 pub use watches::run;
@@ -103,7 +104,8 @@ pub async fn reconcile(cluster: Arc<PliantCluster>, context: Arc<Context>) -> Re
 }
 
 async fn reconcile_once(context: &Context, namespace: &str, name: &str) -> Result<(Action, Outcome), Error> {
-    let Some(cluster) = observe::read_cluster(context, namespace, name).await? else {
+    // The cached object may be older than the last status update.
+    let Some(cluster) = resources::cluster_in(context, namespace, name).await? else {
         // Kubernetes garbage-collects the owned objects. The StatefulSet's retention policy decides about the PVCs.
         context.forget(namespace, name);
         return Ok((Action::await_change(), Outcome::Success));

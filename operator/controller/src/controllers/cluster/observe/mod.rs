@@ -27,17 +27,6 @@ use crate::runtime::context::Context;
 use crate::runtime::credentials::AdminCredentials;
 use crate::runtime::error::Error;
 
-/// Rereads the cluster, because the cached object may be older than the last status update. `None` if it was deleted.
-pub(super) async fn read_cluster(
-    context: &Context,
-    namespace: &str,
-    name: &str,
-) -> Result<Option<PliantCluster>, Error> {
-    let cluster = context.api::<PliantCluster>(namespace).get_opt(name).await;
-    let cluster = cluster.map_err(Error::api(format!("read the PliantCluster {name}")))?;
-    Ok(cluster.filter(|cluster| cluster.metadata.deletion_timestamp.is_none()))
-}
-
 impl<'a> Reconciliation<'a> {
     pub(super) async fn observe(context: &'a Context, cluster: &'a PliantCluster) -> Result<Self, Error> {
         let (mut observed, credentials) =
